@@ -47,11 +47,13 @@ class ReplicaConfig:
     raft: RaftConfig
 
     client_address: str = ""
-    """`host:port` at which clients should connect to this server; published in /zookeeper/config."""
+    """`host:port` at which coord's tools connect to this server; shown in the status."""
+
+    publishes_client_address: bool = False
+    """Whether `client_address` is also shown in /zookeeper/config (`coord.tree.configuration`)."""
 
     peer_address: str = ""
-    """`host:port` at which other members connect to this server; also published in /zookeeper/config. Empty in a
-    cluster of one."""
+    """`host:port` at which other members connect to this server. Empty in a cluster of one."""
 
     operator_socket: OperatorSocketAddress | None = None
     """Socket whose clients are operators; published in the status."""

@@ -139,9 +139,9 @@ class Connections:
             self.forget(connection.id)
 
     def close_if_finished(self, connection: Connection) -> None:
-        """Close a connection if its last request is answered, and no reply waits behind a gate."""
+        """Close a connection if its last request is answered, and none of its output is held or behind a gate."""
         is_answered = Pause.ENDING in connection.pauses and not connection.queue.pending
-        if is_answered and connection not in self._output.gates.closed:
+        if is_answered and connection.id not in self._output.held and connection not in self._output.gates.closed:
             self.close(connection)
 
     def close_at_limit(self, connection: Connection, limit: str) -> None:

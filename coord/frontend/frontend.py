@@ -238,13 +238,15 @@ class Frontend:
         self._patience.on_leader(is_known=is_known)
         if is_known:
             self.read_only.on_leader_known()
-            self._handshakes.on_leader_known()
+            self._handshakes.continue_waiting()
 
     def on_applied(self) -> None:
         """React to a completely applied entry batch: disconnect departed clients, and update the routes."""
         if self._host.machine.departed:
             self.connections.close_departed()
         self._router.update()
+        if self.connections.without_leader:
+            self._handshakes.continue_waiting()
         if (latency := self._replies.take_latency()) is not None:
             self._host.on_latency(latency)
 

@@ -30,11 +30,17 @@ class MemberInfo(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Id of the member's data directory; 0 until the id is known. If the member comes back with another id, it has lost
     its votes and its log."""
     client: str = ""
-    """HOST:PORT where clients reach this member, as the operator set it in ZooKeeper's syntax. The address that the
-    running member reports has priority."""
+    """HOST:PORT for /zookeeper/config, from a `reconfig` or from the settings of the first leader; "" for none. An
+    address that the running member publishes has priority."""
     election: str = ""
-    """Second port of the member in ZooKeeper's syntax (the election port), as the operator set it. The value that the
-    running member reports has priority."""
+    """Second port of the member in ZooKeeper's syntax (the election port), as a `reconfig` has set it."""
+    awaits_vote: bool = False
+    """Whether the member is a learner only until it has started and caught up."""
+
+    @property
+    def is_from_reconfig(self) -> bool:
+        """Whether a `reconfig` has described this member. Each of its lines has an election port."""
+        return bool(self.election)
 
 
 class Configuration(msgspec.Struct, frozen=True, array_like=True):

@@ -133,8 +133,8 @@ class CommandSender:
         if self._raft.leader is not None:
             # Each new leader gets the announcement, because its state may come from a snapshot without it.
             config = self._config
-            addresses = config.client_address, config.peer_address
-            self._queue.add(commands.announce(self._raft.member, *addresses, config.directory_id, config.feature_level))
+            facts = config.client_address, config.peer_address, config.directory_id, config.feature_level
+            self._queue.add(commands.announce(self._raft.member, *facts, is_published=config.publishes_client_address))
 
     def on_applied(self, batch: EntryBatch) -> None:
         """React to an entry batch that is completely applied. Raises `AddedAgain`."""

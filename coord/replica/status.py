@@ -10,7 +10,7 @@ from coord.raft.configuration import MemberInfo
 from coord.raft.leader import Leader
 from coord.replica.core import Core
 from coord.replica.subsystem import Subsystems
-from coord.tree.configuration import NOTHING_ANNOUNCED
+from coord.tree.configuration import NOTHING_ANNOUNCED, without_wildcard
 from coord.version import __version__
 from coord_protocol.policies import policy_path
 from coord_protocol.status import (
@@ -120,9 +120,10 @@ class StatusCollector:
         info = configuration.info_of(member) or MemberInfo(member, "")
         announced = core.machine.members.announced.get(member, NOTHING_ANNOUNCED)
         without_vote = Part.LEARNER if member in configuration.learners else Part.LEAVING
+        client, peer_address = announced.client or info.client, info.address or announced.peer
         status = MemberStatus(
-            client=announced.client or info.client,
-            peer=info.address or announced.peer,
+            client=without_wildcard(client, peer_address) or client,
+            peer=peer_address,
             part=Part.VOTER if member in configuration.voters else without_vote,
             feature_level=core.machine.feature_levels.announced.get(member),
             link_problem=core.config.link_problem(member),

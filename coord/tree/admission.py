@@ -190,10 +190,10 @@ def _encode_again(kind: int, data: bytes, body: int, end: int, number: int, path
         case CommandKind.KEEP_ALIVE:
             return commands.keep_alive(list(commands.decode_pairs(data, body, end)))
         case CommandKind.ANNOUNCE:
-            member, directory, client_address, peer_address, level = commands.decode_announcement(data, body)
+            member, own, level = commands.decode_announcement(data, body, end)
             if member != sender:
                 raise ValueError(f"an announcement of member {member}")
-            return commands.announce(member, client_address, peer_address, directory, level)
+            return commands.announce(member, own.client, own.peer, own.directory, level, is_published=own.is_published)
         case CommandKind.GIVE_UP_CHANGE:
             index, offset = commands.decode_number(data, body)
             return commands.give_up_change(index, commands.decode_text(data, offset)[0])

@@ -59,6 +59,7 @@ from typing import Final
 
 from coord.tree.acl import MAX_ID_LENGTH, OPEN, Acl, is_admissible, without_passwords
 from coord.tree.chain import LeaseRequest
+from coord.tree.configuration import Addresses
 from coord_protocol.errors import CoordError, MarshallingError
 from coord_protocol.records import ACL
 
@@ -441,11 +442,20 @@ def init_cluster(cluster_id: int, secret: bytes, *, closed_root: bool = False) -
     return _command(CommandKind.INIT_CLUSTER, 0, 0, _CLUSTER_ID.pack(cluster_id), _bytes(secret), flag)
 
 
-def announce(member: int, client_address: str, peer_address: str = "", directory: int = 0, level: int = 1) -> bytes:
+def announce(
+    member: int,
+    client_address: str,
+    peer_address: str = "",
+    directory: int = 0,
+    level: int = 1,
+    *,
+    is_published: bool = False,
+) -> bytes:
     """Return a member's announcement: its addresses for clients and for other members (`host:port` each), the id of its
-    data directory, and the highest level that its release knows."""
+    data directory, the highest level that its release knows, and whether it publishes its client address."""
+    flag = b"\1" if is_published else b""
     addresses = _text(client_address) + _text(peer_address)
-    return _command(CommandKind.ANNOUNCE, 0, 0, _MEMBER.pack(member, directory), addresses, _LEVEL.pack(level))
+    return _command(CommandKind.ANNOUNCE, 0, 0, _MEMBER.pack(member, directory), addresses, _LEVEL.pack(level), flag)
 
 
 def give_up_change(index: int, reason: str) -> bytes:
@@ -617,12 +627,14 @@ def decode_cluster(data: bytes, offset: int, end: int) -> tuple[int, bytes, bool
     return _CLUSTER_ID.unpack_from(data, offset)[0], secret, data[after:end].startswith(b"\1")
 
 
-def decode_announcement(data: bytes, offset: int) -> tuple[int, int, str, str, int]:
-    """Return member, id of its data directory, client address, peer address, and the highest level that it knows."""
+def decode_announcement(data: bytes, offset: int, end: int) -> tuple[int, Addresses, int]:
+    """Return the member, its addresses, and the highest level that it knows."""
     member, directory = _MEMBER.unpack_from(data, offset)
     client_address, offset = decode_text(data, offset + _MEMBER.size)
     peer_address, offset = decode_text(data, offset)
-    return member, directory, client_address, peer_address, _LEVEL.unpack_from(data, offset)[0]
+    is_published = data[offset + _LEVEL.size : end].startswith(b"\1")
+    addresses = Addresses(client_address, peer_address, directory, is_published)
+    return member, addresses, _LEVEL.unpack_from(data, offset)[0]
 
 
 def decode_feature_level(data: bytes, offset: int, end: int) -> tuple[int, tuple[int, ...]]:

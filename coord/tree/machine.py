@@ -59,7 +59,7 @@ from coord.tree.commands import (
     decode_text,
     decode_texts,
 )
-from coord.tree.configuration import Addresses, configuration_text
+from coord.tree.configuration import configuration_text
 from coord.tree.digest import StateDigest
 from coord.tree.feature_levels import CRDT_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, FeatureLevels
 from coord.tree.leases import ZNODES_NAMED, End, EndedLease, Lease, Leases, Session
@@ -597,13 +597,10 @@ class Machine:
         return None
 
     def _announce(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        member, directory, client_address, peer_address, level = decode_announcement(data, offset)
+        member, addresses, level = decode_announcement(data, offset, end)
         self.feature_levels.announced[MemberId(member)] = level
-        addresses = Addresses(client_address, peer_address, directory)
-        announced = self.members.announced
-        if announced.get(MemberId(member)) != addresses:  # otherwise watches of the configuration need not fire
-            announced[MemberId(member)] = addresses
-            self._show_configuration(zxid)
+        self.members.announced[MemberId(member)] = addresses
+        self._show_configuration(zxid)
         return None
 
     def _limit_state(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
@@ -622,12 +619,15 @@ class Machine:
         self._show_configuration(batch.first)
 
     def _show_configuration(self, zxid: int) -> None:
-        """Write the members and their addresses into /zookeeper/config, and fire the watches of that znode."""
+        """Write the members and their addresses into /zookeeper/config, and fire its watches if that changes it."""
         old = self.znodes[CONFIG_PATH]
+        text = configuration_text(self.members.membership, self.members.announced)
+        if text == old.data:
+            return
         # Always version -1: ZooKeeper writes the configuration with the version that means "any".
         znode = self.znodes[CONFIG_PATH] = replace(
             old,
-            data=configuration_text(self.members.membership, self.members.announced, zxid),
+            data=text,
             mzxid=zxid,
             mtime_ms=self.wall_ms,
             version=-1,

@@ -9,11 +9,12 @@
 A new leader continues from `desired`, so a change survives the loss of its leader.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from coord.raft.configuration import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
 from coord.raft.types import MemberId
@@ -44,7 +45,7 @@ class Joining(msgspec.Struct, frozen=True, array_like=True):
     is_learner: bool = False
     client: str = ""
     election: str = ""
-    """`client` and `election` become the fields of the same names in `MemberInfo`; "" keeps their values."""
+    """`client` and `election` become the fields of the same names in `MemberInfo`. Only a `reconfig` sets them."""
 
 
 class MembersChange(msgspec.Struct, frozen=True, array_like=True):
@@ -58,6 +59,9 @@ class MembersChange(msgspec.Struct, frozen=True, array_like=True):
     """Whether `joining` is the complete new list of members."""
     needs_hand_over: bool = False
     """Whether to give up if a leaving member cannot hand over its writes to CRDT subtrees. Requires feature level 2."""
+    is_reconfig: bool = False
+    """Whether ZooKeeper's rules apply: the change always makes a new version, a leaving server need not be a member,
+    and a joining server need not have started."""
 
 
 class Desired(msgspec.Struct, frozen=True, array_like=True):
@@ -72,15 +76,27 @@ class Desired(msgspec.Struct, frozen=True, array_like=True):
     learners_before: tuple[MemberId, ...] = ()
     """Learners before the change. They stay learners if the change is abandoned."""
     needs_hand_over: bool = False
-    """Copy of `MembersChange.needs_hand_over`."""
+    is_reconfig: bool = False
+    """`needs_hand_over` and `is_reconfig` are copies of the fields of `MembersChange`."""
 
     def is_met_by(self, configuration: Configuration) -> bool:
         """Return whether the change is complete: `configuration` is not joint, and has the target members."""
         addresses = {info.member: info.address for info in configuration.infos}
+        awaiting = [info.member for info in configuration.infos if info.awaits_vote and info.member in self.voters]
+        target = self.without_votes_for(awaiting) if self.is_reconfig else self
         return (
-            (configuration.voters, configuration.learners) == (self.voters, self.learners)
+            (configuration.voters, configuration.learners) == (target.voters, target.learners)
             and not configuration.is_joint
             and all(info.address in ("", addresses.get(info.member)) for info in self.infos)
+        )
+
+    def without_votes_for(self, absent: Collection[MemberId]) -> "Desired":
+        """Return this target with the voters in `absent` as learners that await their votes."""
+        return replace(
+            self,
+            voters=tuple(member for member in self.voters if member not in absent),
+            learners=tuple(sorted({*self.learners, *absent})),
+            infos=tuple(replace(info, awaits_vote=True) if info.member in absent else info for info in self.infos),
         )
 
     def newcomers(self, configuration: Configuration) -> list[MemberId]:
@@ -94,10 +110,12 @@ _decode_members = msgspec.msgpack.Decoder(tuple[Membership, list[list[Any]], Des
 
 
 def _fields(change: MembersChange | Desired) -> tuple[object, ...]:
-    """Return the fields to encode. `needs_hand_over` is left out if it is false, so that the encoding and the digests
-    stay as in feature level 1."""
+    """Return the fields to encode. The last two flags are left out if they are false, so that the encoding and the
+    digests stay as in feature level 1."""
     fields = msgspec.structs.astuple(change)
-    return fields if change.needs_hand_over else fields[:-1]
+    if change.is_reconfig:
+        return fields
+    return fields[:-1] if change.needs_hand_over else fields[:-2]
 
 
 def encode_change(change: MembersChange) -> bytes:
@@ -197,7 +215,7 @@ class Members:
         known = {info.member: info for info in present.infos}
         infos = [_info_of(member, joining.get(member), known.get(member)) for member in sorted(voters | learners)]
         target = tuple(sorted(voters)), tuple(sorted(learners)), tuple(infos)
-        self._set_desired(Desired(index, *target, present.learners, change.needs_hand_over))
+        self._set_desired(Desired(index, *target, present.learners, change.needs_hand_over, change.is_reconfig))
         self.failure = ""
         return None
 
@@ -233,7 +251,8 @@ class Members:
     def _set_desired(self, desired: Desired) -> None:
         assert desired.voters, "without a voter the cluster could not commit anything"
         assert not set(desired.voters) & set(desired.learners), "a learner has no vote"
-        self.desired = None if desired.is_met_by(self.membership.configuration) else desired
+        is_done = desired.is_met_by(self.membership.configuration) and not desired.is_reconfig
+        self.desired = None if is_done else desired
 
 
 def _find_problem(change: MembersChange, present: Configuration) -> str:
@@ -252,7 +271,7 @@ def _find_problem(change: MembersChange, present: Configuration) -> str:
             if one.address and info.address == one.address and info.member not in (*joining, *change.leaving):
                 return f"{one.address} is the address of member {info.member}"
     for member in change.leaving:
-        if member not in present.members:
+        if member not in present.members and not change.is_reconfig:
             return f"member {member} is none; there are {_listed(present.members)}"
     return ""
 
@@ -261,13 +280,8 @@ def _info_of(member: MemberId, joining: Joining | None, known: MemberInfo | None
     info = known if known is not None else MemberInfo(member, "")
     if joining is None:
         return info
-    return MemberInfo(
-        member,
-        joining.address or info.address,
-        info.directory,
-        joining.client or info.client,
-        joining.election or info.election,
-    )
+    info = replace(info, address=joining.address or info.address, awaits_vote=False)
+    return replace(info, client=joining.client, election=joining.election) if joining.election else info
 
 
 def _listed(members: Iterable[MemberId]) -> str:

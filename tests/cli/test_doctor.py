@@ -74,7 +74,6 @@ def test_good_configuration_has_no_findings(tmp_path: Path) -> None:
         ("127.0.0.1:2283", "127.0.0.1:2282", "addresses", Verdict.BAD, "several members"),
         ("127.0.0.1:2283", "no.such.host.invalid:2283", "addresses", Verdict.BAD, "cannot be resolved"),
         ('peer = "127.0.0.1:2281"', 'peer = "127.0.0.1:2299"', "addresses", Verdict.WARN, "listens on 127.0.0.1:2299"),
-        ('"127.0.0.1:2181"', '"0.0.0.0:2181"', "addresses", Verdict.BAD, "their own machine"),
         ("[limits]", "[timing]\nelection = 0.2\n[limits]", "timing", Verdict.WARN, "busy machine"),
         ("[limits]", "[timing]\nelection = 2.0\n[limits]", "timing", Verdict.WARN, "in every election"),
         ("[limits]", "[timing]\ntick = 1.0\n[limits]", "timing", Verdict.WARN, "come late"),

@@ -4,10 +4,12 @@ python -m tests.client.curator SERVERS/CHROOT PATH KIND      KIND: mutex, read, 
 
 acquire  held        when it has the lock
 release  released
+expire   expired     when Curator has replaced its session
 """
 
 import sys
 import threading
+import time
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, Final
@@ -47,11 +49,24 @@ def main(servers: str, path: str, kind: str) -> None:
         if line.strip() == "acquire":
             lock.acquire()
             sys.stdout.write("held\n")
+        elif line.strip() == "expire":
+            replace_session(client)
+            sys.stdout.write("expired\n")
         else:
             lock.release()
             sys.stdout.write("released\n")
         sys.stdout.flush()
     client.close()
+
+
+def replace_session(client: Any) -> None:
+    """Let the session expire after Curator has read /zookeeper/config, and wait for the next session."""
+    client.getConfig().forEnsemble()  # replies are in order, so Curator's own read of the znode is answered too
+    connection = client.getZookeeperClient()
+    old = connection.getZooKeeper().getSessionId()
+    connection.getZooKeeper().getTestable().injectSessionExpiration()
+    while connection.getZooKeeper().getSessionId() in (old, 0):
+        time.sleep(0.01)
 
 
 def leader_selector(client: Any, path: str) -> Any:

@@ -37,6 +37,10 @@ class Curators:
         await self._to.send(b"release\n")
         await self._answer("released\n")
 
+    async def expire(self) -> None:
+        await self._to.send(b"expire\n")
+        await self._answer("expired\n")
+
     async def _answer(self, expected: str) -> None:
         text = ""
         with anyio.fail_after(TEST_TIMEOUT):
@@ -86,6 +90,21 @@ async def test_curator_mutex_and_our_lock_share_a_queue(world: World) -> None:
         await curator.release()
 
     assert log == ["we", "curator", "we again"]
+
+
+@in_every_way(ways=["trio"])
+async def test_curator_keeps_its_chroot_across_a_session_expiry(world: World) -> None:
+    """Curator 5.4 would drop its chroot if /zookeeper/config had client addresses, and lock another znode."""
+    assert world.root
+    async with world.connect() as client, curators(world, "mutex") as curator:
+        await curator.acquire()
+        await curator.release()
+
+        await curator.expire()
+        await curator.acquire()
+
+        with pytest.raises(LockTimeout):
+            await world.recipes.Lock(client, PATH, layout="curator", timeout=0).__aenter__()
 
 
 @in_every_way(ways=["trio"])

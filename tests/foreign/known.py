@@ -21,10 +21,4 @@ KNOWN: Final = (
         "[config, quota]",
         "[config, ext, quota]",
     ),
-    Known(
-        "to remove a member that is none changes nothing, so coord makes no new configuration of it",
-        "zkcli/members",
-        "version=<5>",
-        "version=<4>",
-    ),
 )

@@ -2,6 +2,7 @@
 
 import pytest
 
+from coord.raft import MemberId
 from coord_protocol.errors import Code
 from coord_protocol.requests import AuthPacket, GetDataRequest, GetDataResponse, OpCode, ReconfigRequest
 from tests.replica.test_members import SECONDS, operator, parts
@@ -17,17 +18,25 @@ def reconfig(
     return code, (GetDataResponse.decode(body).data or b"").decode() if code == 0 else ""
 
 
+def shown(client: Client) -> str:
+    data = client.call(OpCode.GET_DATA, GetDataRequest("/zookeeper/config", False), GetDataResponse).data
+    return (data or b"").decode()
+
+
+def version_of(text: str) -> int:
+    return int(text.rpartition("version=")[2], 16)
+
+
 def test_reconfig_adds_and_removes_as_zookeeper_does() -> None:
-    """The answer is the data of /zookeeper/config after the change."""
-    world = World(3)
+    """The answer is the new configuration. It repeats the operator's line, while the znode has no wildcard."""
+    world = World(3, publishing=(1, 2, 3))
     client = operator(world)
     observer = "server.100=127.0.0.1:7001:7002:observer;0.0.0.0:7003"
     code, text = reconfig(client, joining=observer)
     assert code == 0
     assert observer in text.split("\n")
-    shown = client.call(OpCode.GET_DATA, GetDataRequest("/zookeeper/config", False), GetDataResponse).data
-    assert shown == text.encode()
-    version = int(text.rpartition("version=")[2], 16)
+    assert shown(client) == text.replace("0.0.0.0", "127.0.0.1")
+    version = version_of(text)
     assert reconfig(client, leaving="100", version=version + 1)[0] == Code.BAD_VERSION
     code, text = reconfig(client, leaving="100", version=version)
     assert code == 0
@@ -82,18 +91,113 @@ def test_reconfig_accepts_a_complete_new_list() -> None:
     assert parts(world) == ([1, 2, 4], [])
 
 
-@pytest.mark.parametrize("joining", ["", "bad", "server.x=a:1:2", "server.4=a:1", "server.4=a:1:99999", "4=a:1:2"])
+@pytest.mark.parametrize(
+    "joining", ["bad", "server.x=a:1:2", "server.4=a:1", "server.4=a:1:99999", "server.4=a:1:1", "server.4=a:1:2;99999"]
+)
 def test_invalid_reconfig_is_refused(joining: str) -> None:
     world = World(1)
     assert reconfig(operator(world), joining=joining)[0] == Code.BAD_ARGUMENTS
 
 
-def test_reconfig_fails_if_the_new_member_never_starts() -> None:
+@pytest.mark.parametrize(
+    ("joining", "leaving", "line"),
+    [
+        ("server.4 = a:1:2:OBSERVER;2181", "", "server.4=a:1:2:observer;0.0.0.0:2181"),
+        ("4=[fd00::1]:1:2:observer;", "-1, 99999999999", "server.4=[fd00::1]:1:2:observer"),
+        ("server.4=a:1:2:observer,server.4=b:1:2:observer", "", "server.4=b:1:2:observer"),
+        ("# comment\nserver.4000000000=a\\:1\\:2\\:observer", "", "server.4000000000=a:1:2:observer"),
+        ("server.3=host3:2281:7;other:2182", "3", "server.3=host3:2281:7:participant;other:2182"),
+    ],
+)
+def test_reconfig_accepts_the_forms_of_zookeeper(joining: str, leaving: str, line: str) -> None:
+    assert line in reconfig(operator(World(3)), joining, leaving)[1].split("\n")
+
+
+def test_empty_reconfig_makes_a_new_version_and_fires_the_watch() -> None:
+    client = operator(World(3))
+    before = shown(client)
+    watcher = operator(client.world)
+    watcher.ask(OpCode.GET_DATA, GetDataRequest("/zookeeper/config", True))
+
+    code, text = reconfig(client, version=version_of(before))
+
+    assert (code, text.split("\n")[:-1]) == (0, before.split("\n")[:-1])
+    assert version_of(text) > version_of(before)
+    assert b"/zookeeper/config" in watcher.take()[3]
+    assert reconfig(client, version=version_of(before))[0] == Code.BAD_VERSION
+
+
+def test_reconfig_publishes_and_withdraws_client_addresses() -> None:
+    client = operator(World(3))
+    servers = [f"server.{member}=host{member}:2281:3888:participant" for member in (1, 2, 3)]
+
+    reconfig(client, whole=",".join(f"{server};2181" for server in servers))
+    assert [line.partition(";")[2] for line in shown(client).split("\n")[:-1]] == [f"host{n}:2181" for n in (1, 2, 3)]
+
+    reconfig(client, whole=",".join(servers))
+    assert shown(client).split("\n")[:-1] == servers
+
+
+def test_server_that_has_not_started_gets_its_vote_when_it_has_caught_up() -> None:
+    """With a vote from the start, the four voters could not lose one of the three that run."""
     world = World(3)
+    client = operator(world)
+    client.request(OpCode.RECONFIG, ReconfigRequest("server.4=host4:2281:3888;2181", "", "", -1))
+    world.pass_time(1.0)
+    assert client.take()[2] == Code.OK
+    assert "server.4=host4:2281:3888:participant" in shown(client)
+    assert parts(world) == ([1, 2, 3], [4])
+    assert reconfig(client)[0] == Code.OK  # a later change keeps the promise
+
+    world.join(4)
+    world.pass_time(1.0)
+
+    assert parts(world) == ([1, 2, 3, 4], [])
+
+
+def test_reconfig_fails_if_the_new_voters_need_a_server_that_never_starts() -> None:
+    world = World(1)
     client = operator(world)
     client.request(OpCode.RECONFIG, ReconfigRequest("server.4=nowhere:1:2", "", "", -1))
     world.pass_time(MEMBER_CHANGE_TIMEOUT + 0.4)
     assert client.take()[2] == Code.NEW_CONFIG_NO_QUORUM
+    assert parts(world) == ([1], [])
+
+
+def test_reconfig_does_not_remove_a_voter_that_the_quorum_needs() -> None:
+    world = World(3)
+    client = operator(world)
+    world.cut_off.add(MemberId(3))
+    world.pass_time(0.6)
+
+    client.request(OpCode.RECONFIG, ReconfigRequest("", "2", "", -1))
+    world.pass_time(1.0)
+
+    assert client.take()[2] == Code.NEW_CONFIG_NO_QUORUM
+    assert parts(world) == ([1, 2, 3], [])
+
+
+@pytest.mark.parametrize("publishing", [(), (1, 2, 3)])
+def test_first_client_finds_the_configuration_complete(
+    publishing: tuple[int, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(World, "run_until_led", lambda world: None)
+    world = World(3, publishing=publishing)
+    client = world.client(1)
+    client.greet()
+    client.request(OpCode.GET_DATA, GetDataRequest("/zookeeper/config", True))
+
+    for _ in range(150):  # the client connects again if the server without a leader sends it away
+        world.pass_time(0.01)
+        if client.is_closed:
+            client = world.client(1)
+            client.greet()
+            client.request(OpCode.GET_DATA, GetDataRequest("/zookeeper/config", True))
+
+    client.welcome()
+    text = (GetDataResponse.decode(client.take()[3]).data or b"").decode()
+    assert (text.count("server."), text.count(";")) == (3, len(publishing))
+    assert not client.frames, "the znode has not changed since"
 
 
 def test_reconfig_is_off_by_default() -> None:

@@ -2,7 +2,7 @@
 frames."""
 
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import replace
 from functools import partial
 from itertools import count
@@ -149,6 +149,7 @@ class World:
         tick: float = 0.1,
         lease_reads: bool = False,
         reconfig: bool = True,
+        publishing: Container[int] = (),
         audit: bool = False,
         closed_root: bool = False,
         read_only_mode: bool = False,
@@ -166,7 +167,8 @@ class World:
         mounts: Mapping[str, NewBackend] = MappingProxyType({}),
     ) -> None:
         """`levels`: highest level that a member knows, if it differs from that of this release. `stopwatch`: clock for
-        the time budgets of all members."""
+        the time budgets of all members. `publishing`: members that publish their client addresses."""
+        self._publishing = publishing
         self._stopwatch = stopwatch
         self._mounts = mounts
         self.now = 100.0
@@ -237,6 +239,7 @@ class World:
             self._template,
             raft=replace(self._template.raft, member=member, voters=voters, incarnation=self.directories),
             client_address=f"host{member}:2181",
+            publishes_client_address=member in self._publishing,
             peer_address=f"host{member}:2281",
             directory_id=self.directories,
             feature_level=level,

@@ -55,7 +55,7 @@ def test_file_sets_all_keys(tmp_path: Path) -> None:
     assert settings.client == Address("0.0.0.0", 2181)
     assert settings.peer == Address("::1", 2281)
     assert settings.admin == Address("127.0.0.1", 8080)
-    assert str(settings.client_address) == "db2.example:2181"
+    assert str(settings.published_client) == "db2.example:2181"
     assert settings.voters == (1, 2)
     assert (settings.timing.heartbeat, settings.timing.election, settings.timing.tick) == (0.1, 1.0, 0.1)
     assert settings.limits.max_connections == 10
@@ -63,7 +63,7 @@ def test_file_sets_all_keys(tmp_path: Path) -> None:
         Address("0.0.0.0", 2182), Path("clients.pem"), Path("server.pem"), Path("server.key")
     )
     replica = settings.replica_config(incarnation=3, directory_id=77, sasl_users={})
-    assert replica.client_address == "db2.example:2181"
+    assert (replica.client_address, replica.publishes_client_address) == ("db2.example:2181", True)
     assert replica.peer_address == "db2.example:2281"
     assert replica.raft.infos == (
         MemberInfo(MemberId(1), "db1.example:2281"),
@@ -117,6 +117,7 @@ def test_default_is_a_cluster_of_one() -> None:
         ("id = 4\npeer='b:1'\njoin = 'a:1'\n[members]\n1 = 'a:1'", "join = 'a:1': [members] is also set; "),
         ("peer='b:1'\njoin = 'a'", "join = 'a': expected HOST:PORT"),
         ("peer='b:1'\njoin = 'a:0'", "join = 'a:0': other programs connect to this address; give its port"),
+        ("[member_clients]\n1 = 'a:1'", "give an address for each member"),
         ("advertise_client = 'a:0'", "advertise_client = 'a:0': other programs connect to this address"),
         ("peer='a:1'\n[members]\n1 = 'a:1'\n2 = 'b'", "members = 'b': expected HOST:PORT"),
         ("[members]\n1 = 'a:0'", "members = 'a:0': expected HOST:PORT with a port from 1"),

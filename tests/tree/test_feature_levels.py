@@ -133,7 +133,7 @@ def test_unknown_fields_of_command_are_ignored() -> None:
     here.do(struct.pack("<BI", kind, length + 3) + whole[5:] + b"new")
 
     assert here.machine.feature_levels.announced == {TWO: 2}
-    assert here.machine.members.announced[TWO] == ("b:1", "b:2", 7)
+    assert here.machine.members.announced[TWO] == ("b:1", "b:2", 7, False)
 
 
 def test_level_of_removed_member_is_forgotten() -> None:

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from coord.raft.configuration import Configuration, encode_configuration
 from coord.raft.types import EntryBatch, Index, MemberId, Term
 from coord.tree import commands
 from coord.tree.commands import UnreadableLog
@@ -205,51 +206,59 @@ def test_root_of_an_existing_cluster_is_not_closed() -> None:
     assert world.znode("/").acl == ((31, "world", "anyone"),)
 
 
+def with_two_members() -> World:
+    world = World()
+    configuration = Configuration((MemberId(1), MemberId(2)))
+    batch = EntryBatch(Index(world.machine.applied_index + 1), 1, Term(1), encode_configuration(configuration), True)
+    world.machine.apply(batch, ONE, lambda zxid, outcome: None)
+    return world
+
+
 def test_announcements_define_configuration_znode() -> None:
     """The text has a line for each member, then the version in hexadecimal without a newline. version and aversion are
     -1."""
-    world = World()
-    world.apply()  # so that the version differs from the first index
+    world = with_two_members()
 
-    world.do(commands.announce(2, "b.example:2182", "b.example:7002"))
-    world.do(commands.announce(1, "[fd00::1]:2181"))
+    world.do(commands.announce(2, "b.example:2182", "b.example:7002", is_published=True))
+    world.do(commands.announce(1, "[fd00::1]:2181", is_published=True))
 
     assert world.znode("/zookeeper/config").data == (
         b"server.1=[fd00::1]:2:1:participant;[fd00::1]:2181\n"
         b"server.2=b.example:7002:1:participant;b.example:2182\n"
-        b"version=3"
+        b"version=1"
     )
     stat = world.stat("/zookeeper/config")
     assert (stat.version, stat.aversion, stat.czxid, stat.mzxid) == (-1, -1, 0, 3)
     assert stat.mtime == world.wall_ms
     assert world.machine.members.announced == {
-        1: Addresses("[fd00::1]:2181"),
-        2: Addresses("b.example:2182", "b.example:7002"),
+        1: Addresses("[fd00::1]:2181", is_published=True),
+        2: Addresses("b.example:2182", "b.example:7002", is_published=True),
     }
 
 
 def test_configuration_watch_fires_only_on_changes() -> None:
     """Servers announce themselves at every start, also without a change."""
-    world = World()
-    world.do(commands.announce(1, "a:1"))
+    world = with_two_members()
+    world.do(commands.announce(1, "a:1", "a:5"))
     world.watches.add_persistent(7, "/zookeeper/config")
     before = world.stat("/zookeeper/config")
 
-    world.do(commands.announce(1, "a:1"))
+    world.do(commands.announce(1, "a:1", "a:5"))
+    world.do(commands.announce(1, "a:2", "a:5"))  # the client address is not published
     assert world.take_events() == []
     assert world.stat("/zookeeper/config") == before
 
-    world.do(commands.announce(1, "a:2"))
+    world.do(commands.announce(1, "a:2", "a:6"))
     assert world.take_events() == [(7, EventType.DATA_CHANGED, "/zookeeper/config")]
 
 
 def test_cached_configuration_is_replaced() -> None:
-    world = World()
+    world = with_two_members()
     world.znode("/zookeeper/config").get_data_body()
 
-    world.do(commands.announce(1, "a:1"))
+    world.do(commands.announce(1, "a:1", "a:5"))
 
-    assert b"a:1" in world.znode("/zookeeper/config").get_data_body()
+    assert b"a:5" in world.znode("/zookeeper/config").get_data_body()
 
 
 def test_digest_excludes_watches() -> None:

@@ -43,7 +43,9 @@ FLAGS: Final = {
     "peer_tls.cert FILE": "This member's certificate in PEM.",
     "peer_tls.key FILE": "Private key of --peer-tls-cert.",
     "peer_auth_required": "Refuse members that lack the configured secret or certificate.  [default: yes]",
-    "advertise_client HOST:PORT": "Address that clients are told, if it differs from --client.",
+    "advertise_client HOST:PORT": "Publish this address in /zookeeper/config; Curator then uses it instead of its "
+    "connection string.  [default: none]",
+    "member_clients 1=HOST:PORT,…": "Publish these addresses for all --members, as with --advertise-client.",
     "super_digest_file FILE": "File with NAME:BASE64, the digest of NAME:PASSWORD, which bypasses all ACLs. Or set "
     "COORD_SUPER_DIGEST.",
     "closed_root": "In a new cluster, only operators may change the root and the system znodes.  [default: no]",

@@ -140,7 +140,13 @@ class ControlRequests:
         """Reply to a closeSession, after the replies to all earlier requests. `ReplyQueue` then closes the
         connection."""
         connection, gates = slot.connection, self._output.gates
-        if connection.phase is OPEN:
+        if outcome is not None:  # the session has expired, or has moved to another connection
+            self._connections.close(connection)
+        elif connection.phase is OPEN:
+            # The session has lived until now. No keep-alive can confirm that any more, so the output that waits for
+            # one, such as the reply to a ping just before this request, is released here.
+            connection.liveness.covered_at = self._clock.now
+            self._output.release(connection)
             # Otherwise `Connections.close_departed` would close the connection while a reply may still wait.
             self._connections.by_session.pop(connection.caller.session, None)
             gates.close(connection, gates.keeper.gate_for_write(zxid))  # the command has deleted ephemeral znodes

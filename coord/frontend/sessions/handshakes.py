@@ -104,13 +104,20 @@ class Handshakes:
         assert connection.phase is Phase.ATTACHING, "a connection gets a session only after its handshake is decoded"
         if request.read_only:
             self._connections.accepting_read_only[connection.id] = Arrival(connection, request)
-        if self._connections.has_leader:
+        if self._can_attach():
             self._attach_with_leader(connection, request)
         else:
             self._connections.without_leader[connection.id] = Arrival(connection, request)
 
-    def on_leader_known(self) -> None:
-        """Continue the handshakes that have waited for a leader."""
+    def _can_attach(self) -> bool:
+        """Return whether a leader is known, and the log has a configuration. The first client of a new cluster must
+        find /zookeeper/config complete."""
+        return self._connections.has_leader and self._machine.members.membership.index > 0
+
+    def continue_waiting(self) -> None:
+        """Continue the handshakes that have waited for a leader or for the first configuration, if both are known."""
+        if not self._can_attach():
+            return
         arrivals = list(self._connections.without_leader.values())
         self._connections.without_leader.clear()
         for connection, request in arrivals:

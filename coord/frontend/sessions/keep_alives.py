@@ -109,6 +109,8 @@ class KeepAlives:
                 self._output.release(connection)
                 if pings:
                     self.answer_pings(connection, pings)
+                if connection.pauses:
+                    self._connections.close_if_finished(connection)
 
     def answer_pings(self, connection: Connection, count: int) -> None:
         """Reply to pings. The replies pass closed gates, so that a client whose output waits stays connected."""

@@ -23,6 +23,9 @@ superuserSecret: ""
 # creates a subtree for each application. It has no effect on an existing cluster.
 closedRoot: false
 
+# Whether /zookeeper/config lists the names of the pods. Curator then connects to these names instead of the Service.
+publishClientAddresses: false
+
 # Only members reach the peer port. The two lists have the form of `from` in a NetworkPolicy. The default allows the
 # pods of this namespace, and an empty list allows none.
 networkPolicy:

@@ -11,6 +11,10 @@ A new member that makes no progress for `member_change_timeout` is given up, and
 address therefore costs only that time. The requested change is in the log, so the next leader continues it.
 A `ChangeGuard` can delay the last step, or have the change given up, if a leaving member has data that the log lacks.
 
+ZooKeeper's `reconfig` may add a server that has not started yet, if a majority of the new voters is running. The change
+then completes without step 2, but the absent server stays a learner (`MemberInfo.awaits_vote`). It gets its vote when
+it has caught up. With a vote from the start, it would count for the quorum like a failed member.
+
 The leader also writes the data directory ids that members announce into the configuration. A member knows the
 configuration as soon as it has read its log, so it can detect a peer that comes back with another directory and has
 lost its data.
@@ -25,6 +29,7 @@ from coord.config import ReplicaConfig
 from coord.raft import Configuration, MemberId, MemberInfo, Raft
 from coord.raft.leader import Leader
 from coord.raft.progress import Progress
+from coord.raft.quorum import is_majority
 from coord.replica.snapshots.writer import SnapshotWriter
 from coord.tree import commands
 from coord.tree.configuration import NOTHING_ANNOUNCED
@@ -85,10 +90,13 @@ class MembershipChanges:
         self._raft = raft
         self._machine = machine
         self._snapshots = snapshots
-        self._next_step_at = float("-inf")
+        # The first configuration of a new cluster waits for the announcements of the running members.
+        self._next_step_at = float("-inf") if raft.log.memberships[-1].index else raft.now + self._pause
         self._newcomers: dict[MemberId, _Newcomer] = {}
         self._change_index = 0
         """Log index of the change that `_newcomers` belong to."""
+        self._change_since = 0.0
+        """Time at which this leader began to work on that change."""
         self._given_up = 0
         """Log index of the newest change that was given up."""
         self._leadership_transfers = 0
@@ -111,19 +119,47 @@ class MembershipChanges:
         desired = members.desired
         if desired is not None:
             return self._advance(desired, newest.configuration, now, guard)
-        self._newcomers = {}
         present = newest.configuration
         kept = replace(present, infos=_infos((), present, present.members, members))
         if kept != present or (not newest.index and members.announced):
             raft.change_members(kept, now)
+        else:
+            self._give_awaited_vote(present, now)
         return None
+
+    def _give_awaited_vote(self, present: Configuration, now: float) -> None:
+        """Make a learner a voter if a `reconfig` has asked for that, and the learner has caught up."""
+        awaiting = [info.member for info in present.infos if info.awaits_vote]
+        self._newcomers = {member: one for member, one in self._newcomers.items() if member in awaiting}
+        for member in awaiting:
+            voters = tuple(sorted({*present.voters, member}))
+            if self._are_ready([member], now) and self._is_running(member) and self._has_quorum(voters):
+                learners = tuple(learner for learner in present.learners if learner != member)
+                infos = [replace(info, awaits_vote=False) if info.member == member else info for info in present.infos]
+                self._raft.change_members(Configuration(voters, learners=learners, infos=tuple(infos)), now)
+                return
+
+    def _is_running(self, member: MemberId) -> bool:
+        """Return whether the member is this leader, or has answered it within the last election timeout."""
+        raft = self._raft
+        assert isinstance(raft.role, Leader)
+        if member == raft.member:
+            return True
+        peer = raft.role.progress[member]
+        return bool(peer.acked_round) and peer.is_reachable and raft.now - peer.contact < raft.config.election_timeout
+
+    def _has_quorum(self, voters: tuple[MemberId, ...]) -> bool:
+        """Return whether these voters could commit an entry now."""
+        role = self._raft.role
+        assert isinstance(role, Leader)
+        return is_majority(voters, set(filter(self._is_running, voters))) and role.can_decide(voters)
 
     def _advance(self, desired: Desired, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the next step towards the requested members. Return the command that gives up the change, or None."""
         assert not present.is_joint, "a step begins only after the previous step is committed"
         assert desired.index >= self._change_index, "changes are made one after another"
         if desired.index != self._change_index:
-            self._change_index = desired.index
+            self._change_index, self._change_since = desired.index, now
             self._newcomers = {}
             self._leadership_transfers = 0
         if desired.needs_hand_over:
@@ -144,11 +180,37 @@ class MembershipChanges:
                 raft.change_members(prepared, now)
                 return None
             if not self._are_ready(newcomers, now):
-                return self._give_up_on_newcomers(desired, now)
+                absent = self._absent(desired, newcomers, now)
+                if not absent:
+                    return self._give_up_on_newcomers(desired, now)
+                desired = desired.without_votes_for(absent)
+        return self._complete(desired, present, now, guard)
+
+    def _absent(self, desired: Desired, newcomers: list[MemberId], now: float) -> list[MemberId]:
+        """Return the new members that have not started, if a `reconfig` may complete without them now."""
+        if not desired.is_reconfig or not self._has_waited(now) or self._given_up == desired.index:
+            return []
+        running = list(filter(self._is_running, newcomers))
+        if not self._are_ready(running, now) or not self._has_quorum(desired.voters):
+            return []
+        return [member for member in newcomers if member not in running]
+
+    def _has_waited(self, now: float) -> bool:
+        """Return whether each running member has had the time to answer since the change began."""
+        return now - self._change_since >= self._raft.config.election_timeout
+
+    def _complete(self, desired: Desired, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
+        """Take the last step of a change. Return the command that gives up the change, or None."""
+        raft, members = self._raft, self._machine.members
         infos = _infos(desired.infos, present, (*desired.voters, *desired.learners), members)
         final = Configuration(desired.voters, learners=desired.learners, infos=infos)
-        if final == present:
+        if final == present and not desired.is_reconfig:
             return None  # the change is marked as done when the configuration is applied
+        if desired.is_reconfig and not self._has_quorum(final.voters):
+            if self._given_up == desired.index or not self._has_waited(now):
+                return None
+            self._given_up = desired.index
+            return commands.give_up_change(desired.index, "no majority of the new voters is running: start them first")
         role = raft.role
         assert isinstance(role, Leader)
         if final.voters != present.voters and not role.can_decide(final.voters):

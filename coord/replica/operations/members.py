@@ -19,6 +19,7 @@ from coord.replica.operations.reconfig import change_of
 from coord.replica.subsystem import Subsystem
 from coord.tree import commands
 from coord.tree.commands import CommandKind
+from coord.tree.configuration import requested_text
 from coord.tree.members import Joining, MembersChange, encode_change
 from coord.tree.outcomes import Outcome, Refusal
 from coord.tree.tree import CONFIG_PATH
@@ -35,7 +36,6 @@ class MemberRequests(Subsystem):
         self._is_reconfig_on = core.config.reconfig
         self._raft = core.raft
         self._machine = core.machine
-        self._command_queue = core.command_queue
         self._waiting: list[Reply] = []
         """Replies to the `reconfig` requests whose change is in progress."""
         self.handlers: Mapping[int, Handler] = {
@@ -88,19 +88,10 @@ class MemberRequests(Subsystem):
             # ZooKeeper checks the version first, and one of kazoo's tests relies on that.
             is_old = change.version not in (ANY_VERSION, self._machine.members.membership.index)
             raise RequestRefused(Code.BAD_VERSION if is_old else Code.NO_AUTH)
-        reply.propose(_command_of(change, request.caller), partial(self._on_reconfig, change, request.caller, reply))
+        reply.propose(_command_of(change, request.caller), partial(self._on_reconfig, reply))
 
-    def _on_reconfig(self, change: MembersChange, caller: Caller, reply: Reply, zxid: int, outcome: Outcome) -> None:
+    def _on_reconfig(self, reply: Reply, zxid: int, outcome: Outcome) -> None:
         """Handle the outcome of the command that has requested a change."""
-        members = self._machine.members.membership.configuration.members
-        leaving = tuple(member for member in change.leaving if member in members)
-        if isinstance(outcome, Refusal) and outcome.code == Code.BAD_ARGUMENTS and leaving != change.leaving:
-            # ZooKeeper accepts the removal of a server that is no longer a member, so that scripts can be repeated.
-            rest = replace(change, leaving=leaving)
-            if leaving or change.joining:
-                self._command_queue.add(_command_of(rest, caller), partial(self._on_reconfig, rest, caller, reply))
-                return
-            outcome = None
         if outcome is None:
             self._waiting.append(reply)
             self.on_progress()
@@ -110,14 +101,15 @@ class MemberRequests(Subsystem):
 
     def on_progress(self) -> None:
         """Answer the `reconfig` requests whose change is done or given up."""
-        if self._waiting and self._machine.members.desired is None:
+        members = self._machine.members
+        if self._waiting and members.desired is None:
             waiting, self._waiting = self._waiting, []
             for reply in waiting:
-                if self._machine.members.failure:
+                if members.failure:
                     reply.fail(Code.NEW_CONFIG_NO_QUORUM)
                 else:
-                    znode = self._machine.znodes[CONFIG_PATH]
-                    reply.succeed(GetDataResponse(znode.data, znode.stat()).encode())
+                    text = requested_text(members.membership, members.announced)
+                    reply.succeed(GetDataResponse(text, self._machine.znodes[CONFIG_PATH].stat()).encode())
 
     def _with_hand_over(self, change: MembersChange) -> MembersChange:
         """Make a change wait until the leaving members have handed over their data, if all members support that."""

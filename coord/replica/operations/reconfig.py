@@ -9,62 +9,68 @@ default, or `observer`), and its address for clients (a port alone means 0.0.0.0
 import re
 
 from coord.frontend.request import RequestRefused
+from coord.raft.configuration import MAX_MEMBER_ID
 from coord.raft.types import MemberId
 from coord.tree.members import Joining, MembersChange
+from coord_protocol.address import MAX_PORT
 from coord_protocol.errors import Code
 from coord_protocol.requests import ReconfigRequest
 
+_HOST = r"(?:\[[^\]\s]+\]|[^:;\[\]\s]+)"
 _SERVER = re.compile(
-    r"server\.(?P<member>[1-9][0-9]{0,8})=(?P<host>\[[^\]]+\]|[^:;\[\]]+):(?P<peer>[0-9]{1,5}):(?P<election>[0-9]{1,5})"
-    r"(?::(?P<part>participant|observer))?(?:;(?P<client>(?:(?:\[[^\]]+\]|[^:;\[\]]+):)?[0-9]{1,5}))?"
+    rf"(?:server\.)?(?P<member>[0-9]{{1,19}})\s*=\s*(?P<host>{_HOST}):(?P<peer>[0-9]{{1,5}}):(?P<election>[0-9]{{1,5}})"
+    rf"(?::(?P<part>participant|observer)?)?(?:;(?:(?:(?P<client_host>{_HOST}):)?(?P<client>[0-9]{{1,5}}))?)?",
+    re.IGNORECASE,
 )
 
-_is_member = re.compile(r"[0-9]{1,10}").fullmatch
+_is_number = re.compile(r"[-+]?[0-9]{1,19}").fullmatch
+_is_skipped = re.compile(r"$|[#!]|version\s*=").match
 
 
 def change_of(request: ReconfigRequest) -> MembersChange:
-    """Parse a `reconfig` request. Raises `RequestRefused` with BadArguments."""
-    joining, leaving, whole = request.joining or "", request.leaving or "", request.new_members or ""
-    if whole and (joining or leaving):
-        raise _refusal("give either a complete new list of servers, or servers that join and leave")
-    if not (whole or joining or leaving):
-        raise _refusal("no server joins or leaves")
-    return MembersChange(
-        tuple(_joining(text) for text in _items(whole or joining)),
-        tuple(_leaving(text) for text in _items(leaving)),
-        request.config_id,
-        bool(whole),
-    )
+    """Parse a `reconfig` request. Raises `RequestRefused` with BadArguments.
+
+    The rules are those of ZooKeeper's `PrepRequestProcessor`: a complete list overrides the other two lists, servers
+    leave before servers join, and the last line of a server counts. A change may be empty.
+    """
+    whole = request.new_members or ""
+    joining = {one.member: one for one in map(_joining, _items(whole or request.joining or ""))}
+    numbers = dict.fromkeys(map(_leaving, _items("" if whole else request.leaving or "")))
+    leaving = [MemberId(number) for number in numbers if 0 < number <= MAX_MEMBER_ID and number not in joining]
+    return MembersChange(tuple(joining.values()), tuple(leaving), request.config_id, bool(whole), is_reconfig=True)
 
 
 def _items(text: str) -> list[str]:
-    """Split a list at commas or, as in /zookeeper/config, at newlines. The line with the version is skipped.
+    """Split a list at commas or, as in /zookeeper/config, at newlines. Comments and the version are skipped.
 
     >>> _items("server.1=a:1:2, server.2=b:1:2\\nversion=1a")
     ['server.1=a:1:2', 'server.2=b:1:2']
     """
-    items = [item.strip() for item in re.split(r"[,\n]", text)]
-    return [item for item in items if item and not item.startswith("version=")]
+    items = [item.strip() for item in re.split(r"[,\n]", text.replace("\\:", ":"))]  # Java's Properties escape colons
+    return [item for item in items if not _is_skipped(item)]
 
 
 def _joining(text: str) -> Joining:
     found = _SERVER.fullmatch(text)
-    if found is None or any(int(found[port]) > 65535 for port in ("peer", "election")):
+    if found is None or any(int(found[port] or 0) > MAX_PORT for port in ("peer", "election", "client")):
         raise _refusal(f"{text[:100]!r} is not server.ID=HOST:PORT:PORT[:participant|observer][;[HOST:]PORT]")
-    client = found["client"] or ""
+    if not 0 < int(found["member"]) <= MAX_MEMBER_ID:
+        raise _refusal(f"{text[:100]!r}: give the server an id from 1 to {MAX_MEMBER_ID}")
+    if int(found["peer"]) == int(found["election"]):  # ZooKeeper's parser, which Curator uses, would refuse the znode
+        raise _refusal(f"{text[:100]!r}: give the server two different ports")
     return Joining(
         MemberId(int(found["member"])),
         f"{found['host']}:{found['peer']}",
-        found["part"] == "observer",
-        f"0.0.0.0:{client}" if client.isdecimal() else client,
+        (found["part"] or "").lower() == "observer",
+        f"{found['client_host'] or '0.0.0.0'}:{found['client']}" if found["client"] else "",
         found["election"],
     )
 
 
-def _leaving(text: str) -> MemberId:
-    if not _is_member(text):
+def _leaving(text: str) -> int:
+    if not _is_number(text):
         raise _refusal(f"{text[:100]!r} leaves: the number of a member was expected")
-    return MemberId(int(text))
+    return int(text)
 
 
 def _refusal(text: str) -> RequestRefused:

@@ -38,8 +38,8 @@ def parse_setting(key: str, text: str) -> Any:
     (True, ['stat', 'mntr'])
     """
     kind = _TYPES[key]
-    if key == "members":
-        return parse_members(text)
+    if key in ("members", "member_clients"):
+        return parse_members(text, key)
     if kind == Sequence[str]:
         return [item.strip() for item in text.split(",")]
     try:

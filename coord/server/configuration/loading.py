@@ -19,8 +19,8 @@ from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
 
 
-def parse_members(text: str) -> dict[str, str]:
-    """Parse the command line form of [members].
+def parse_members(text: str, key: str = "members") -> dict[str, str]:
+    """Parse the command line form of [members], or of another table of addresses with the name `key`.
 
     >>> parse_members("1=a:2281,2=b:2281")
     {'1': 'a:2281', '2': 'b:2281'}
@@ -29,9 +29,9 @@ def parse_members(text: str) -> dict[str, str]:
     for item in text.split(","):
         member, equals, address = item.strip().partition("=")
         if not equals:
-            raise ConfigError(f"members = {text!r}: expected ID=HOST:PEERPORT,… and found {item!r}")
+            raise ConfigError(f"{key} = {text!r}: expected ID=HOST:PORT,… and found {item!r}")
         if member in members:
-            raise ConfigError(f"members = {text!r}: member {member} is listed twice")
+            raise ConfigError(f"{key} = {text!r}: member {member} is listed twice")
         members[member] = address
     return members
 

@@ -214,7 +214,12 @@ class Settings:
     """Whether a member with a secret or certificates refuses links to members that have neither. Set it to False only
     while credentials are introduced, one member at a time."""
     advertise_client: Address | None = None
-    """Client address that is published in the cluster's configuration, if it differs from `client`."""
+    """Address that this member publishes in /zookeeper/config, which Curator then uses instead of its connection
+    string. A wildcard stands for the host of the member's peer address. By default the member's own address in
+    `member_clients`; without either, the member publishes no address."""
+    member_clients: Mapping[int, Address] = field(default_factory=dict)
+    """Addresses to publish for all `members`, like the `;` part of ZooKeeper's server lines. With this table, the
+    znode of a new cluster is complete although some members have not started yet."""
     super_digest: str = ""
     """`NAME:BASE64`, the digest of `NAME:PASSWORD`: clients with that password pass every ACL and are operators."""
     super_digest_file: Path | None = None
@@ -272,9 +277,13 @@ class Settings:
 
     @property
     def infos(self) -> tuple[MemberInfo, ...]:
-        """Initial voters with their peer addresses."""
+        """Initial voters with their addresses."""
         addresses = {MemberId(member): str(address) for member, address in self.members.items()}
-        return tuple(MemberInfo(member, addresses.get(member, self.peer_address)) for member in self.voters)
+        clients = {MemberId(member): str(address) for member, address in self.member_clients.items()}
+        return tuple(
+            MemberInfo(member, addresses.get(member, self.peer_address), client=clients.get(member, ""))
+            for member in self.voters
+        )
 
     @property
     def listens_to_members(self) -> Address | None:
@@ -289,10 +298,9 @@ class Settings:
         return "" if address is None or address.host in WILDCARDS else str(address)
 
     @property
-    def client_address(self) -> Address:
-        """Address that is published to clients. The operator should set `advertise_client` if `client` is a
-        wildcard."""
-        return self.advertise_client or self.client
+    def published_client(self) -> Address | None:
+        """Address that this member publishes in /zookeeper/config, or None."""
+        return self.advertise_client or self.member_clients.get(self.id)
 
     def replica_config(
         self,
@@ -318,7 +326,8 @@ class Settings:
                 lease_reads=self.timing.lease_reads,
                 max_clock_drift=self.timing.max_clock_drift,
             ),
-            client_address=str(self.client_address),
+            client_address=str(self.published_client or self.client),
+            publishes_client_address=self.published_client is not None,
             peer_address=self.peer_address,
             operator_socket=operator_socket,
             directory_id=directory_id,
@@ -346,6 +355,17 @@ class Settings:
         )
 
 
+def _check_published_addresses(settings: Settings) -> None:
+    for key, address in (("join", settings.join), ("advertise_client", settings.advertise_client)):
+        if address is not None and address.port == 0:
+            raise ConfigError(f"{key} = {str(address)!r}: other programs connect to this address; give its port, not 0")
+    if settings.member_clients and settings.member_clients.keys() != settings.members.keys():
+        raise ConfigError(
+            f"member_clients: lists the members {sorted(settings.member_clients)}, but [members] lists"
+            f" {sorted(settings.members)}; give an address for each member, or remove the table"
+        )
+
+
 def check(settings: Settings) -> None:
     """Raise `ConfigError` if the settings are invalid or contradict each other."""
     if not __debug__:
@@ -358,9 +378,7 @@ def check(settings: Settings) -> None:
         )
     if settings.join is not None and settings.peer is None:
         raise ConfigError("peer is missing: a member that joins a cluster needs HOST:PORT to listen for the others")
-    for key, address in (("join", settings.join), ("advertise_client", settings.advertise_client)):
-        if address is not None and address.port == 0:
-            raise ConfigError(f"{key} = {str(address)!r}: other programs connect to this address; give its port, not 0")
+    _check_published_addresses(settings)
     if members and settings.id not in members:
         listed = ", ".join(str(member) for member in sorted(members))
         raise ConfigError(f"id = {settings.id}: not among the members listed ({listed}); give its number in [members]")

@@ -9,7 +9,7 @@ from coord.cli.servers.doctor.certificates import check_certificates
 from coord.cli.servers.doctor.findings import Finding, bad, ok, warn
 from coord.platform.descriptors import RESERVED, max_file_descriptors, room_for_clients
 from coord.server.configuration.loading import load_settings
-from coord.server.configuration.settings import WILDCARDS, ConfigError, Settings
+from coord.server.configuration.settings import ConfigError, Settings
 
 BUSY_STALL: Final = 0.3  # seconds for which a busy machine or a garbage collection can stop a healthy leader
 
@@ -75,13 +75,6 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
 
 
 def _check_addresses(settings: Settings) -> Iterator[Finding]:
-    advertised = settings.client_address
-    if advertised.host in WILDCARDS:
-        yield bad(
-            "addresses",
-            f"clients are told to connect to {advertised}, which is their own machine",
-            "set advertise_client to the address by which clients reach this server",
-        )
     members = {member: str(address) for member, address in settings.members.items()}
     twice = sorted({address for address in members.values() if list(members.values()).count(address) > 1})
     for address in twice:

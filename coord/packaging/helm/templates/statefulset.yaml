@@ -71,7 +71,9 @@ spec:
             - --client={{ .Values.listenAddress }}:2181
             - --peer={{ .Values.listenAddress }}:2888
             - --admin={{ .Values.listenAddress }}:8080
+            {{- if .Values.publishClientAddresses }}
             - --advertise-client=$(POD_NAME).{{ $domain }}:2181
+            {{- end }}
             - --max-state-bytes={{ mul .Values.limits.stateMiB 1048576 }}
             - --max-watch-bytes={{ mul .Values.limits.watchesMiB 1048576 }}
             - --watch-history-bytes={{ mul .Values.limits.watchHistoryMiB 1048576 }}

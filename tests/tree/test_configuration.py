@@ -1,0 +1,54 @@
+"""/zookeeper/config sends clients only to addresses that the operator has chosen."""
+
+import pytest
+
+from coord.raft.configuration import Configuration, MemberInfo, Membership
+from coord.raft.types import Index, MemberId
+from coord.tree.configuration import Addresses, configuration_text
+
+A, B = MemberId(1), MemberId(2)
+
+
+def lines(infos: list[MemberInfo], announced: dict[MemberId, Addresses]) -> list[str]:
+    """Return the lines of the members. All of them are voters."""
+    configuration = Configuration(tuple(info.member for info in infos), infos=tuple(infos))
+    return configuration_text(Membership(Index(9), configuration), announced).decode().splitlines()[:-1]
+
+
+@pytest.mark.parametrize(("peer", "is_published"), [("", False), ("", True), ("a:2281", False)])
+def test_znode_of_a_single_server_is_empty(peer: str, is_published: bool) -> None:
+    membership = Membership(Index(9), Configuration((A,), infos=(MemberInfo(A, peer),)))
+
+    assert configuration_text(membership, {A: Addresses("a:2181", peer, 1, is_published)}) == b""
+
+
+def test_client_addresses_appear_only_if_all_voters_have_one() -> None:
+    infos = [MemberInfo(A, "a:2281"), MemberInfo(B, "b:2281")]
+    first, second = Addresses("a:2181", is_published=True), Addresses("b:2181", is_published=True)
+
+    assert ";" not in "".join(lines(infos, {A: first}))
+    assert ";" not in "".join(lines(infos, {A: first, B: Addresses("b:2181")}))
+    assert [line.partition(";")[2] for line in lines(infos, {A: first, B: second})] == ["a:2181", "b:2181"]
+
+
+def test_initial_client_address_counts_until_the_member_announces_its_own_settings() -> None:
+    infos = [MemberInfo(A, "a:2281", client="a:2181"), MemberInfo(B, "b:2281", client="b:2181")]
+
+    assert [line.partition(";")[2] for line in lines(infos, {})] == ["a:2181", "b:2181"]
+    assert ";" not in "".join(lines(infos, {B: Addresses("b:2181")}))
+
+
+@pytest.mark.parametrize("wildcard", ["0.0.0.0", "0", "[::]", "[0:0:0:0:0:0:0:0]", "[::0]", "[::ffff:0.0.0.0]"])
+def test_znode_has_no_wildcard(wildcard: str) -> None:
+    anywhere = Addresses(f"{wildcard}:2181", is_published=True)
+    named = [MemberInfo(A, "a:2281"), MemberInfo(B, "[::1]:2281")]
+    unnamed = [MemberInfo(A, "a:2281"), MemberInfo(B, f"{wildcard}:2281")]
+
+    assert lines(named, {A: anywhere, B: anywhere}) == [
+        "server.1=a:2281:1:participant;a:2181",
+        "server.2=[::1]:2281:1:participant;[::1]:2181",
+    ]
+    assert lines(unnamed, {A: anywhere, B: anywhere}) == [
+        "server.1=a:2281:1:participant",
+        "server.2=localhost:2281:1:participant",
+    ]
