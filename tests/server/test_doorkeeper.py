@@ -1,5 +1,6 @@
 """Connections that the main loop does not accept are closed, so that their clients try another server."""
 
+import select
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,8 +10,9 @@ import pytest
 import trio
 
 from coord.local.ports import LOOPBACK, free_ports
+from coord.platform.poll import is_readable
 from coord.server.configuration.settings import Settings
-from coord.server.network.doorkeeper import Doorkeeper
+from coord.server.network.doorkeeper import PATIENT_CHECKS, Doorkeeper
 from coord.server.server import serve
 from coord.storage.files import RealFiles
 from coord_client import connect
@@ -25,47 +27,54 @@ def listener() -> Iterator[socket.socket]:
         yield listening
 
 
-def assert_is_turned_away(address: tuple[str, int]) -> None:
-    with socket.create_connection(address, TEST_TIMEOUT) as client:
+def checks_until_closed(doorkeeper: Doorkeeper, listener: socket.socket) -> int:
+    """Connect, and return the number of checks after which the connection is closed."""
+    with socket.create_connection(listener.getsockname(), TEST_TIMEOUT) as client:
+        assert select.select([listener], [], [], TEST_TIMEOUT)[0]
+        count = 0
+        while is_readable(listener):
+            assert count < 100, "the connection still waits"
+            doorkeeper.check()
+            count += 1
         assert client.recv(1) == b""
+    return count
 
 
 def test_connections_are_closed_until_the_main_loop_accepts_again(listener: socket.socket) -> None:
-    with Doorkeeper([listener], interval=0.02) as doorkeeper:
-        assert_is_turned_away(listener.getsockname())
-        assert_is_turned_away(listener.getsockname())
+    doorkeeper = Doorkeeper([listener])
+    for _ in range(10):
+        doorkeeper.check()  # a server without new clients is not overdue
 
-        doorkeeper.on_accepting()
-        with socket.create_connection(listener.getsockname(), 0.01) as client:
-            for _ in range(15):
-                doorkeeper.on_accepting()
-                with pytest.raises(TimeoutError):
-                    client.recv(1)
+    assert checks_until_closed(doorkeeper, listener) == PATIENT_CHECKS + 1
+    assert checks_until_closed(doorkeeper, listener) == 1
+    doorkeeper.on_accepting()
+    assert checks_until_closed(doorkeeper, listener) == PATIENT_CHECKS + 1
 
 
-def test_closed_listener_does_not_stop_the_doorkeeper(listener: socket.socket) -> None:
+def test_closed_listener_is_ignored(listener: socket.socket) -> None:
     closed = socket.create_server((LOOPBACK, 0))
     closed.close()
 
-    with Doorkeeper([closed, listener], interval=0.001):
-        assert_is_turned_away(listener.getsockname())
+    assert checks_until_closed(Doorkeeper([closed, listener]), listener) == PATIENT_CHECKS + 1
 
 
 @pytest.mark.ci
-def test_server_turns_clients_away_while_it_loads_its_data(tmp_path: Path) -> None:
+def test_server_turns_clients_away_while_it_loads_its_data(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     address = Address(LOOPBACK, free_ports(1)[0])
     has_waited = Event()
 
     class SlowFiles(RealFiles):
         def names(self) -> list[str]:
             if not has_waited.is_set():
-                assert_is_turned_away(address)
+                with socket.create_connection(address, TEST_TIMEOUT) as client:
+                    assert client.recv(1) == b""
                 has_waited.set()
             return super().names()
 
     async def use(served: Address) -> None:
         async with connect(str(served)) as client:
             assert await client.exists("/")
+        assert caplog.text.count("closing new connections") == 1
 
     trio.run(serve, Settings(data=tmp_path, client=address), use, SlowFiles(str(tmp_path)))
 

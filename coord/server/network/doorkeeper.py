@@ -35,10 +35,8 @@ instead of seconds, so that a pause of the whole process closes no connection.""
 class Doorkeeper:
     """Watches non-blocking listening sockets during a `with` block. The sockets may be closed meanwhile."""
 
-    def __init__(self, listeners: Sequence[socket.socket], interval: float = CHECK_INTERVAL) -> None:
-        """`interval`: seconds between two checks."""
+    def __init__(self, listeners: Sequence[socket.socket]) -> None:
         self._listeners = listeners
-        self._interval = interval
         self._checks = 0
         """Number of checks that have found waiting connections since the main loop last accepted any."""
         self._is_over = Event()
@@ -56,17 +54,21 @@ class Doorkeeper:
         """Record that the main loop accepts connections."""
         self._checks = 0
 
+    def check(self) -> None:
+        """Close the waiting connections if the main loop is overdue. The thread calls this at each interval."""
+        waiting = [listener for listener in self._listeners if is_readable(listener)]
+        if not waiting:
+            return
+        self._checks += 1
+        if self._checks > PATIENT_CHECKS:
+            for listener in waiting:
+                _close_waiting(listener)
+        if self._checks == PATIENT_CHECKS + 1:
+            log.warning("closing new connections: this member is starting, or waits for its disk or for a quorum")
+
     def _watch(self) -> None:
-        while not self._is_over.wait(self._interval):
-            waiting = [listener for listener in self._listeners if is_readable(listener)]
-            if not waiting:
-                continue
-            self._checks += 1
-            if self._checks > PATIENT_CHECKS:
-                for listener in waiting:
-                    _close_waiting(listener)
-            if self._checks == PATIENT_CHECKS + 1:
-                log.warning("closing new connections: this member is starting, or waits for its disk or for a quorum")
+        while not self._is_over.wait(CHECK_INTERVAL):
+            self.check()
 
 
 def _close_waiting(listener: socket.socket) -> None:
