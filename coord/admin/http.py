@@ -15,7 +15,6 @@ AdminServer, this server is off by default, because port 8080 is often used by o
 """
 
 import base64
-import hmac
 import logging
 from collections import Counter
 from collections.abc import Iterable
@@ -27,7 +26,7 @@ import trio
 from coord.admin.commands import Commands, word_of
 from coord.admin.metrics import CONTENT_TYPE, exposition
 from coord.admin.statistics import StatisticsSource
-from coord.tree.acl import digest_of
+from coord.tree.acl import is_digest_of
 
 log = logging.getLogger("coord.server")
 
@@ -72,7 +71,7 @@ class HttpServer:
     def __init__(self, source: StatisticsSource, super_digest: str) -> None:
         """`super_digest` is the digest of the superuser's password. If it is "", only `OPEN_PATHS` are served."""
         self._source = source
-        self._super_digest = super_digest.encode()
+        self._super_digest = super_digest
         self._commands = Commands(source)
         self._connections: dict[trio.CancelScope, str] = {}
         """Address of each connection, oldest connection first."""
@@ -156,7 +155,7 @@ class HttpServer:
 
     def _is_operator(self, request: h11.Request) -> bool:
         credentials = _credentials_of(dict(request.headers).get(b"authorization", b""))
-        return hmac.compare_digest(digest_of(credentials).encode(), self._super_digest)
+        return is_digest_of(self._super_digest, credentials)
 
     def _answer(self, method: bytes, path: str) -> _Answer:
         if method not in {b"GET", b"HEAD"}:

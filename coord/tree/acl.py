@@ -14,6 +14,7 @@ the length of its input.
 
 import base64
 import hashlib
+import hmac
 import ipaddress
 import re
 from collections.abc import Iterable, Sequence
@@ -254,6 +255,17 @@ def digest_of(credentials: bytes) -> str:
     """
     name, colon, _ = credentials.partition(b":")
     return f"{name.decode(errors='replace') if colon else ''}:{_hash_of(credentials)}"
+
+
+def is_digest_of(digest: str, credentials: bytes) -> bool:
+    """Return whether a digest from the settings belongs to the credentials. It may have been made by ZooKeeper, whose
+    digest of credentials without a colon has a user name.
+
+    >>> [is_digest_of(f"{name}:qUqP5cyxm6YcTAhz05Hph5gvu9M=", b"test") for name in ("test", "super")]
+    [True, False]
+    """
+    name = credentials.partition(b":")[0]
+    return hmac.compare_digest(name + b":" + _hash_of(credentials).encode(), digest.encode())
 
 
 def without_passwords(acl: Iterable[tuple[int, str, str]]) -> Acl:

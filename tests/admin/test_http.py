@@ -90,6 +90,11 @@ async def test_command_needs_the_password_of_the_superuser(authorization: str, e
     assert (b"/four/e" if expected == 200 else b"curl --user super") in body
 
 
+async def test_superuser_may_have_credentials_without_a_colon() -> None:
+    async with serving(super_digest="secret:5en6G6MezRroT3XKqkdPOmY/BfQ=") as port:
+        assert (await get(port, "/commands/dump", authorization="digest secret"))[0] == 200
+
+
 @pytest.mark.parametrize("authorization", ["", "digest", "digest :"])
 async def test_server_without_a_super_digest_has_no_operator(authorization: str) -> None:
     async with serving(super_digest="") as port:

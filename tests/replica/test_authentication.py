@@ -243,6 +243,17 @@ def test_superuser_may_have_any_name() -> None:
     assert client.connection.caller.is_operator
 
 
+def test_superuser_may_have_credentials_without_a_colon() -> None:
+    """Curator's tests of `reconfig` use such credentials, with the digest that ZooKeeper makes of them."""
+    hashed = "5en6G6MezRroT3XKqkdPOmY/BfQ="
+    client = connected(World(super_digest=f"secret:{hashed}"))
+
+    client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"secret"), -4)
+
+    assert client.connection.caller.is_operator
+    assert ("digest", f":{hashed}") in client.connection.caller.identities
+
+
 @pytest.mark.parametrize(("superuser", "expected"), [("bob", Code.OK), ("björn", Code.NO_AUTH)])
 def test_sasl_superuser_passes_acls_and_is_an_operator(superuser: str, expected: Code) -> None:
     world = World(sasl_users=USERS, sasl_superusers=frozenset({superuser}))

@@ -21,7 +21,7 @@ from coord.frontend.inputs import NewKerberosExchange, TokenChecked
 from coord.frontend.reply import ReplyContext
 from coord.frontend.request import BODY
 from coord.tree import commands
-from coord.tree.acl import MAX_ID_LENGTH, SUPER, Identity, digest_of
+from coord.tree.acl import MAX_ID_LENGTH, SUPER, Identity, digest_of, is_digest_of
 from coord.tree.leases import MAX_IDENTITIES, MAX_SESSIONS_BYTES
 from coord.tree.machine import Outcome
 from coord_protocol import digest_md5
@@ -112,7 +112,7 @@ class Authentication:
         """Return the identities of `USER:PASSWORD`. The scheme `digest` accepts any name and password: it only proves
         that the client knows them."""
         digest, super_digest = digest_of(credentials), self._config.super_digest
-        if digest == super_digest:
+        if is_digest_of(super_digest, credentials):
             return [SUPER, ("digest", digest)]
         if super_digest and digest.partition(":")[0] == super_digest.partition(":")[0]:
             self._report(connection, "digest", "wrong password for the superuser")
