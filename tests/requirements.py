@@ -54,6 +54,7 @@ REQUIREMENTS: Final = {
     "openssl": Requirement("apt-get install openssl", ("openssl",)),
     "prometheus": Requirement("apt-get install prometheus", ("prometheus", "promtool")),
     "ps": Requirement("apt-get install procps", ("ps",)),
+    "rsync": Requirement("apt-get install rsync", ("rsync",)),
     "strace": Requirement("apt-get install strace", ("strace",)),
     "systemd": Requirement("apt-get install systemd", ("systemd-analyze",)),
     "tmux": Requirement("apt-get install tmux", ("tmux",)),

@@ -110,8 +110,8 @@ class _Validation:
         while paths:
             path = paths.pop()
             znode = self._znodes[path]
-            if znode.owner and path not in SYSTEM_PATHS:
-                continue  # an ephemeral znode is deleted with its session
+            if znode.owner and znode.owner not in self._machine.leases.imported and path not in SYSTEM_PATHS:
+                continue  # the znode is deleted with its owner before the new cluster starts
             if not is_valid_path(path):
                 self._drop_subtree(path, _INVALID_PATH, _COPY_ELSEWHERE)
                 continue

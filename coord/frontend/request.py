@@ -34,7 +34,7 @@ class Caller(msgspec.Struct, gc=False, array_like=True):
 
     session: int = 0
     """Id of the session; 0 before the handshake. A read-only server gives out negative ids, for placeholder sessions
-    that own nothing and are unknown to other servers."""
+    that own nothing and are unknown to other servers. The id of an imported session may be negative too."""
 
     epoch: int = 0
     """Zxid at which the session was created, or attached to this connection. The log refuses commands with an older
@@ -49,7 +49,7 @@ class Caller(msgspec.Struct, gc=False, array_like=True):
     @property
     def has_session(self) -> bool:
         """Whether the client has a session in the log. A client in read-only mode has none."""
-        return self.session > 0
+        return self.epoch != 0
 
 
 class Request(msgspec.Struct, frozen=True):

@@ -8,7 +8,7 @@ list of such names. coord/README.md says what is weaker without each feature.
     descriptors   number and limit of open files
     files         durable writes, reserved space, facts about file systems
     poll          epoll and eventfd
-    process       scheduling, memory, the parent's death, line editing
+    process       scheduling, memory, the parent's death, line editing, other processes
     sockets       socket options, and the users of Unix sockets
 
 The code tests for each feature separately, and never looks at `sys.platform`. A Python for Linux may lack a constant

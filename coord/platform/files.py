@@ -5,6 +5,7 @@ import errno
 import fcntl
 import logging
 import os
+import signal
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -99,6 +100,22 @@ def lock_holder(file: int) -> int | None:
             if fields[1] == "FLOCK" and fields[5].endswith(f":{os.fstat(file).st_ino}"):
                 return int(fields[4])
     return None
+
+
+def has_writer(path: Path) -> bool:
+    """Return whether any process has the file open for writing, also in another container; False if the kernel does not
+    tell. Linux tells only the file's owner and root: it refuses a read lease for such a file (fcntl(2))."""
+    set_lease, set_signal = getattr(fcntl, "F_SETLEASE", None), getattr(fcntl, "F_SETSIG", None)
+    # NFS refuses each lease for which its server has granted no delegation.
+    if set_lease is None or set_signal is None or (file_system_of(path) or "").startswith(("nfs", "cifs", "smb")):
+        return False
+    try:
+        with path.open("rb") as file:  # closing the file ends the lease
+            fcntl.fcntl(file, set_signal, signal.SIGURG)  # ignored; by default, a new writer would end this process
+            fcntl.fcntl(file, set_lease, fcntl.F_RDLCK)
+    except OSError as error:
+        return error.errno == errno.EAGAIN
+    return False
 
 
 def file_system_of(place: Path) -> str | None:

@@ -4,11 +4,12 @@ import ctypes
 import os
 import resource
 import signal
+from collections.abc import Iterator
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
-from typing import Final
+from typing import Final, NamedTuple
 
 _PR_SET_PDEATHSIG: Final = 1  # operations of prctl(2)
 _PR_SET_NAME: Final = 15
@@ -85,3 +86,24 @@ def load_readline() -> ModuleType | None:
         return import_module("readline")
     except ImportError:
         return None
+
+
+class Program(NamedTuple):
+    """A running process."""
+
+    pid: int
+    arguments: list[str]
+
+    def file(self, name: str) -> Path:
+        """Return a path to the file that the process knows by this name, also if the process runs in a container. For a
+        process of another user, the result is the name itself."""
+        view = Path(f"/proc/{self.pid}", "root" if name.startswith("/") else "cwd")
+        return view / name.lstrip("/") if os.access(view, os.X_OK) else Path(name)
+
+
+def running_programs() -> Iterator[Program]:
+    """Yield the processes that this process can see; none if the kernel does not tell."""
+    for directory in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # the process has ended
+            arguments = os.fsdecode((directory / "cmdline").read_bytes()).removesuffix("\0").split("\0")
+            yield Program(int(directory.name), arguments)

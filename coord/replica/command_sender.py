@@ -163,7 +163,7 @@ class CommandSender:
         """Begin to propose. The empty entry of this leader's term is applied, and so are all entries before it."""
         assert self.proposer is None, "leadership starts once in a term"
         proposer = self.proposer = Proposer(self._config, self._raft, self._machine, self._snapshots, self._clock.now)
-        if self._machine.cluster is None:
+        if self._machine.cluster is None or not self._machine.cluster.secret:
             cluster_id = int.from_bytes(self._entropy(8), "big") >> 1 | 1  # a positive int64
             secret = self._entropy(SECRET_BYTES)
             command = commands.init_cluster(cluster_id, secret, closed_root=self._config.closed_root)

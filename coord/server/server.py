@@ -39,6 +39,7 @@ from coord.replica.inputs import DataLost, DiskRoom, HandOver
 from coord.replica.restart import RestartNeeded, StateDiverged
 from coord.replica.stored_starts import StoredStarts
 from coord.server.configuration.settings import Limits, Settings
+from coord.server.configuration.stored import stored_peer_address
 from coord.server.driver import drive
 from coord.server.handshake_state import handshake_state_of
 from coord.server.logs.audit_log import AuditLog
@@ -48,7 +49,7 @@ from coord.server.monitor import Monitor
 from coord.server.network.clients import SingleProcess
 from coord.server.network.doorkeeper import Doorkeeper
 from coord.server.network.hub import SocketHub
-from coord.server.network.listeners import Listeners, SparingListener, address_of, listen
+from coord.server.network.listeners import Listeners, SparingListener, address_of, listen, with_members
 from coord.server.security.certificates import Certificates, Reloadable, load_certificates
 from coord.server.security.kerberos import check_keytab, kerberos_logins
 from coord.server.security.peer_credentials import credentials_of, warn_if_open
@@ -126,6 +127,12 @@ async def serve(
         while not is_over:
             disk = RealFiles(str(settings.data), waits_for_room=True) if files is None else files
             store = Store.open(disk, member, repairs=listeners.members is not None)
+            if listeners.members is None:
+                with contextlib.ExitStack() as on_error:
+                    on_error.callback(store.close)
+                    if (peer := stored_peer_address(store, member)) is not None:
+                        settings, listeners = replace(settings, peer=peer), with_members(listeners, peer, resources)
+                    on_error.pop_all()
             server = _Server(settings, listeners, store, users, certificates, credentials, directory, audit)
             try:
                 await server.run(until, hangups, doorkeeper)

@@ -15,6 +15,13 @@ from coord.storage.snapshot_files import SNAPSHOTS_NAME, SnapshotFiles
 from coord.storage.wal import SEGMENT_BYTES, Wal
 
 
+def require_empty(files: Files) -> None:
+    """Create and lock the directory. Raises `DirectoryNotEmpty` if it contains files, and `OSError`."""
+    files.lock()
+    if set(files.names()) - {LOCK_NAME}:
+        raise DirectoryNotEmpty(files.directory)
+
+
 def bootstrap_directory(
     files: Files,
     identity: Identity,
@@ -31,9 +38,7 @@ def bootstrap_directory(
     directory of a new member.
     """
     try:
-        files.lock()
-        if set(files.names()) - {LOCK_NAME}:
-            raise DirectoryNotEmpty(files.directory)
+        require_empty(files)
         write_identity(files, identity)
         snapshots = SnapshotFiles(files.subdirectory(SNAPSHOTS_NAME), identity.cluster)
         snapshots.begin(log_id, identity.cluster, LogSummary(log_hash))

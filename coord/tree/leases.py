@@ -2,7 +2,8 @@
 
 A *session* is a lease that a connection keeps alive. A plain *lease* is kept alive by requests, which may come from any
 session. Both have a TTL, a deadline by the lease clock, a name, and znodes, which are deleted when the lease ends.
-Their ids share one range, the zxids of the commands that created them.
+Their ids share one range, the zxids of the commands that created them. Only *imported* sessions, which a cluster has
+taken over from ZooKeeper, have other ids: any 64-bit numbers except 0.
 
 The lease clock counts milliseconds; leaders write it into entry batches, and this module uses no other clock. A lease
 is alive while deadline_ms ≥ clock. It ends when the first entry batch with a later clock is applied, on every member
@@ -227,6 +228,9 @@ class Leases:
         self.table: dict[int, Lease] = {}
         """Sessions and leases by id, in the order in which they were added."""
 
+        self.imported: set[int] = set()
+        """Ids of the sessions in `table` that were imported from ZooKeeper. They keep their passwords and timeouts."""
+
         self._ids = {"session": SortedIds(), "lease": SortedIds()}
         """The keys of `table` by kind. Derived."""
 
@@ -266,8 +270,9 @@ class Leases:
 
     def after(self, lease_id: int, kind: str = "") -> Iterator[Lease]:
         """Yield the leases with ids above `lease_id`, in ascending order. `kind` is "session", "lease", or "" for
-        both."""
-        ids = merge(*(ids.after(lease_id) for its_kind, ids in self._ids.items() if kind in ("", its_kind)))
+        both. With the `lease_id` 0 the result begins at the lowest id, which may be negative."""
+        start = lease_id or -(1 << 63)
+        ids = merge(*(ids.after(start) for its_kind, ids in self._ids.items() if kind in ("", its_kind)))
         return map(self.table.__getitem__, ids)
 
     def count(self) -> LeaseCount:
@@ -303,7 +308,10 @@ class Leases:
         self._znodes += 1
 
     def add(self, lease: Lease, clock_ms: int) -> bool:
-        """Add a new lease. Return False if the memory limit is reached (`MAX_SESSIONS_BYTES`, `MAX_LEASES_BYTES`)."""
+        """Add a new lease. Return False if the memory limit is reached (`MAX_SESSIONS_BYTES`, `MAX_LEASES_BYTES`), or
+        if an imported session has the id. The next attempt then has another zxid, and so another id."""
+        if lease.id in self.imported:
+            return False  # only ZooKeeper's server 0 has ids that zxids can reach
         assert lease.id not in self.table, "ids are zxids, which never repeat"
         assert lease.epoch in (0, lease.id), "a session is created with its first connection"
         if not self._reserve(lease, lease.size):
@@ -358,6 +366,7 @@ class Leases:
         assert self.table[lease.id] is lease, "a lease ends once"
         del self.table[lease.id]
         compact(self.table)
+        self.imported.discard(lease.id)
         self._ids[lease.kind].remove(lease.id)
         self.bytes_by_kind[lease.kind] -= lease.size
         self._sessions -= lease.is_session

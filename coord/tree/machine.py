@@ -279,6 +279,7 @@ class Machine:
                 level,
                 [(member, last.incarnation, last.last_seq) for member, last in sorted(self.origins.items())],
                 *([self.merging.encode(), self.chain, self.tree.max_bytes] if level >= CRDT_FEATURE_LEVEL else []),
+                *sorted(self.leases.imported),
             )
         )
 
@@ -589,11 +590,13 @@ class Machine:
     # The cluster
 
     def _init_cluster(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        cluster_id, secret, closed_root = decode_cluster(data, offset, end)
         if self.cluster is None:
-            cluster_id, secret, closed_root = decode_cluster(data, offset, end)
             self.cluster = ClusterIdentity(cluster_id, secret)
             if closed_root:
                 self.tree.close_root()
+        elif not self.cluster.secret:
+            self.cluster = ClusterIdentity(self.cluster.id, secret)
         return None
 
     def _announce(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:

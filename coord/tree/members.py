@@ -34,6 +34,7 @@ class ClusterIdentity:
 
     id: int
     secret: bytes
+    """Empty in a state that was imported from ZooKeeper, until the first leader has generated the secret."""
 
 
 class Joining(msgspec.Struct, frozen=True, array_like=True):

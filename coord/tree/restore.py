@@ -11,7 +11,8 @@ The new cluster has a new id and secret, so it refuses members and passwords of 
 
 Sessions and leases end, and their znodes are deleted, because their clients have reconnected elsewhere or stopped. The
 end of the leases and the new configuration of members are the last two entries of the log; they are applied like any
-other.
+other. A migration is the exception: ZooKeeper's clients come to the new cluster, so the imported sessions continue.
+Each has its whole timeout again, by the lease clock, which stands still until the new cluster has a leader.
 
 All members of the new cluster must compute the same state. So everything derives from the saved state, the members and
 `bootstrap_ms`. A member with different input computes a different cluster id, and the other members refuse it.
@@ -74,7 +75,7 @@ def restore_cluster(
     The old log ends at `end`, with the hash `log_hash`. Raises `NoCluster` if the old cluster was never initialized.
 
     `is_final` means that the old cluster has stopped permanently and has no entries after `end`, so sequence numbers
-    are not increased.
+    are not increased, and imported sessions continue.
     """
     assert machine.applied_index == end.index, "all that was saved is applied"
     assert not configuration.is_joint, "a new cluster does not start with a joint configuration"
@@ -90,22 +91,25 @@ def restore_cluster(
     machine.origins = {}
     machine.chain = Chain()  # the holders of its leases belong to the old cluster
     near_overflow = [] if is_final else _raise_sequences(machine)
-    leases = machine.leases.table.values()
-    ended = len(leases)
-    clock_ms = max([machine.clock_ms, *(lease.deadline_ms + 1 for lease in leases)])
+    leases = machine.leases
+    kept = set(leases.imported) if is_final else set()
+    ending = [lease for lease in leases.table.values() if lease.id not in kept]
+    clock_ms = max([machine.clock_ms, *(lease.deadline_ms + 1 for lease in ending)])
+    for session in sorted(kept):
+        leases.renew(leases.table[session], leases.table[session].ttl_ms, clock_ms)
     first, term = first_index(end.index, bootstrap_ms), Term(end.term + 1)
     machine.applied_index = first - 1
     machine.apply(
         EntryBatch(first, 1, term, commands.batch_data(clock_ms, bootstrap_ms, [])), _NO_ORIGIN, _ignore_outcome
     )
-    assert machine.clock_ms == clock_ms, "the deadlines of all leases have passed"
+    assert machine.clock_ms == clock_ms, "the deadlines of the ending leases have passed"
     last = Index(first + 1)
     machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NO_ORIGIN, _ignore_outcome)
     assert machine.applied_index == last, "both entries of the restore are applied"
     assert machine.members.membership.index == last, "the cluster has its new members"
-    assert not machine.leases.table, "all leases of the old cluster have ended"
+    assert leases.table.keys() == kept, "all other leases of the old cluster have ended"
     return RestoredCluster(
-        LogId(last, term), _derived("chain", seed)[: len(log_hash)], machine.cluster, ended, near_overflow
+        LogId(last, term), _derived("chain", seed)[: len(log_hash)], machine.cluster, len(ending), near_overflow
     )
 
 

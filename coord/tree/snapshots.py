@@ -8,7 +8,8 @@ anything meanwhile. The view is then encoded piece by piece, while the machine c
 A piece is one msgpack array that starts with its kind. Znodes are stored as columns, which costs half as much as rows:
 
     0  HEAD    level, applied_index, clock_ms, wall_ms, cluster or nil, members, origins, leases, znodes (how many);
-               from level 2 on, the state of `coord.tree.merging`, the chain, and the limit of the state
+               from level 2 on, the state of `coord.tree.merging`, the chain, and the limit of the state; then the ids
+               of the imported sessions, if there are any
     1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, znodes in order, their numbers, znodes_made] …
     2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, the siblings of CRDT registers by row,
                then a column for each number of a znode
@@ -35,7 +36,7 @@ from coord.tree.chain import Chain
 from coord.tree.feature_levels import CRDT_FEATURE_LEVEL, FIRST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, NewerFeatureLevel
 from coord.tree.leases import Lease
 from coord.tree.machine import Machine
-from coord.tree.members import ClusterIdentity, decode_members, encode_members
+from coord.tree.members import ClusterIdentity, Members, decode_members, encode_members
 from coord.tree.origins import LastApplied
 from coord.tree.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
 from coord.tree.state import ReplicatedState
@@ -114,6 +115,7 @@ class _Head(msgspec.Struct, array_like=True, tag=HEAD, forbid_unknown_fields=Tru
     merging: bytes = b""
     chain: Chain = msgspec.field(default_factory=Chain)
     max_bytes: _Int64 = MAX_STATE_BYTES
+    imported: list[_Int64] = []
 
 
 _decode_start: Final = msgspec.msgpack.Decoder(_Start).decode
@@ -180,6 +182,8 @@ class Frozen:
         ]
         if machine.feature_levels.in_force >= CRDT_FEATURE_LEVEL:
             self._head += [machine.merging.encode(), machine.chain.copy(), machine.tree.max_bytes]
+            if machine.leases.imported:
+                self._head.append(sorted(machine.leases.imported))
         copied = 0
         for lease in machine.leases.table.values():
             self._leases.append(_lease_row(lease))
@@ -273,6 +277,11 @@ class Loader:
         self._child_count = 0
         """Sum of the numbers of children that the znodes claim to have."""
 
+    @property
+    def members(self) -> Members:
+        """The members of the cluster, which are known after the first piece."""
+        return self._state.members
+
     def add(self, piece: bytes) -> None:
         """Add the next piece. Raises `DamagedState`, and `NewerFeatureLevel` if a later release wrote it."""
         try:
@@ -333,6 +342,7 @@ class Loader:
         state.members = decode_members(head.members)
         state.merging, state.chain = head.merging, head.chain
         state.tree.max_bytes = head.max_bytes
+        state.leases.imported = set(head.imported)
         state.origins = {member: LastApplied(incarnation, last_seq) for member, incarnation, last_seq in head.origins}
         self._expected = head.lease_count, head.znode_count
 

@@ -12,6 +12,7 @@ complete entry.
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from pathlib import Path
 from struct import Struct
 from typing import Final
 from zlib import adler32
@@ -28,33 +29,60 @@ END: Final = b"B"
 _SMALLEST: Final = ENTRY_HEAD.size + 32 + len(END)
 """Size of an entry with only a header."""
 
+_CHUNK: Final = bytes(256 * 1024)
+"""Zeros with which a file is compared, piece by piece. `rstrip` would take 0.1 s for the usual padding."""
+
 
 @dataclass(slots=True)
 class LogFile:
     """One log file. `torn_at` is valid after `transactions` has reached the end."""
 
     content: bytes
+    """The file from the offset `start` on. Some of the zeros at the end may be missing."""
+    start: int = 0
+    """0, or the offset of an entry."""
     torn_at: int | None = None
     """Offset of an unfinished last entry, if any."""
 
+    @classmethod
+    def read(cls, path: Path, start: int = 0) -> "LogFile":
+        """Read a file from its beginning, or from the entry at the offset `start`. Raises `OSError`."""
+        chunks = []
+        with path.open("rb") as file:
+            file.seek(start)
+            while chunk := file.read(len(_CHUNK)):
+                chunks.append(_CHUNK if chunk == _CHUNK else chunk)
+        while len(chunks) > 1 and _CHUNK.startswith(chunks[-1]) and _CHUNK.startswith(chunks[-2]):
+            chunks.pop()
+        return cls(b"".join(chunks), start)
+
     def transactions(self) -> Iterator[tuple[int, LoggedTransaction]]:
-        """Yield each transaction with its offset. Raises `MalformedFile`."""
+        """Yield each transaction with its offset in the file. Raises `MalformedFile`, with an offset in `content`."""
         content = self.content
         written = len(content.rstrip(b"\0"))
         if not written:
-            self.torn_at = 0  # the server crashed before it wrote the file header
+            self.torn_at = self.start  # the server crashed before it wrote the file header
             return
-        _check_header(content)
-        offset = FILE_HEADER.size
+        offset = 0
+        if not self.start:
+            _check_header(content)
+            offset = FILE_HEADER.size
         while offset < written:
             end = _end_of(content, offset, written)
             if end is None:
                 if _hides_an_entry(content[:written], offset):
                     raise MalformedFile(offset, "a transaction whose length is wrong")
-                self.torn_at = offset
+                self.torn_at = self.start + offset
                 return
-            yield offset, read_transaction(Fields(content, offset + ENTRY_HEAD.size, end - len(END)))
+            yield self.start + offset, read_transaction(Fields(content, offset + ENTRY_HEAD.size, end - len(END)))
             offset = end
+
+
+def zxid_at(path: Path, offset: int) -> int:
+    """Return the zxid of the entry at `offset`, without checking the entry. Raises `OSError` and `MalformedFile`."""
+    with path.open("rb") as file:
+        file.seek(offset)
+        return read_transaction(Fields(file.read(_SMALLEST), ENTRY_HEAD.size)).zxid
 
 
 def _check_header(content: bytes) -> None:

@@ -97,7 +97,7 @@ def test_missing_and_invalid_ids_are_refused(shell: Shell) -> None:
         missing = shell.coord(*arguments, "2147483647")
         assert (missing.code, missing.stdout) == (1, b"")
         assert missing.stderr == "Error: 0x7fffffff: no such lease or session\n"
-    for text in ("nightly", "0x", "0", "-5", hex(1 << 63)):
+    for text in ("nightly", "0x", "0", hex(-1 << 63), hex(1 << 63)):
         refused = shell.coord("lease", "revoke", "--", text)
         assert refused.code == 2
         assert "is no id" in refused.stderr

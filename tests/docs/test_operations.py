@@ -93,6 +93,7 @@ def test_no_other_shell_block_is_left_out() -> None:
     tested = {text for section in sections for _, text in blocks(PAGE, section)}
     tested |= {example.text for example in examples_in("coord/PRODUCTION.md")}  # see `test_production.py`
     tested |= {example.text for example in examples_in("coord/SECURITY.md")}  # see `test_security.py`
+    tested |= {text for _, text in blocks("coord/MIGRATION.md", "The procedure")}  # see `test_migration.py`
     tested.add(examples_in("examples/apps/celery.md")[0].text)  # see `tests/apps`
     left_out = [
         f"{page.relative_to(ROOT)}:{example.line}"

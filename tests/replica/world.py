@@ -2,7 +2,7 @@
 frames."""
 
 from collections import defaultdict
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import count
@@ -229,6 +229,10 @@ class World:
             self._start(member, voters, levels.get(member, LATEST_FEATURE_LEVEL))
         self.run_until_led()
 
+    def initial_disk(self) -> tuple[Stored, Sequence[bytes]]:
+        """Return the log and the snapshot's pieces with which a member starts."""
+        return Stored.nothing(), ()
+
     def join(self, member: int) -> None:
         """Start a server with an empty directory that will become a member."""
         self._start(MemberId(member), (), LATEST_FEATURE_LEVEL)
@@ -244,14 +248,16 @@ class World:
             directory_id=self.directories,
             feature_level=level,
         )
+        stored, pieces = self.initial_disk()
         jitter = partial(float, member / 10)
         self.disks[member] = SnapshotDisk(member)
         self.parts[member] = parts = build_server(
             config,
-            Stored.nothing(),
+            stored,
             self.directories,
             self.now,
             Surroundings(jitter, bytes, self._stopwatch, self._on_event),
+            pieces,
             readers=ReaderHooks(partial(self.published.__setitem__, member)) if self.has_readers else None,
             mounts=self._mounts,
         )
@@ -298,7 +304,8 @@ class World:
     def run_until_led(self) -> None:
         for _ in range(400):
             self.pass_time(0.01)
-            if all(r.machine.cluster is not None for m, r in self.replicas.items() if m not in self.cut_off):
+            clusters = [one.machine.cluster for member, one in self.replicas.items() if member not in self.cut_off]
+            if all(cluster is not None and cluster.secret for cluster in clusters):
                 return
         raise AssertionError("no leader within 4 s")
 

@@ -247,7 +247,7 @@ class CheckedCluster:
 def _accepts_crdt_writes(parts: MainProcessParts) -> bool:
     """Return whether a main process would accept a write to a CRDT subtree from a client with a session."""
     backend = parts.replica.frontend._router.mounts.by_opcode[OpCode.CRDT]
-    return backend.accepts_writes(Caller(ConnectionId(0), "", session=1))
+    return backend.accepts_writes(Caller(ConnectionId(0), "", session=1, epoch=1))
 
 
 def _survives(voters: Sequence[MemberId], lost: set[MemberId]) -> bool:

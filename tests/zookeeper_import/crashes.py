@@ -1,8 +1,7 @@
 """Kill ZooKeeper under load. Then restart it, and import a copy of its files: clients must find the same tree in both.
 
 Sessions write without a pause (`storm`), so that snapshots are fuzzy, the newest one is usually unfinished, and the
-last transaction may be incomplete. Ephemeral znodes are gone in both in the end: in ZooKeeper because their sessions
-expire, in coord because an import ends all sessions.
+last transaction may be incomplete. Ephemeral znodes are gone in both in the end, because their sessions expire.
 
 In an ensemble the leader is killed first, and restarted. This creates new epochs, and a member that received a snapshot
 and lacks the logs for a part of it. Each member's files are checked separately.
@@ -135,7 +134,7 @@ def _look_at(left: Path, directory: Path, form: dict[str, str]) -> Round:
     ours = _found_at_coord(copy, directory / "data")
     found = ServerFiles(copy, None).read()
     differences = [*_differences(theirs, ours, found.zxid)]
-    if found.digest is False:
+    if found.recorded_digest not in (None, found.tree.digest()):
         differences.append("the digest in the log is another")
     state = state_of(found)
     snapshots = 1
@@ -154,13 +153,13 @@ def _found_at_zookeeper(directory: Path, form: dict[str, str]) -> Tree:
 
 
 def _found_at_coord(directory: Path, data: Path) -> Tree:
-    done = Shell("127.0.0.1:1").ask("import", str(directory), "--data", str(data))
+    # With --force, because the members of an ensemble are imported one by one.
+    done = Shell("127.0.0.1:1").ask("import", str(directory), "--data", str(data), "--force")
     assert done.code == 0, done.stderr
-    with (
-        coord.embedded(data, super_digest=SUPER_DIGEST) as server,
-        client_of(server.address, auth_data=[SUPER]) as client,
-    ):
-        return tree_of(client)
+    with coord.embedded(data, super_digest=SUPER_DIGEST) as server:
+        until(lambda: monitor(server.address).get("zk_ephemerals_count") == "0")
+        with client_of(server.address, auth_data=[SUPER]) as client:
+            return tree_of(client)
 
 
 def _differences(theirs: Tree, ours: Tree, last_zxid: int) -> Iterator[str]:

@@ -63,7 +63,7 @@ def test_znode_without_known_acl_is_refused(tmp_path: Path) -> None:
         convert(tree_with({"/a": lost}), 9, FINGERPRINT)
 
 
-def test_only_sessions_and_their_znodes_end(tmp_path: Path) -> None:
+def test_only_znodes_without_a_session_are_deleted(tmp_path: Path) -> None:
     """Session ids of servers from 128 on are negative. A session may have ended before the snapshot reached its
     znode."""
     negative, ended = -(200 << 48), 0x100_0000_0000_0001
@@ -76,8 +76,10 @@ def test_only_sessions_and_their_znodes_end(tmp_path: Path) -> None:
     }
     machine, restored = new_cluster(tree_with(znodes, {negative: 30_000}), 9, tmp_path / "new")
 
-    assert restored.ended == 2
-    assert not {"/p/mine", "/p/left"} & machine.znodes.keys()
+    assert restored.ended == 1
+    assert list(machine.leases.table) == [negative]
+    assert "/p/left" not in machine.znodes
+    assert machine.znodes["/p/mine"].owner == negative
     assert {"/c": CONTAINER_EXPIRY, "/t": 1000}.items() <= {
         path: one.expiry for path, one in machine.znodes.items()
     }.items()
@@ -87,7 +89,8 @@ def test_only_sessions_and_their_znodes_end(tmp_path: Path) -> None:
     check_invariants(machine)
 
 
-def test_other_files_give_other_cluster_id_and_secret(tmp_path: Path) -> None:
+def test_other_state_gives_other_cluster_id(tmp_path: Path) -> None:
+    """The secret is not derived from the state, which a client may know."""
     trees = [tree_with({"/a": old()}) for _ in range(3)]
     fingerprints = [FINGERPRINT, FINGERPRINT, bytes([1]) * 32]
     one, same, other = [
@@ -97,7 +100,7 @@ def test_other_files_give_other_cluster_id_and_secret(tmp_path: Path) -> None:
 
     assert one == same
     assert one.id != other.id
-    assert one.secret != other.secret
+    assert one.secret == b""
 
 
 def test_written_directory_is_verified(tmp_path: Path) -> None:
@@ -111,7 +114,7 @@ def test_written_directory_is_verified(tmp_path: Path) -> None:
 
 
 def test_quota_usage_is_counted_again(tmp_path: Path) -> None:
-    """Ephemeral znodes are not counted, because they are deleted."""
+    """An ephemeral znode without a session is not counted, because it is deleted."""
     quota = "/zookeeper/quota/q"
     znodes = {
         "/q": old(b"12"),

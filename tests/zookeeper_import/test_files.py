@@ -86,7 +86,7 @@ def test_files_of_3_4_are_read(tmp_path: Path) -> None:
     assert one.acl == tuple(BOB)
     assert "/a/held" not in found.tree.znodes
     assert not found.tree.sessions
-    assert (found.zxid, found.transactions, found.digest, found.warnings) == (7, 7, None, [])
+    assert (found.zxid, found.transactions, found.recorded_digest, found.warnings) == (7, 7, None, [])
 
 
 def test_all_transaction_types_are_read(tmp_path: Path) -> None:
@@ -115,7 +115,7 @@ def test_digest_before_final_error_is_compared(tmp_path: Path) -> None:
 
     found = after(tmp_path, made, entry(2, ERROR, struct.pack(">i", -110)))
 
-    assert found.digest is False, "compared, and found to be another"
+    assert found.recorded_digest == 4711
 
 
 def test_digest_of_snapshot_at_start_of_epoch_is_compared(tmp_path: Path) -> None:
@@ -124,7 +124,7 @@ def test_digest_of_snapshot_at_start_of_epoch_is_compared(tmp_path: Path) -> Non
 
     found = read(written(tmp_path, {"snapshot.200000000": base, "log.100000007": log_file()}))
 
-    assert found.digest is False, "compared, and found to be another"
+    assert found.recorded_digest == 4711
 
 
 def test_digest_of_snapshot_is_compared_after_errors(tmp_path: Path) -> None:
@@ -132,7 +132,7 @@ def test_digest_of_snapshot_is_compared_after_errors(tmp_path: Path) -> None:
 
     found = after(tmp_path, *errors, base=snapshot().finished(digest=(1, 2, 4711)))
 
-    assert found.digest is False, "compared, and found to be another"
+    assert found.recorded_digest == 4711
 
 
 @pytest.mark.parametrize("digest", [b"", struct.pack(">iq", 2, 4711)], ids=["no digest", "digest"])
@@ -145,7 +145,7 @@ def test_close_session_with_and_without_paths_is_read(tmp_path: Path, paths: lis
     found = after(tmp_path, *creates, entry(4, CLOSE_SESSION, body + digest))
 
     assert not {"/abc", "/a", "/b"} & found.tree.znodes.keys()
-    assert found.digest is (False if digest else None)
+    assert found.recorded_digest == (4711 if digest else None)
 
 
 @pytest.mark.parametrize("form", [{}, {"digest": (5, 2, 1)}, {"zxid": 5}, {"digest": (5, 2, 1), "zxid": 5}], ids=str)
@@ -157,7 +157,7 @@ def test_snapshots_of_all_releases_are_read(tmp_path: Path, form: dict[str, int]
     assert found.tree.sessions == {9: 30_000}
     assert found.tree.ephemerals == {9: {"/a": None}}
     assert found.tree.znodes["/a"].acl == tuple(BOB)
-    assert found.digest is (False if "digest" in form else None)
+    assert found.recorded_digest == (1 if "digest" in form else None)
 
 
 def test_changes_already_in_snapshot_are_applied_again(tmp_path: Path) -> None:

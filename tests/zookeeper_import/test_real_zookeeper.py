@@ -29,6 +29,8 @@ class Left:
     directory: Path
     tree: Tree
     """The tree as clients last saw it."""
+    session: tuple[int, bytes]
+    """Id and password of the session that was open."""
 
     @property
     def files(self) -> list[str]:
@@ -38,11 +40,11 @@ class Left:
 def killed(directory: Path, properties: Mapping[str, str] | None = None) -> Left:
     """Kill a server while its client is connected, so that the session is not closed."""
     with ExitStack() as clients, zookeeper(directory, properties) as keeper:
-        client = clients.enter_context(client_of(keeper.address, auth_data=[BOB]))
+        client = clients.enter_context(client_of(keeper.address, auth_data=[BOB], timeout=40))
         write_everything(client)
         # ZooKeeper starts snapshots at random intervals, and skips one while the previous one is being written.
         until(lambda: bool(client.set("/app", b"once more")) and has_several(directory))
-        return Left(directory, tree_of(client))
+        return Left(directory, tree_of(client), client.client_id)
 
 
 def has_several(directory: Path) -> bool:
@@ -74,11 +76,9 @@ def served(data: Path) -> Tree:
 
 
 def compare(here: Tree, there: Tree) -> None:
-    """Check that the trees are equal, except for ephemeral znodes and the servers' own znodes."""
-    gone = {path for path, (_, stat, _) in there.items() if stat[7]}
-    assert gone == {"/held"}
+    """Check that the trees are equal, except for the servers' own znodes."""
     assert here.keys() - there.keys() <= {"/zookeeper/ext", "/zookeeper/config"}
-    for path in there.keys() - gone - {"/", "/zookeeper", "/zookeeper/config"}:
+    for path in there.keys() - {"/", "/zookeeper", "/zookeeper/config"}:
         assert here[path] == there[path], path
 
 
@@ -86,10 +86,31 @@ def test_import_contains_everything_clients_can_see(left: Left, tmp_path: Path) 
     done = moved(left.directory, tmp_path / "data")
 
     assert "ZooKeeper's digest of it is the same" in done.text
-    assert "1 sessions and leases ended" in done.text
+    assert "1 sessions continue" in done.text
     warnings = [line for line in done.stderr.splitlines() if line.startswith("Warning")]
     assert all("was not finished" in line for line in warnings), "it may have been killed while it wrote a snapshot"
     compare(served(tmp_path / "data"), left.tree)
+
+
+def test_client_resumes_its_session_with_zookeepers_password(left: Left, tmp_path: Path) -> None:
+    moved(left.directory, tmp_path / "data")
+
+    with coord.embedded(tmp_path / "data") as server, client_of(server.address, client_id=left.session) as client:
+        assert client.client_id == left.session
+        assert client.exists("/held").ephemeralOwner == left.session[0]
+
+
+@pytest.mark.needs_linux("/proc")
+def test_running_zookeeper_is_refused_even_before_its_first_write(left: Left, tmp_path: Path) -> None:
+    """The server has no file open then."""
+    directory = shutil.copytree(left.directory, tmp_path / "zookeeper")
+
+    with zookeeper(directory) as keeper:
+        refused = run_import(directory, tmp_path / "data")
+
+    assert refused.code == 1
+    assert f"ZooKeeper still runs (process {keeper.process.pid} serves" in " ".join(refused.stderr.split())
+    moved(directory, tmp_path / "data")
 
 
 def test_numbers_continue_above_zookeepers(left: Left, tmp_path: Path) -> None:

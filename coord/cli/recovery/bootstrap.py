@@ -18,13 +18,14 @@ from rich.console import Console
 from coord.backup.bootstrap import LogEnd, NewMember, bootstrap_member, load
 from coord.backup.errors import BootstrapError
 from coord.backup.survivors import Survivor
-from coord.backup.validation import Dropped
+from coord.backup.validation import Dropped, validate
 from coord.cli.common.cluster import json_option
 from coord.cli.common.parameters import Parsed
 from coord.config import MAX_FRAME_BYTES
 from coord.raft.types import MemberId
 from coord.server.configuration.loading import parse_members
 from coord.server.configuration.settings import ConfigError
+from coord.storage.bootstrap import require_empty
 from coord.storage.files import RealFiles, StoppedFiles
 from coord.tree.machine import Machine
 from coord.tree.znode import MAX_INT32
@@ -73,11 +74,19 @@ class Plan:
     drops_invalid: bool = False
     """Whether invalid znodes outside /zookeeper may be dropped."""
 
-    def carry_out(self, machine: Machine, saved: LogEnd, command_line: Sequence[str]) -> None:
-        """Write the data directory, verify it, and print what to do next. Raises `StorageError` and `BootstrapError`.
+    def rehearse(self, machine: Machine) -> None:
+        """Raise the errors that `carry_out` would raise for invalid znodes or for an unusable directory. Changes
+        `machine`, and writes no data."""
+        self._check_losses([one for one in validate(machine) if one.is_user_data])
+        with closing(RealFiles(str(self.data))) as files:
+            require_empty(files)
+
+    def carry_out(self, machine: Machine, saved: LogEnd, command_line: Sequence[str], *, verifies: bool = True) -> None:
+        """Write the data directory, and print what to do next. Raises `StorageError` and `BootstrapError`.
 
         `machine` is the saved state, and `saved` is the end of the log that it came from. `command_line` is the running
-        command without the options of `bootstrap_options`. It is printed for the other members.
+        command without the options of `bootstrap_options`. It is printed for the other members. With
+        `verifies`, the written directory is loaded again and compared.
         """
         dropped: list[Dropped] = []
 
@@ -87,9 +96,9 @@ class Plan:
 
         with Console(stderr=True).status("writing and checking the new directory"):
             restored = bootstrap_member(machine, saved, self.new, RealFiles(str(self.data)), confirm=confirm)
-            with closing(Survivor(StoppedFiles(str(self.data)))) as written:
-                state = load(written)
-        assert state.digest() == machine.digest(), "the new data directory loads to the state that was written"
+            if verifies:
+                with closing(Survivor(StoppedFiles(str(self.data)))) as written:
+                    assert load(written).digest() == machine.digest(), "the directory has the state that was written"
         for warning in (*(f"dropped at {one}" for one in dropped), *_size_warnings(machine)):
             click.echo(f"Warning: {warning}", err=True)
         for path in restored.near_overflow:
@@ -105,6 +114,7 @@ class Plan:
             "zxid": restored.log_id.index,
             "znodes": len(machine.znodes),
             "ended": restored.ended,
+            "sessions": len(machine.leases.table),
             "bootstrap_time": bootstrap_time,
             "near_overflow": restored.near_overflow,
             "dropped": [one._asdict() for one in dropped],
@@ -192,8 +202,8 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         help="All members of the new cluster, as for `coord serve`.  [default: only this one]",
     )  # fmt: skip
     @click.option(
-        "--bootstrap-time", type=Parsed("TIME", parse_bootstrap_time),
-        help="Bootstrap time that the command for the first member printed; required for all others.",
+        "--bootstrap-time", "--founded", type=Parsed("TIME", parse_bootstrap_time),
+        help="The same current time for all members, such as the time that the command for the first member printed.",
     )  # fmt: skip
     @click.option(
         "--drop-invalid", is_flag=True,

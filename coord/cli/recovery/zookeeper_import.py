@@ -1,58 +1,155 @@
 """`coord import`: create a new cluster from ZooKeeper's data."""
 
+import gc
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import zip_longest
 from pathlib import Path
+from typing import Final
 
 import click
 from rich.console import Console
 
-from coord.backup.errors import DATA_ERRORS
+from coord.backup.errors import DATA_ERRORS, BootstrapError
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.recovery.bootstrap import Plan, bootstrap_options
 from coord.tree.machine import Machine
-from coord.zookeeper_import.conversion import convert
-from coord.zookeeper_import.files import LoadedTree, ServerFiles
+from coord.zookeeper_import.conversion import cache_results, convert
+from coord.zookeeper_import.ensemble import Ensemble
+from coord.zookeeper_import.files import LoadedTree
+from coord.zookeeper_import.running import signs_of_life
+from coord_protocol.address import Address
 from coord_protocol.printable import printable
+
+POLL_SECONDS: Final = 0.01  # between two looks for the file of --prepare-until; it adds to the pause
+FOLLOW_SECONDS: Final = 1.0  # between two readings of the logs; the last reading then has few transactions left
+
+READ_ATTEMPTS: Final = 3
+"""Number of attempts to read the files of a running server. An attempt fails if it overlaps with a write or a purge."""
+
+_DIRECTORY: Final = click.Path(exists=True, file_okay=False, path_type=Path)
 
 
 @click.command("import")
-@click.argument("data_dir", metavar="DATADIR", type=click.Path(exists=True, file_okay=False, path_type=Path))
+@click.argument("data_dirs", metavar="DATADIR…", nargs=-1, required=True, type=_DIRECTORY)
 @click.option(
-    "--log-dir", type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="The server's dataLogDir, if it has one.",
+    "--log-dir", "log_dirs", type=_DIRECTORY, multiple=True,
+    help="The dataLogDir, if the servers have one: once for each DATADIR, in the same order.",
+)  # fmt: skip
+@click.option(
+    "--prepare-until", metavar="FILE", type=click.Path(path_type=Path),
+    help="Read the files while ZooKeeper runs, and finish when FILE appears. Create FILE when ZooKeeper has stopped.",
+)  # fmt: skip
+@click.option(
+    "--force", is_flag=True,
+    help="Import although ZooKeeper runs, or without a majority of its servers. Acknowledged writes may be lost.",
 )  # fmt: skip
 @bootstrap_options
-def import_(plan: Plan, *, data_dir: Path, log_dir: Path | None) -> None:
-    """Create the data directory of one member of a new cluster from the data of a ZooKeeper server, 3.4 to 3.9.
+def import_(
+    plan: Plan, *, data_dirs: Sequence[Path], log_dirs: Sequence[Path], prepare_until: Path | None, force: bool
+) -> None:
+    """Create the data directory of one member of a new cluster from the data of ZooKeeper 3.4 to 3.9.
 
-    DATADIR is the server's dataDir; nothing in it is changed. Stop the clients, then all servers, and use the server
-    that stopped last, or a copy of its directories. Run this for each new member, with the same files: for the first
-    one without --bootstrap-time, for the others with the value that the first run printed. Then start all of them with
-    `coord serve`, and start the clients with the addresses of the new servers.
+    Each DATADIR is the dataDir of one server, or a copy of it; nothing in it is changed. Name all servers of an
+    ensemble, or at least a majority: the command selects the server that has all acknowledged writes. Run this for each
+    new member, with the same directories, --members and --bootstrap-time. Then start the members with `coord serve`, at
+    ZooKeeper's client addresses. coord/MIGRATION.md has the whole procedure.
+
+    The clients may keep running. Their sessions are imported with ids, timeouts and ephemeral znodes, and each session
+    has its whole timeout from the moment at which the new cluster has a leader. To keep the pause short, start the
+    command with --prepare-until before you stop ZooKeeper.
 
     All znodes are imported with their data, ACLs and versions, including containers, TTLs and quotas. Hard limits are
-    enforced from now on, even if ZooKeeper was started without enforceQuota. All sessions have ended, and their
-    ephemeral znodes are deleted. Zxids continue above ZooKeeper's last zxid, and sequence numbers continue where they
-    were. ZooKeeper's list of members is not imported: give the new members with --members.
+    enforced from now on, even if ZooKeeper was started without enforceQuota. Zxids continue above ZooKeeper's last
+    zxid, and sequence numbers continue where they were. ZooKeeper's list of members is not imported: give the new
+    members with --members.
 
     The data is checked as a server checks requests. Znodes below /zookeeper that are not a valid policy or quota are
     dropped with a warning. Invalid paths, ACLs and data outside /zookeeper are dropped only with --drop-invalid;
     without it, the command names them and exits with 1.
 
-    All checksums are verified, the tree is compared with the digest that ZooKeeper recorded, and the written files are
-    read again. An unfinished snapshot or an unfinished last transaction is ignored with a warning, as ZooKeeper also
-    ignores them. Exits with 1 if --data is not empty, or if anything else is damaged or missing. The message names the
-    damaged place.
+    All checksums are verified, the tree is compared with the digest that ZooKeeper recorded. Without --prepare-until,
+    the written files are read again. An unfinished snapshot or an unfinished last transaction is ignored with a
+    warning, as ZooKeeper also ignores them.
+
+    Exits with 1 if ZooKeeper still runs, if --data is not empty, or if anything else is damaged or missing. The
+    message names the damaged place.
     """
-    command_line = ["coord", "import", str(data_dir), *(["--log-dir", str(log_dir)] if log_dir is not None else [])]
+    if log_dirs and len(log_dirs) != len(data_dirs):
+        raise click.UsageError(f"give --log-dir once for each of the {len(data_dirs)} DATADIRs, in the same order")
+    if prepare_until is not None and prepare_until.exists():
+        raise click.UsageError(f"--prepare-until {prepare_until} exists: remove it, and create it after the stop")
+    ensemble = Ensemble(list(zip_longest(data_dirs, log_dirs)))
     with errors_as_exit_codes(*DATA_ERRORS):
         with Console(stderr=True).status("loading"):
-            found = ServerFiles(data_dir, log_dir).read()
-        machine, log_end = convert(found.tree, found.zxid, found.fingerprint.digest())
-        for warning in found.warnings:
-            click.echo(f"Warning: {printable(warning)}", err=True)
-        click.echo(_summary(found, machine), err=plan.as_json)
-        plan.carry_out(machine, log_end, command_line)
-        _warn_of_policies(machine)
+            _read_running(ensemble)
+        if prepare_until is not None:
+            _refuse(ensemble.missing_majority(), force=force)
+            _prepare(plan, ensemble, prepare_until)
+        own_ports = {Address.parse(address).port for address in plan.new.members.values() if address}
+        if sign := next(signs_of_life(ensemble, own_ports), None):
+            _refuse(f"ZooKeeper still runs ({sign}): stop all its servers, then run the import again", force=force)
+        ensemble.read()  # only a reading after the check is complete: ZooKeeper may have stopped just now
+        _refuse(ensemble.missing_majority(), force=force)
+        options = [f"--log-dir={directory}" for directory in log_dirs] + (["--force"] if force else [])
+        # Verifying would add 0.8 s for 100,000 znodes to the pause (measured), and the server checks the files next.
+        _finish(plan, ensemble, ["coord", "import", *map(str, data_dirs), *options], verifies=prepare_until is None)
+
+
+def _read_running(ensemble: Ensemble) -> None:
+    """Read files that may change meanwhile."""
+    for _ in range(READ_ATTEMPTS - 1):
+        with suppress(*DATA_ERRORS):
+            ensemble.read()
+            return
+    ensemble.read()
+
+
+def _refuse(problem: str, *, force: bool) -> None:
+    """Raise `BootstrapError` if there is a problem; with `force`, print a warning instead."""
+    if problem and not force:
+        raise BootstrapError(f"{printable(problem)}. For a rehearsal, or to accept a loss of writes, add --force")
+    if problem:
+        click.echo(f"Warning: {printable(problem)}", err=True)
+
+
+def _prepare(plan: Plan, ensemble: Ensemble, until: Path) -> None:
+    """Check all that can be checked before the stop, then follow the logs until the file `until` exists."""
+    found = ensemble.newest.found
+    plan.rehearse(convert(found.tree, found.zxid, b"")[0])
+    for server in ensemble.servers:  # any server may be the newest after the stop
+        cache_results(server.found.tree)
+    gc.freeze()  # a collection that scans the trees would lengthen the pause
+    click.echo(f"prepared up to zxid {found.zxid:#x}: stop ZooKeeper, then create {until}", err=True)
+    read_at = time.monotonic()
+    while not until.exists():
+        time.sleep(POLL_SECONDS)
+        if time.monotonic() > read_at + FOLLOW_SECONDS:
+            # A copy that is being updated may be inconsistent for a while. The last reading reports a lasting error.
+            with suppress(*DATA_ERRORS):
+                ensemble.read()
+            read_at = time.monotonic()
+    if not ensemble.servers:
+        _read_running(ensemble)
+
+
+def _finish(plan: Plan, ensemble: Ensemble, command_line: Sequence[str], *, verifies: bool) -> None:
+    """Write the new directory from the server that has all acknowledged writes."""
+    found = ensemble.newest.found
+    digest = found.tree.digest()
+    machine, log_end = convert(found.tree, found.zxid, found.fingerprint(digest))
+    for warning in found.warnings:
+        click.echo(f"Warning: {printable(warning)}", err=True)
+    if found.recorded_digest not in (None, digest):
+        click.echo(
+            "Warning: the tree does not match the digest that ZooKeeper recorded; ZooKeeper would load the same tree,"
+            " and log the mismatch: compare the digests in the logs of its servers",
+            err=True,
+        )
+    click.echo(_summary(found, machine, is_confirmed=found.recorded_digest == digest), err=plan.as_json)
+    plan.carry_out(machine, log_end, command_line, verifies=verifies)
+    _warn_of_policies(machine)
 
 
 def _warn_of_policies(machine: Machine) -> None:
@@ -68,10 +165,11 @@ def _warn_of_policies(machine: Machine) -> None:
         )
 
 
-def _summary(found: LoadedTree, machine: Machine) -> str:
+def _summary(found: LoadedTree, machine: Machine, *, is_confirmed: bool) -> str:
     data_bytes = sum(len(znode.data or b"") for znode in machine.znodes.values())
-    sound = "; ZooKeeper's digest of it is the same" if found.digest else ""
+    sound = "; ZooKeeper's digest of it is the same" if is_confirmed else ""
     return (
-        f"read {found.snapshot.name} and {found.transactions:,} transactions after it, up to zxid {found.zxid:#x}:"
-        f" {len(machine.znodes):,} znodes with {data_bytes:,} bytes{sound}"
+        f"read {found.snapshot} and {found.transactions:,} transactions after it, up to zxid {found.zxid:#x}:"
+        f" {len(machine.znodes):,} znodes with {data_bytes:,} bytes{sound}; {len(machine.leases.imported):,} sessions"
+        " continue"
     )

@@ -17,6 +17,7 @@ from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
 from coord.server.configuration.environment import parse_setting, settings_in, warn_of_misspelled
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.configuration.stored import stored_member
 from coord.server.configuration.zookeeper_data import require_import
 from coord.server.logs.log_lines import log_to_stderr
 from coord.server.network.listeners import CannotListen
@@ -31,10 +32,10 @@ EXPECTED_ERRORS: Final = (ConfigError, CannotListen, StorageError, UnreadableLog
 """Errors that end the server without a traceback, because their messages tell the operator what to do."""
 
 FLAGS: Final = {
-    "id INTEGER": "Id of this member.  [default: 1]",
+    "id INTEGER": "Id of this member.  [default: as in --data, or 1]",
     "data TEXT": "Data directory of this member, locked while it runs.  [default: coord-data]",
     "client HOST:PORT": "Address to listen on for clients.  [default: 127.0.0.1:2181]",
-    "peer HOST:PORT": "Address to listen on for other members.  [default: as in --members]",
+    "peer HOST:PORT": "Address to listen on for other members.  [default: as in --members, or in --data]",
     "members 1=HOST:PEERPORT,…": "Initial members of a new cluster; the same value on each of them.",
     "join HOST:PORT": "Join a running cluster; the peer address of any of its members.",
     "peer_secret_file FILE": "Secrets, one per line, with which members authenticate each other: the first is used, "
@@ -140,7 +141,11 @@ def settings_of(config: Path | None, flags: Mapping[str, Any], defaults: Mapping
     """Return the settings from the flags, the environment, the file and `defaults`, in this order of precedence."""
     given = {name.replace("__", "."): value for name, value in flags.items() if value is not None}
     parsed = {key: parse_setting(key, value) if isinstance(value, str) else value for key, value in given.items()}
-    return load_settings(config, settings_in(os.environ) | parsed, defaults)
+    parsed = settings_in(os.environ) | parsed
+    settings = load_settings(config, parsed, defaults)
+    if (member := stored_member(settings.data)) in (None, settings.id):
+        return settings
+    return load_settings(config, parsed, {"id": member, **(defaults or {})})
 
 
 def run_server(settings: Settings, config: Path | None) -> None:

@@ -26,14 +26,16 @@ _COMMAND_TO_END: Final[dict[str, str]] = {"lease": "coord lease revoke", "sessio
 def parse_id(text: str) -> int:
     """Parse the id of a lease or session, in hexadecimal as commands and logs print it, or in decimal.
 
-    >>> parse_id("0x1A"), parse_id("26")
-    (26, 26)
+    The id of a session that was imported from ZooKeeper may be negative.
+
+    >>> parse_id("0x1A"), parse_id("26"), parse_id("-0x1a")
+    (26, 26, -26)
     """
     try:
-        number = int(text, 16 if text.lower().startswith("0x") else 10)
+        number = int(text, 16 if text.lower().startswith(("0x", "-0x")) else 10)
     except ValueError:
         number = 0
-    if not 0 < number <= _MAX_ID:
+    if not 0 < abs(number) <= _MAX_ID:
         raise ValueError(f"{text!r} is no id: expected a hexadecimal number like 0x1a2b, or a decimal one")
     return number
 

@@ -5,6 +5,7 @@ that accepts read-only mode (`coord.frontend.sessions.read_only`). `coord.fronte
 """
 
 from functools import partial
+from hmac import compare_digest
 from math import inf
 
 from coord.config import ReplicaConfig
@@ -17,7 +18,7 @@ from coord.frontend.flow.output import Output
 from coord.frontend.inputs import Opened
 from coord.frontend.read_index import ReadIndexWaiters
 from coord.frontend.request import Caller
-from coord.frontend.sessions.passwords import PASSWORD_BYTES, is_password_of, password_of
+from coord.frontend.sessions.passwords import PASSWORD_BYTES, password_of_session
 from coord.frontend.sessions.patience import Patience
 from coord.tree import commands
 from coord.tree.acl import MAX_ID_LENGTH, SUPER, Identity
@@ -31,8 +32,8 @@ from coord_protocol.requests import ConnectRequest, ConnectResponse
 READ_ONLY_SESSIONS = -(1 << 63)
 """The session id of a read-only client is this number plus the id of its connection, which is never 0.
 
-Real session ids are zxids, and therefore positive. ZooKeeper uses this number itself as the ephemeral owner of
-containers, and ids with the first byte 0xff for znodes with a TTL.
+The ids of coord's sessions are zxids, and therefore positive. ZooKeeper uses this number itself as the ephemeral owner
+of containers, and ids with the first byte 0xff for znodes with a TTL.
 """
 
 
@@ -125,7 +126,10 @@ class Handshakes:
 
     def needs_new_session(self, request: ConnectRequest) -> bool:
         """Return whether the client has no session, or only a placeholder session from a read-only server."""
-        return not request.session_id or (request.session_id < 0 and self._knows_password(request))
+        session = request.session_id
+        if session in self._machine.leases.imported:  # its id may be negative too
+            return False
+        return not session or (session < 0 and self._knows_password(request))
 
     def accept_read_only(self, connection: Connection) -> None:
         """Answer a handshake with a placeholder session. Such a session owns nothing, so no reply can make the client
@@ -157,15 +161,23 @@ class Handshakes:
         elif self.needs_new_session(request):
             self._create_session(connection)
         elif not self._knows_password(request):
-            self._connections.report_failed_login(connection, "session", f"wrong password for {request.session_id:#x}")
+            session = request.session_id
+            if session in self._machine.leases.table:  # otherwise it may be an imported session that has ended
+                self._connections.report_failed_login(connection, "session", f"wrong password for {session:#x}")
             self._refuse(connection)
         else:
+            leases = self._machine.leases
+            if request.session_id in leases.imported:
+                # A shorter timeout would not be safe: a client that misses the reply relies on ZooKeeper's timeout.
+                shortest_ms = round(self._config.min_session_timeout * 1000)
+                connection.liveness.timeout_ms = max(leases.table[request.session_id].ttl_ms, shortest_ms)
             timeout_ms, address = connection.liveness.timeout_ms, connection.caller.address
             self._propose(connection, commands.attach_session(request.session_id, timeout_ms, address))
 
     def _knows_password(self, request: ConnectRequest) -> bool:
-        cluster = self._machine.cluster
-        return cluster is not None and is_password_of(request.password, cluster.secret, request.session_id)
+        if self._machine.cluster is None:
+            return False
+        return compare_digest(request.password or b"", password_of_session(self._machine, request.session_id))
 
     def _create_session(self, connection: Connection) -> None:
         self._propose(connection, commands.create_session(connection.liveness.timeout_ms, connection.caller.address))
@@ -216,12 +228,11 @@ class Handshakes:
         self._accept(connection)
 
     def _accept(self, connection: Connection) -> None:
-        cluster, session = self._machine.cluster, connection.caller.session
-        assert cluster is not None, "the first leader puts the cluster's secret into the log before anything else"
+        session = connection.caller.session
         self._connections.attaching.pop(connection.id, None)
         self._connections.accepting_read_only.pop(connection.id, None)
         self._backlog.resume(connection, Pause.ATTACHING)
-        self._answer(connection, connection.liveness.timeout_ms, session, password_of(cluster.secret, session))
+        self._answer(connection, connection.liveness.timeout_ms, session, password_of_session(self._machine, session))
 
     def _refuse(self, connection: Connection) -> None:
         """Answer a handshake without a session, because the session has ended or the password is wrong. The client

@@ -4,7 +4,7 @@ import errno
 import os
 import socket
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import trio
 
@@ -75,6 +75,11 @@ def listen(settings: Settings, resources: ExitStack) -> Listeners:
         on("HTTP", settings.admin),
         open_operator_socket([address_of(port) for port in (clients, tls_clients) if port is not None], resources),
     )
+
+
+def with_members(listeners: Listeners, address: Address, resources: ExitStack) -> Listeners:
+    """Return `listeners` with a socket for other members, which `resources` closes. Raises `CannotListen`."""
+    return replace(listeners, members=resources.enter_context(_listen("members", address)))
 
 
 def address_of(listener: socket.socket) -> Address:
