@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from struct import Struct
 from typing import Final
 
-from coord_protocol.errors import Code, MarshallingError, TooManyItems
+from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.jute import Record
 from coord_protocol.requests import (
     CheckVersionRequest,
@@ -38,10 +38,6 @@ from coord_protocol.requests import (
 _HEADER: Final = Struct(">i?i")
 _CODE: Final = Struct(">i")
 END: Final = _HEADER.pack(-1, True, -1)
-
-MAX_OPERATIONS: Final = 10_000
-"""Maximum number of operations in one request. Each ACL entry after a create's first entry counts as an operation.
-Decoding this many operations takes about 30 ms."""
 
 _WRITES: Final[dict[int, tuple[OpCode, type[Record]]]] = {
     opcode: (opcode, record)
@@ -84,20 +80,19 @@ def decode_multi_request(frame: bytes, offset: int) -> list[Operation]:
 def iterate_multi_request(frame: bytes, offset: int) -> Iterator[Operation]:
     """Yield the writes of a multi, each with its effective opcode.
 
-    Raises `MarshallingError` in the same cases as ZooKeeper, and `TooManyItems` above `MAX_OPERATIONS`.
+    Raises `MarshallingError` in the same cases as ZooKeeper.
     """
     return _decode_operations(frame, offset, _WRITES)
 
 
-def decode_multi_read_request(frame: bytes, offset: int) -> list[Operation]:
-    """Return the reads of a multiRead. Raises `MarshallingError`, and `TooManyItems` above `MAX_OPERATIONS`."""
-    return list(_decode_operations(frame, offset, _READS))
+def iterate_multi_read_request(frame: bytes, offset: int) -> Iterator[Operation]:
+    """Yield the reads of a multiRead. Raises `MarshallingError`."""
+    return _decode_operations(frame, offset, _READS)
 
 
 def _decode_operations(
     frame: bytes, offset: int, allowed: dict[int, tuple[OpCode, type[Record]]]
 ) -> Iterator[Operation]:
-    items = 0
     while True:
         if offset + _HEADER.size > len(frame):
             raise MarshallingError(detail="a multi without its end")
@@ -108,12 +103,8 @@ def _decode_operations(
             raise MarshallingError(detail=f"opcode {number} is not allowed in a multi")
         opcode, record = allowed[number]
         request, offset = record.decode_from(frame, offset + _HEADER.size)
-        items += 1
         if isinstance(request, (CreateRequest, CreateTTLRequest)):
-            items += max(0, len(request.acl) - 1)
             opcode, request = _normalize_create(opcode, request)
-        if items > MAX_OPERATIONS:
-            raise TooManyItems(f"MAX_OPERATIONS = {MAX_OPERATIONS}")
         yield opcode, request
 
 

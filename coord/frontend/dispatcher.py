@@ -20,6 +20,7 @@ from coord.frontend.connection import (
     CHEAPLY,
     LONG_WRITE_BYTES,
     MAX_QUEUED_BYTES,
+    NOT_YET,
     OPEN,
     Answer,
     Connection,
@@ -37,7 +38,7 @@ from coord.frontend.mounted import Lane, MountedRequests
 from coord.frontend.operations import OPERATIONS, Kind, Operation
 from coord.frontend.reply import Handler, Reply, ReplyContext
 from coord.frontend.request import Request
-from coord.frontend.router import Router
+from coord.frontend.router import LONG_READ_BYTES, Router
 from coord.frontend.sessions.keep_alives import KeepAlives
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER
@@ -165,10 +166,13 @@ class Dispatcher:
         def serve_read(connection: Connection, xid: int, frame: bytes) -> Served:
             if connection.liveness.touched_at != clock.now:  # a call of `_touch` costs 2 % of a pipelined read
                 self._keep_alives.touch(connection)
-            if router.has_mounts and (route := router.route_read(operation, frame)) is not None:
-                if connection.phase is not OPEN or not route.backend.reads_like_plain_tree():
-                    return self._mounted.read(route, connection, operation, xid, frame)
-                connection.queue.confirmed_xid = None
+            if router.has_mounts:
+                if len(frame) > LONG_READ_BYTES and (steps := router.steps_to_route(operation, frame)) is not None:
+                    return self._serve_after(steps, connection, frame)
+                if (route := router.route_read(operation, frame)) is not None:
+                    if connection.phase is not OPEN or not route.backend.reads_like_plain_tree():
+                        return self._mounted.read(route, connection, operation, xid, frame)
+                    connection.queue.confirmed_xid = None
             if connection.queue.pending or not operation.is_cheap:
                 return self._tree_reads.serve(connection, operation, xid, frame)
             # `ReadScheduler.serve` would do the same for a cheap read, but a pipelined read would take 29 % longer.
@@ -181,6 +185,14 @@ class Dispatcher:
             return AT_A_COST if connection.outbox.large_bytes else CHEAPLY
 
         return serve_read
+
+    def _serve_after(self, steps: Iterator[None], connection: Connection, frame: bytes) -> Served:
+        """Take `steps` when all earlier requests of the connection are answered, and then serve the request again."""
+        if connection.queue.pending:
+            return connection.block()
+        connection.inbox.received -= 1  # the request is counted again when it is served
+        self._backlog.serve_in_steps(connection, steps, len(frame))
+        return NOT_YET
 
     # Writes
 

@@ -4,7 +4,8 @@ The dispatcher, the router, the read-only mode, the audit log and reader process
 table. So a new request type needs a row here, and no entry in any other list.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
@@ -14,7 +15,7 @@ from coord.tree.acl import ADMIN, CREATE, DELETE, WRITE
 from coord_protocol import extensions, requests
 from coord_protocol.errors import MarshallingError
 from coord_protocol.jute import Record
-from coord_protocol.multi import decode_multi_read_request
+from coord_protocol.multi import iterate_multi_read_request
 from coord_protocol.requests import OpCode
 
 
@@ -56,11 +57,11 @@ def _first_path(frame: bytes) -> list[str]:
         return []
 
 
-def _paths_of_multi_read(frame: bytes) -> list[str]:
-    try:
-        return [read.path or "/" for _, read in decode_multi_read_request(frame, BODY)]  # type: ignore[attr-defined]
-    except MarshallingError:
-        return []
+def _paths_of_multi_read(frame: bytes) -> Iterator[str]:
+    """Yield the paths while the frame is decoded, so that the caller can pause. A malformed operation ends them."""
+    with suppress(MarshallingError):
+        for _, read in iterate_multi_read_request(frame, BODY):
+            yield read.path or "/"  # type: ignore[attr-defined]
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +74,7 @@ class Operation:
     record: type[Record] | None = None
     """Body of the request. None if the request has no body, or a list of operations, as a multi has."""
 
-    paths: Callable[[bytes], list[str]] = _no_paths
+    paths: Callable[[bytes], Iterable[str]] = _no_paths
     """Returns the paths in a frame that decide which backend serves the request. It returns no path if the frame cannot
     be decoded: the handler for the plain tree then reports that."""
 
@@ -120,7 +121,7 @@ class Operation:
 def _read(
     opcode: OpCode,
     record: type[Record] | None,
-    paths: Callable[[bytes], list[str]] = _no_paths,
+    paths: Callable[[bytes], Iterable[str]] = _no_paths,
     reply_size: ReplySize = ReplySize.UNKNOWN,
     *,
     is_cheap: bool = False,

@@ -4,20 +4,25 @@ The model is httpx, which mounts a transport for a pattern of URLs. The plain tr
 nothing is mounted, a request costs one test of `Router.has_mounts`.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from hashlib import sha256
 from typing import Final, NamedTuple
 
 from coord.frontend.backend import Backend
 from coord.frontend.operations import Operation
 from coord.frontend.request import BODY
 from coord.tree.machine import Machine
+from coord.tree.outcomes import STEP
 from coord.tree.policies import Policies, SubtreeKind
 from coord_protocol.paths import is_valid_path
 
 MAX_CACHED_ROUTES: Final = 4096
 MAX_CACHED_REQUEST_BYTES: Final = 256
-"""Length of the longest read whose route is cached."""
+"""Length of the longest read whose route is cached under the request's own bytes."""
+
+LONG_READ_BYTES: Final = 32 * 1024
+"""Length in bytes above which a read is routed in steps. A shorter multiRead takes up to 8 ms."""
 
 _OPCODE: Final = BODY - 4
 """Offset of the opcode in a request. The bytes from there on are the same each time that a client repeats a read."""
@@ -87,7 +92,7 @@ class Router:
         backends = [*self.mounts.by_path.values(), *(self.mounts.by_kind[kind] for kind in kinds)]
         self.has_mounts = bool(backends)
         self.with_own_data = [backend for backend in backends if backend.has_own_data]
-        self._cache.clear()
+        self._cache = {}
 
     def needs_read_only_mode(self) -> bool:
         """Return whether a policy promises service without a quorum, so that read-only mode is used whatever the
@@ -105,7 +110,9 @@ class Router:
         return None if kind is None else self._by_kind[kind]
 
     def route_read(self, operation: Operation, frame: bytes) -> Route | None:
-        """Return the route of a read, or None if it reads only the plain tree."""
+        """Return the route of a read, or None if it reads only the plain tree. See also `steps_to_route`."""
+        if len(frame) > LONG_READ_BYTES:
+            return self._cache[_digest_of(frame)]
         if len(frame) > MAX_CACHED_REQUEST_BYTES:
             return self._route_all(operation.paths(frame))
         key = frame[_OPCODE:]
@@ -117,9 +124,31 @@ class Router:
             route = self._cache[key] = self._route_all(operation.paths(frame))
             return route
 
-    def _route_all(self, paths: list[str]) -> Route | None:
-        """Return one route for several paths. Each backend can answer for plain znodes too."""
-        routes = [route for route in dict.fromkeys(map(self.route, dict.fromkeys(paths))) if route is not None]
+    def steps_to_route(self, operation: Operation, frame: bytes) -> Iterator[None] | None:
+        """Return the steps that find the route of a read above `LONG_READ_BYTES`, or None if its route is known.
+
+        `route_read` accepts such a read only directly after this method has returned None for it.
+        """
+        key = _digest_of(frame)
+        return None if key in self._cache else self._route_in_steps(operation.paths(frame), key)
+
+    def _route_in_steps(self, paths: Iterable[str], key: bytes) -> Iterator[None]:
+        cache = self._cache  # a change of the policies replaces the cache, and so discards the result
+        routes: dict[Route | None, None] = {}
+        for number, path in enumerate(paths, 1):
+            routes[self.route(path)] = None
+            if number % STEP == 0:
+                yield
+        if len(cache) >= MAX_CACHED_ROUTES:
+            cache.clear()
+        cache[key] = self._combine(routes)
+
+    def _route_all(self, paths: Iterable[str]) -> Route | None:
+        return self._combine(dict.fromkeys(map(self.route, dict.fromkeys(paths))))
+
+    def _combine(self, distinct: Iterable[Route | None]) -> Route | None:
+        """Return one route for the routes of several paths. Each backend can answer for plain znodes too."""
+        routes = [route for route in distinct if route is not None]
         if len(routes) <= 1:
             return routes[0] if routes else None
         # After a quorum round, the tree is recent enough for every backend that has no data of its own.
@@ -129,3 +158,8 @@ class Router:
                 other = next(other for other in routes if other is not route)
                 return Route(strictest.backend, route.name, conflict=other.name)
         return strictest
+
+
+def _digest_of(frame: bytes) -> bytes:
+    """Return the key of a long read in the cache of routes. No opcode begins with its first byte."""
+    return b"#" + sha256(frame).digest()

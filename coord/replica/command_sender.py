@@ -4,15 +4,18 @@ If this member is the leader, it gives the commands to its own `Proposer`, toget
 members forward. `coord.frontend.command_queue` explains why a command that is sent twice is applied once.
 """
 
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
 from math import inf
+from typing import NamedTuple
 
 from coord.config import ReplicaConfig
+from coord.frontend.budget import Budget
 from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.sessions.passwords import SECRET_BYTES
 from coord.raft import EntryBatch, MalformedMessage, MemberId, Raft
-from coord.replica.events import ContentRefused, Event
+from coord.replica.events import ContentRefused, Event, PeerRefused
 from coord.replica.leadership.proposer import Proposer
 from coord.replica.messages import Forward
 from coord.replica.restart import AddedAgain
@@ -27,6 +30,18 @@ MAX_EARLY_BLOCKS = 1000
 """Number of blocks from other members that a new leader keeps until it can propose. Further blocks are dropped, and
 their members send them again later."""
 
+MAX_UNCHECKED_BYTES = 64 * 1024 * 1024
+"""Length of the forwarded blocks that may wait behind a long block until the leader has checked it. Further blocks are
+dropped, and their members send them again later."""
+
+
+class _Unchecked(NamedTuple):
+    """A forwarded block whose check is not complete."""
+
+    sender: MemberId
+    size: int
+    steps: Iterator[None]
+
 
 class CommandSender:
     """Takes the blocks of this member's command queue to the leader's proposer."""
@@ -40,6 +55,7 @@ class CommandSender:
         queue: CommandQueue,
         snapshots: SnapshotWriter,
         schedule: Schedule,
+        budget: Budget,
         entropy: Callable[[int], bytes],
         on_event: Callable[[Event], None],
     ) -> None:
@@ -50,12 +66,16 @@ class CommandSender:
         self._queue = queue
         self._snapshots = snapshots
         self._schedule = schedule
+        self._budget = budget
+        """Time for the checks of forwarded blocks."""
         self._entropy = entropy
         self._on_event = on_event
         self.proposer: Proposer | None = None
         """The proposer while this member is the leader and can propose; otherwise None."""
         self._early_blocks: list[bytes] = []
         """Blocks from other members that wait until this leader can propose."""
+        self._unchecked: deque[_Unchecked] = deque()
+        self._unchecked_bytes = 0
         self._must_resend = True
         self._progress_at = clock.now
         """Time at which a command of the queue was last applied, or at which all its commands were last sent."""
@@ -71,6 +91,8 @@ class CommandSender:
 
     def next_deadline(self) -> float:
         """Return the time at which `send` has work."""
+        if self._unchecked:
+            return self._clock.now
         if not self._queue.receivers and not self._must_resend:  # no command of this member is under way
             return inf if self.proposer is None else self.proposer.held_until
         if self._queue.can_seal:
@@ -85,6 +107,8 @@ class CommandSender:
     def send(self) -> list[Forward]:
         """Pass on the new commands. Return the messages for the leader, if the leader is another member."""
         now, queue, proposer = self._clock.now, self._queue, self.proposer
+        if self._unchecked:
+            self._continue_checks()
         if not queue.receivers and not self._must_resend:  # no command of this member is under way
             if proposer is not None:
                 proposer.propose(now, self._clock.wall_ms)
@@ -105,11 +129,44 @@ class CommandSender:
         return []
 
     def on_forward(self, sender: MemberId, message: Forward) -> None:
-        """Take a block that another member has forwarded. Raises `MalformedMessage`."""
+        """Take a block that another member has forwarded. Raises `MalformedMessage`.
+
+        The check of a long block takes several turns, and later blocks wait behind it.
+        """
         if not self._raft.is_leader:
             return
+        steps, size = self._check_and_accept(sender, message.block), len(message.block)
+        if not self._unchecked:
+            self._budget.begin()
+            if self._take_steps(steps):
+                return
+        elif self._unchecked_bytes + size > MAX_UNCHECKED_BYTES:
+            return
+        self._unchecked.append(_Unchecked(sender, size, steps))
+        self._unchecked_bytes += size
+
+    def _continue_checks(self) -> None:
+        """Check the waiting blocks in their order, until the time budget is spent."""
+        self._budget.begin()
+        while self._unchecked:
+            sender, size, steps = self._unchecked[0]
+            try:
+                if not self._take_steps(steps):
+                    return
+            except MalformedMessage as error:
+                self._on_event(PeerRefused(sender, str(error)))
+            self._unchecked.popleft()
+            self._unchecked_bytes -= size
+            if self._budget.is_spent:
+                return
+
+    def _take_steps(self, steps: Iterator[None]) -> bool:
+        """Take steps until the time budget is spent. Return whether they are complete."""
+        return not any(self._budget.is_spent for _ in steps)
+
+    def _check_and_accept(self, sender: MemberId, forwarded: bytes) -> Iterator[None]:
         try:
-            block, reason = admit(message.block, sender)
+            block, reason = yield from admit(forwarded, sender)
         except Inadmissible as error:
             raise MalformedMessage(str(error)) from error
         if reason:
@@ -130,6 +187,8 @@ class CommandSender:
         self._must_resend = True
         self.proposer = None
         self._early_blocks = []
+        self._unchecked.clear()
+        self._unchecked_bytes = 0
         if self._raft.leader is not None:
             # Each new leader gets the announcement, because its state may come from a snapshot without it.
             config = self._config

@@ -84,8 +84,18 @@ class Core:
         self.installation = SnapshotInstaller(config, raft, on_event)
         self.outbox = Outbox()
         self.schedule = Schedule(clock)
+        check_budget = Budget(surroundings.stopwatch, config.turn_budget)
         self.sender = CommandSender(
-            config, clock, raft, machine, queue, self.snapshots, self.schedule, surroundings.entropy, on_event
+            config,
+            clock,
+            raft,
+            machine,
+            queue,
+            self.snapshots,
+            self.schedule,
+            check_budget,
+            surroundings.entropy,
+            on_event,
         )
         self.reporter = Reporter(clock, raft, machine, on_event, surroundings.on_ended)
         self.write_latency = Durations()

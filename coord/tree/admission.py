@@ -7,6 +7,7 @@ commands, and admits them only if the same functions encode their values to the 
 """
 
 import struct
+from collections.abc import Generator
 from typing import Final
 
 import msgspec
@@ -25,6 +26,7 @@ from coord.tree.commands import (
 )
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.members import decode_change, encode_change
+from coord.tree.outcomes import STEP_BYTES
 from coord_protocol.errors import CoordError
 
 MAX_COMMAND_BYTES: Final = 33 * 1024 * 1024
@@ -56,12 +58,13 @@ class Inadmissible(CoordError):
     """A member forwarded bytes that are not a well-formed block of that member's commands."""
 
 
-def admit(block: bytes, sender: int) -> tuple[bytes, str]:
+def admit(block: bytes, sender: int) -> Generator[None, None, tuple[bytes, str]]:
     """Check a block that `sender` forwarded. Return the block to write to the log, and the error that was found, or "".
 
     A command that no server of this release would create is replaced by `commands.refused`. The client of that command
     then gets an error, and the later commands are applied normally. Raises `Inadmissible` if `block` is not a block of
-    `sender`. The check takes 0.5 µs for a set_data.
+    `sender`. The check takes 0.5 µs for a set_data, but 15 µs for a create with an ACL. So it pauses after every
+    `STEP_BYTES`.
     """
     try:
         member, incarnation, first_seq, count, length = BLOCK_HEAD.unpack_from(block)
@@ -73,10 +76,10 @@ def admit(block: bytes, sender: int) -> tuple[bytes, str]:
         raise _inadmissible(block, sender, "its head is wrong")
     reason = ""
     try:
-        found = _check_commands(block, BLOCK_HEAD.size, len(block), sender)
+        found = yield from _check_commands(block, BLOCK_HEAD.size, len(block), sender)
     except _ERRORS as error:
         reason = f"{type(error).__name__}: {error}"[:200]
-        encoded = _with_refusals(block, sender)
+        encoded = yield from _with_refusals(block, sender)
         found = len(encoded)
         block = commands.block(member, incarnation, first_seq, encoded)
     if found != count or not count:
@@ -91,7 +94,7 @@ def _inadmissible(block: bytes, sender: int, reason: str) -> Inadmissible:
     )
 
 
-def _with_refusals(block: bytes, sender: int) -> list[bytes]:
+def _with_refusals(block: bytes, sender: int) -> Generator[None, None, list[bytes]]:
     """Return the block's commands. Each command that is not admitted is replaced by `commands.refused`."""
     encoded = []
     offset = BLOCK_HEAD.size
@@ -104,7 +107,7 @@ def _with_refusals(block: bytes, sender: int) -> list[bytes]:
         if size < HEAD.size or end > len(block):
             raise _inadmissible(block, sender, f"a command at byte {offset} is cut off")
         try:
-            _check_commands(block, offset, end, sender)
+            yield from _check_commands(block, offset, end, sender)
             encoded.append(block[offset:end])
         except _ERRORS:
             encoded.append(commands.refused(session, epoch))
@@ -112,11 +115,17 @@ def _with_refusals(block: bytes, sender: int) -> list[bytes]:
     return encoded
 
 
-def _check_commands(block: bytes, offset: int, end: int, sender: int, *, is_multi: bool = False) -> int:
+def _check_commands(
+    block: bytes, offset: int, end: int, sender: int, *, is_multi: bool = False
+) -> Generator[None, None, int]:
     """Return the number of commands in block[offset:end]. Raises one of `_ERRORS` if a command is not admitted."""
     count = 0
     on_paths = _IN_MULTI if is_multi else _ON_PATHS
+    pause_at = offset + STEP_BYTES
     while offset < end:
+        if offset > pause_at:
+            pause_at = offset + STEP_BYTES
+            yield
         if is_multi:
             offset += OPCODE.size
         kind, size, number, path_length = _unpack_head(block, offset)
@@ -137,7 +146,7 @@ def _check_commands(block: bytes, offset: int, end: int, sender: int, *, is_mult
         elif kind == CommandKind.MULTI and not is_multi:
             if path_length:
                 raise ValueError("a multi with a path of its own")
-            _check_commands(block, body, offset, sender, is_multi=True)
+            yield from _check_commands(block, body, offset, sender, is_multi=True)
         elif is_multi and kind != CommandKind.CREATE:
             raise ValueError(f"kind {kind} in a multi")
         else:

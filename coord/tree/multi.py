@@ -22,7 +22,7 @@ from coord.tree.commands import (
     decode_set_data,
 )
 from coord.tree.leases import Leases, Session
-from coord.tree.outcomes import MAX_EVENTS_PER_STEP, STEP, Created, MultiDone, MultiFailed, Outcome, Steps
+from coord.tree.outcomes import MAX_EVENTS_PER_STEP, STEP, STEP_BYTES, Created, MultiDone, MultiFailed, Outcome, Steps
 from coord.tree.tree import Tree
 from coord.tree.watches import Watches
 from coord.tree.znode import AUTOMATIC_EXPIRY, Znode
@@ -66,6 +66,7 @@ class Multi:
         """Apply the operations in data[offset:end], with pauses."""
         start = offset
         results: list[tuple[int, Outcome]] = []
+        pause_at = offset + STEP_BYTES
         while offset < end:
             (opcode,) = OPCODE.unpack_from(data, offset)
             offset += OPCODE.size
@@ -77,7 +78,8 @@ class Multi:
                 yield from self._call_all(self._undo[::-1])
                 return MultiFailed(len(results), outcome, _count(data, start, end))
             results.append((opcode, outcome))
-            if len(results) % STEP == 0:
+            if len(results) % STEP == 0 or offset > pause_at:  # long ACLs take long
+                pause_at = offset + STEP_BYTES
                 yield
         assert bool(self._undo) == bool(self._events), "a multi that has changed the tree records its changes"
         yield from self._call_all(self._events)

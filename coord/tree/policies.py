@@ -142,7 +142,7 @@ class Policies:
 
     def kind_of(self, path: str) -> SubtreeKind | None:
         """Return the kind of a znode's subtree; None for a plain znode. The path may be invalid, and of any length."""
-        # One walk up the path serves all kinds, because a multiRead of 10,000 deep paths is routed in one turn.
+        # One walk up the path serves all kinds, because a multiRead of many deep paths is routed in one turn.
         subtrees = list(_nearest_first(self.reads, path))
         if not subtrees:
             return None

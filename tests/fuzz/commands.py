@@ -195,7 +195,7 @@ def apply_hostile_commands(seed: int) -> int:
     def apply(*encoded: bytes) -> str:
         """Apply a block. Returns why it was not admitted, or ""."""
         nonlocal sequence
-        block, reason = admit(commands.block(MEMBER, 1, sequence, encoded), MEMBER)
+        block, reason = admit_at_once(commands.block(MEMBER, 1, sequence, encoded), MEMBER)
         sequence += len(encoded)
         run = batch_of(machine.applied_index + 1, len(encoded), 1000, 1_700_000_000_000, [block])
         machine.apply(run, Origin(MEMBER, 1), _ignore)
@@ -237,3 +237,14 @@ def apply_hostile_commands(seed: int) -> int:
 
 def _ignore(zxid: int, outcome: object) -> None:
     """Ignore the result: there is no client."""
+
+
+def admit_at_once(block: bytes, sender: int) -> tuple[bytes, str]:
+    """Take all steps of `admit`, and return its result."""
+    steps = admit(block, sender)
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            result: tuple[bytes, str] = end.value
+            return result

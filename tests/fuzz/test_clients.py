@@ -8,7 +8,7 @@ from coord.frontend.flow.intake import MAX_UNREAD_BYTES
 from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import REPLY_HEADER, frame
-from coord_protocol.multi import decode_multi_read_request, decode_multi_request
+from coord_protocol.multi import decode_multi_request, iterate_multi_read_request
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode, SyncRequest
 from tests.fuzz.damage import HANDSHAKES, NOISE, TALK, bodies, cut_up, damaged
@@ -104,9 +104,9 @@ def test_server_buffers_limited_data_before_handshake_is_answered() -> None:
 
 @given(damaged(bodies(OpCode.MULTI)))
 def test_any_multi_is_decoded_or_refused(body: bytes) -> None:
-    for decode in (decode_multi_request, decode_multi_read_request):
+    for decode in (decode_multi_request, iterate_multi_read_request):
         try:
-            operations = decode(body, 0)
+            operations = list(decode(body, 0))
         except MarshallingError:
             continue
         assert len(operations) <= len(body), "no more than there are bytes for"

@@ -5,10 +5,10 @@ from random import Random
 import pytest
 
 from coord.tree import commands
-from coord.tree.admission import Inadmissible, admit
+from coord.tree.admission import Inadmissible
 from coord.tree.chain import MAX_DURATION_MS, LeaseRequest
 from coord.tree.commands import HEAD
-from tests.fuzz.commands import apply_hostile_commands
+from tests.fuzz.commands import admit_at_once, apply_hostile_commands
 from tests.fuzz.requests import serve_hostile_requests
 from tests.replica.world import World
 from tests.tree.history import History, encoded
@@ -35,7 +35,7 @@ def test_leader_admits_all_commands_that_servers_make() -> None:
         model.do(zxid, command)
 
         block = commands.block(3, 1, 1, [encoded(command)])
-        assert admit(block, 3) == (block, "")
+        assert admit_at_once(block, 3) == (block, "")
 
 
 @pytest.mark.parametrize(
@@ -51,7 +51,7 @@ def test_leader_admits_all_commands_that_servers_make() -> None:
 )
 def test_leader_refuses_invalid_blocks(block: bytes) -> None:
     with pytest.raises(Inadmissible, match="member 3"):
-        admit(block, 3)
+        admit_at_once(block, 3)
 
 
 def with_path_length(command: bytes, length: int) -> bytes:
@@ -76,7 +76,7 @@ def test_invalid_command_is_replaced_and_rest_of_block_is_served(command: bytes)
     before, after = commands.close_session(1, 1), commands.set_data(2, 2, "/a", b"1", -1)
     _, _, session, epoch, _, _ = HEAD.unpack_from(command)
 
-    block, reason = admit(commands.block(3, 1, 7, [before, command, after]), 3)
+    block, reason = admit_at_once(commands.block(3, 1, 7, [before, command, after]), 3)
 
     assert reason
     assert block == commands.block(3, 1, 7, [before, commands.refused(session, epoch), after])

@@ -11,12 +11,12 @@ from coord_protocol.jute import Record
 from coord_protocol.multi import (
     END,
     culprit_of,
-    decode_multi_read_request,
     decode_multi_request,
     decode_multi_response,
     encode_multi_failure,
     encode_multi_request,
     encode_multi_response,
+    iterate_multi_read_request,
 )
 from coord_protocol.records import OPEN_ACL_UNSAFE, Stat
 from coord_protocol.requests import (
@@ -97,12 +97,12 @@ def test_invalid_multi_is_refused(body: bytes) -> None:
     with pytest.raises(MarshallingError):
         decode_multi_request(body, 0)
     with pytest.raises(MarshallingError):
-        decode_multi_read_request(body, 0)
+        list(iterate_multi_read_request(body, 0))
 
 
 def test_empty_multi_is_valid() -> None:
     assert decode_multi_request(END, 0) == []
-    assert decode_multi_read_request(END, 0) == []
+    assert list(iterate_multi_read_request(END, 0)) == []
     assert decode_multi_response(END, 0) == []
 
 
@@ -116,9 +116,9 @@ def test_multi_read_accepts_only_reads() -> None:
         (OpCode.GET_CHILDREN, GetChildrenRequest("/", watch=False)),
     ]
 
-    assert decode_multi_read_request(encode_multi_request(reads), 0) == reads
+    assert list(iterate_multi_read_request(encode_multi_request(reads), 0)) == reads
     with pytest.raises(MarshallingError):
-        decode_multi_read_request(encode_multi_request([(OpCode.DELETE, DeleteRequest("/a", 0))]), 0)
+        list(iterate_multi_read_request(encode_multi_request([(OpCode.DELETE, DeleteRequest("/a", 0))]), 0))
 
 
 def test_results_decode_to_what_was_encoded() -> None:
@@ -155,6 +155,6 @@ def test_writes_decode_to_what_was_encoded(requests: list[Record]) -> None:
 
 @given(st.binary(max_size=100))
 def test_any_bytes_decode_or_raise_marshalling_error(body: bytes) -> None:
-    for decode in (decode_multi_request, decode_multi_read_request, decode_multi_response):
+    for decode in (decode_multi_request, iterate_multi_read_request, decode_multi_response):
         with suppress(MarshallingError):
-            decode(body, 0)
+            list(decode(body, 0))

@@ -33,7 +33,6 @@ from coord_protocol.requests import (
     AddWatchMode,
     AddWatchRequest,
     AuthPacket,
-    CheckVersionRequest,
     CreateMode,
     CreateRequest,
     ExistsRequest,
@@ -280,24 +279,11 @@ def test_events_for_silent_clients_are_limited() -> None:
     assert limits_reached(world) == ["limits.max_waiting_bytes = 1000000"]
 
 
-@pytest.mark.parametrize(
-    ("opcode", "request_", "limit"),
-    [
-        (OpCode.MULTI, encode_multi_request([(OpCode.CHECK, CheckVersionRequest("/", 0))] * 10_001), "MAX_OPERATIONS"),
-        (OpCode.MULTI_READ, encode_multi_request([(OpCode.GET_DATA, GetDataRequest("/", False))] * 10_001), "MAX_OPER"),
-        (
-            OpCode.MULTI,
-            encode_multi_request([(OpCode.CREATE, CreateRequest("/a", b"", ACL_OF_256, 0))] * 40),
-            "MAX_OPERATIONS = 10000",
-        ),
-        (OpCode.SET_ACL, SetACLRequest("/", ACL_OF_256 * 2, -1), "MAX_ACL_ENTRIES = 256"),
-    ],
-)
-def test_request_with_too_many_elements_is_refused(opcode: OpCode, request_: Record | bytes, limit: str) -> None:
+def test_request_with_too_many_elements_is_refused() -> None:
     client = connected(world := World())
 
-    assert client.ask(opcode, request_)[0] == Code.MARSHALLING_ERROR
-    assert limits_reached(world)[0].startswith(limit)
+    assert client.ask(OpCode.SET_ACL, SetACLRequest("/", ACL_OF_256 * 2, -1))[0] == Code.MARSHALLING_ERROR
+    assert limits_reached(world) == ["MAX_ACL_ENTRIES = 256"]
 
 
 def test_too_long_request_closes_the_connection() -> None:

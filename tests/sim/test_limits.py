@@ -30,6 +30,7 @@ NOT_DRAWN = {
         "frontend.sessions.passwords.PASSWORD_BYTES",
         "frontend.sessions.passwords.SECRET_BYTES",
         "frontend.handlers.reads._MIN_NAME_BYTES",
+        "frontend.handlers.reads._RESULT_BYTES",
         "frontend.reply_encoding.HEAD_BYTES",
         "frontend.reply_encoding._STAT_REPLY_BYTES",
         "storage.identity.MAX_IDENTITY_BYTES",

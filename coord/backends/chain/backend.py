@@ -13,6 +13,7 @@ from coord.frontend.backend import Backend, ReadPlan
 from coord.frontend.clock import TurnClock
 from coord.frontend.gates import NO_GATE, Gatekeeper
 from coord.frontend.operations import Operation
+from coord.frontend.router import LONG_READ_BYTES
 from coord.frontend.view import TreeView
 from coord.tree.machine import Machine
 from coord_protocol.paths import is_valid_path, parent_of
@@ -63,7 +64,9 @@ class ChainBackend(Backend, Gatekeeper):
     def gate_for_read(self, operation: Operation, frame: bytes) -> int:
         if self._machine.chain_index <= self.stable_index:
             return NO_GATE
-        paths = operation.paths(frame)
+        if len(frame) > LONG_READ_BYTES:  # waiting for the chain is cheaper than a look at thousands of paths
+            return self._machine.chain_index
+        paths = list(operation.paths(frame))
         if operation.shows_other_subtrees:
             return self._machine.chain_index if any(map(self._overlaps_chain, paths)) else NO_GATE
         if len(paths) == 1 and not operation.shows_descendants:

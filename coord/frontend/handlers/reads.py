@@ -35,7 +35,7 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.frames import LENGTH
 from coord_protocol.jute import Record, encode_texts
-from coord_protocol.multi import END, decode_multi_read_request, encode_error_result, encode_result
+from coord_protocol.multi import END, encode_error_result, encode_result, iterate_multi_read_request
 from coord_protocol.records import ClientInfo
 from coord_protocol.requests import (
     AddWatchMode,
@@ -77,6 +77,12 @@ MAX_RESTARTS: Final = 3
 
 MAX_READS: Final = 500
 """Number of reads of a multiRead that one turn answers: two milliseconds, if they are small."""
+
+_RESULT_BYTES: Final = 81
+"""Length of the result of a getData without the data. These bytes of each read do not count for the length limit of a
+multiRead's reply, so that the number of reads is limited only by the size of the request."""
+
+_NO_NODE: Final = encode_error_result(Code.NO_NODE)
 
 _NAMES_LIKE_A_READ: Final = 10
 """Number of names in a listing that take as long as one small read."""
@@ -284,37 +290,47 @@ class Reads:
         return reply_encoding.ok(xid, self._machine.applied_index, LENGTH.pack(number), b"".join(found))
 
     def _multi_read(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
-        """Answer all reads from the same state, as ZooKeeper does. If the state changes during a pause, all reads are
-        repeated."""
-        reads = list(decode_multi_read_request(frame, BODY))
+        """Answer all reads from the same state, as ZooKeeper does. If the state changes during a pause, the reads of
+        the znodes that have changed are repeated."""
+        reads = []
+        for read in iterate_multi_read_request(frame, BODY):
+            reads.append(read)
+            if len(reads) % MAX_READS == 0:
+                yield
+        znodes: list[Znode | None] = [None] * len(reads)
+        results = [_NO_NODE] * len(reads)
+        size = len(reads) * (len(_NO_NODE) - _RESULT_BYTES)
         for attempt in count():
-            index = self._machine.applied_index
-            results: list[bytes] = []
-            size = work = 0
-            for opcode, request in reads:
-                assert isinstance(request, GetDataRequest | GetChildrenRequest)
-                found = self._look_up(caller, request.path, READ)
-                if isinstance(found, Code):
-                    result = encode_error_result(found)
-                elif opcode is OpCode.GET_DATA:
-                    result = encode_result(opcode, found.get_data_body())
-                else:
-                    self._check_length(size + _MIN_NAME_BYTES * found.child_count, "multiRead")
-                    work += found.child_count // _NAMES_LIKE_A_READ
-                    listed = yield from self._find_names(caller, request.path or "/")
-                    result = b"" if isinstance(listed, Code) else encode_result(opcode, listed[1])
-                size += len(result)
-                self._check_length(size, "multiRead")
-                results.append(result)
+            index, work = self._machine.applied_index, 0
+            for number, (opcode, request) in enumerate(reads):
+                path = request.path or "/"  # type: ignore[attr-defined]  # both kinds of reads have a path
+                znode = self._view.find(path)
+                if znode is not znodes[number]:  # a change replaces a znode's object
+                    size -= len(results[number])
+                    if opcode is OpCode.GET_CHILDREN and znode is not None:
+                        work += znode.child_count // _NAMES_LIKE_A_READ
+                    znodes[number] = znode
+                    results[number] = yield from self._read_one(caller, opcode, path, size)
+                    size += len(results[number])
+                    self._check_length(size, "multiRead")
                 work += 1
                 if work >= MAX_READS and attempt < MAX_RESTARTS:
                     work = 0
                     yield
-                if self._machine.applied_index != index:
-                    break
-            else:
-                return reply_encoding.ok(xid, index, b"".join(results), END)
+            if self._machine.applied_index == index:
+                return self._maybe_long(caller, "/", reply_encoding.ok(xid, index, b"".join(results), END))
         raise AssertionError("unreachable")
+
+    def _read_one(self, caller: Caller, opcode: OpCode, path: str, size: int) -> Generator[None, None, bytes]:
+        """Return the encoded result of one read of a multiRead. `size` is the length of the other results."""
+        found = self._look_up(caller, path, READ)
+        if isinstance(found, Code):
+            return encode_error_result(found)
+        if opcode is OpCode.GET_DATA:
+            return encode_result(opcode, found.get_data_body())
+        self._check_length(size + _MIN_NAME_BYTES * found.child_count, "multiRead")
+        listed = yield from self._find_names(caller, path)
+        return encode_error_result(listed) if isinstance(listed, Code) else encode_result(opcode, listed[1])
 
     def _look_up(self, caller: Caller, path: str, perms: int) -> Znode | Code:
         """Return the znode, or an error code."""

@@ -138,8 +138,9 @@ def _multi(check_path: CheckPath, caller: Caller, frame: bytes) -> bytes:
 
 
 def _multi_in_steps(check_path: CheckPath, caller: Caller, frame: bytes) -> Generator[None, None, bytes]:
-    """Return the command of a multi. Pauses after every `STEP` operations: 10,000 take 50 ms."""
+    """Return the command of a multi. Pauses after every `STEP` operations or entries of ACLs: 10,000 take 50 ms."""
     operations = []
+    work = 0
     for opcode, request in iterate_multi_request(frame, BODY):
         match request:
             case CreateTTLRequest():
@@ -156,7 +157,9 @@ def _multi_in_steps(check_path: CheckPath, caller: Caller, frame: bytes) -> Gene
                 raise MarshallingError(detail=f"{type(request).__name__} has no place in a multi")
         check_path(caller, request.path)
         operations.append((opcode, operation))
-        if len(operations) % STEP == 0:
+        work += max(1, len(request.acl)) if isinstance(request, CreateRequest | CreateTTLRequest) else 1
+        if work >= STEP:
+            work = 0
             yield
     return commands.multi(caller.session, caller.epoch, operations)
 
