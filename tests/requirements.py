@@ -50,6 +50,8 @@ REQUIREMENTS: Final = {
         ("gssapi", "k5test", "kerberos"),
     ),
     "mount": Requirement("apt-get install mount", ("mount",)),
+    # Linux's user namespaces must also be allowed, unless the tests run as root.
+    "namespaces": Requirement("apt-get install iproute2 mount util-linux", ("ip", "mount", "nsenter", "unshare")),
     "node": Requirement("apt-get install npm", ("node", "npm")),
     "openssl": Requirement("apt-get install openssl", ("openssl",)),
     "prometheus": Requirement("apt-get install prometheus", ("prometheus", "promtool")),

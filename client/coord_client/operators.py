@@ -12,7 +12,7 @@ connection checks the socket's name, which is random, so the client notices if t
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
@@ -145,14 +145,14 @@ def _local_server_of(session: Session) -> Address | None:
     return Address(*far) if near[0] == far[0] or ip_address(far[0]).is_loopback else None
 
 
-def is_served_by(server: Address, listeners: Iterable[str]) -> bool:
+def is_served_by(server: Address, listeners: Collection[str]) -> bool:
     """Return whether connections to `server`, an IP address of this machine, arrive at one of the `listeners`.
 
     >>> [is_served_by(Address("127.0.0.1", 2181), [one]) for one in ("0.0.0.0:2181", "0.0.0.0:2182", "[::]:2181")]
-    [True, False, False]
+    [True, False, True]
     """
-    everywhere = server._replace(host="::" if ":" in server.host else "0.0.0.0")
-    return not {str(server), str(everywhere)}.isdisjoint(listeners)
+    wildcards = ["::"] if ":" in server.host else ["::", "0.0.0.0"]  # coord serves IPv4 at [::] too
+    return any(str(Address(host, server.port)) in listeners for host in (server.host, *wildcards))
 
 
 async def _dial_socket(named: OperatorSocketAddress) -> ByteStream:

@@ -1,9 +1,10 @@
 # In the root of the repository: docker build -f coord/packaging/Dockerfile -t coord .
 
 # Not python:slim, whose standard library has no bytecode: an unprivileged server would compile it at each start.
+# netcat is for the health checks in compose files and charts: `echo ruok | nc localhost 2181`.
 FROM debian:bookworm-slim AS base
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends python3 tini \
+    && apt-get install -y --no-install-recommends netcat-openbsd python3 tini \
     && rm -rf /var/lib/apt/lists/*
 
 FROM base AS build
@@ -21,8 +22,11 @@ RUN UV_PROJECT_ENVIRONMENT=/opt/coord /opt/uv/bin/uv sync --frozen --no-dev --no
 RUN python3 -m compileall -q -f --invalidation-mode unchecked-hash /opt/coord/lib
 
 FROM base
-# 1000 is the user of the official ZooKeeper image, and so the owner of its volumes.
-RUN useradd --uid 1000 --user-group --home-dir /data coord && install -d -o 1000 -g 1000 /data
+# 1000 is the user of the official and Confluent's ZooKeeper images, and so the owner of their volumes. Bitnami's user is
+# in group 0. A new volume gets the owner of the directory at which it is mounted.
+RUN useradd --uid 1000 --user-group --home-dir /data coord \
+    && install -d -o 1000 -g 0 -m 775 /data /var/lib/zookeeper /var/lib/zookeeper/data \
+        /bitnami /bitnami/zookeeper /bitnami/zookeeper/data
 COPY --from=build /opt/coord /opt/coord
 ENV PATH=/opt/coord/bin:$PATH
 USER 1000:1000

@@ -1,46 +1,84 @@
-"""Entry point of the container image: `coord serve`, with defaults from the variables of ZooKeeper's image.
+"""Entry point of the container image: `coord serve`, with defaults from the configuration of ZooKeeper's images.
 
 Arguments are options of `coord serve`, or another program to run, such as `coord import …`.
 """
 
 import os
 import sys
-from pathlib import Path
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path, PurePath
 from typing import Any, Final
 
 import click
 
-from coord.cli.common.exit_codes import errors_as_exit_codes
-from coord.cli.servers.serve import reporting_errors, run_server, serve, settings_of
+from coord.cli.servers.serve import run_server, serve
 from coord.packaging.zoo_variables import translate
-from coord.server.configuration.settings import ConfigError
-from coord.server.configuration.zookeeper_data import require_import
+from coord.platform.sockets import open_listener
+from coord.server.configuration.zookeeper.translation import EVERYWHERE, Translation
+from coord_protocol.address import Address
 
-SERVER_COMMANDS: Final = (["coord", "serve"], ["zkServer.sh", "start-foreground"])
-BITNAMI_VOLUME: Final = Path("/bitnami/zookeeper")
+SERVER_COMMANDS: Final = (
+    ["coord", "serve"],
+    ["zkServer.sh", "start-foreground"],
+    ["zookeeper-server-start"],
+    ["zookeeper-server-start.sh"],
+    ["/etc/confluent/docker/run"],
+    ["/opt/bitnami/scripts/zookeeper/run.sh"],
+    ["/run.sh"],
+)
+"""Commands that start the server in ZooKeeper's images. A name without a directory matches in any directory."""
 
 
 @click.command(params=list(serve.params), help=serve.help)
 def serve_in_image(config: Path | None, **flags: Any) -> None:
-    with reporting_errors(flags["log_format"]), errors_as_exit_codes(ConfigError, OSError):
-        defaults, directories = translate(os.environ)
-        settings = settings_of(config, flags, defaults)
-        if "members" in defaults and settings.id != defaults["id"]:
-            raise ConfigError(f"id = {settings.id}: ZOO_SERVERS was read for member {defaults['id']}; set ZOO_MY_ID")
-        require_import(settings, [*directories, BITNAMI_VOLUME])
-    run_server(settings, config)
+    run_server(config, flags, translate_for_container)
+
+
+def translate_for_container(environment: Mapping[str, str], file: Path | None, given: Mapping[str, Any]) -> Translation:
+    """Translate ZooKeeper's configuration. If the member's own address is not in this container, listen everywhere.
+
+    That address may belong to a service or to a mapped port, or its name may not resolve yet. To wait for the name is
+    no solution, because Docker Swarm publishes it only when the container is healthy.
+    """
+    result = translate(environment, file, given)
+    settings = result.settings
+    if "members" not in settings or "peer" in settings or not given.keys().isdisjoint(("peer", "members")):
+        return result
+    own = Address.parse(settings["members"][settings["id"]])
+    try:
+        open_listener(own.host, 0, backlog=1).close()
+    except OSError as error:
+        warning = f"listens for members on all addresses, because it cannot listen on {own}: {error.strerror}"
+        everywhere = {"peer": f"{EVERYWHERE}:{own.port}"}
+        return replace(result, settings=settings | everywhere, warnings=[*result.warnings, warning])
+    return result
+
+
+def server_options(arguments: list[str]) -> list[str] | None:
+    """Return the options of `coord serve` for the container's arguments; None if they name another program.
+
+    >>> server_options(["bin/zkServer.sh", "start-foreground", "/zoo.cfg"]), server_options(["coord", "status"])
+    (['--config', '/zoo.cfg'], None)
+    """
+    if not arguments or arguments[0].startswith("-"):
+        return arguments
+    for program, *words in SERVER_COMMANDS:
+        if PurePath(arguments[0]).match(program) and arguments[1 : 1 + len(words)] == words:
+            rest = arguments[1 + len(words) :]
+            return ["--config", *rest] if rest and not rest[0].startswith("-") else rest
+    return None
 
 
 def main(arguments: list[str]) -> None:
     """Run the server, or replace this process by the program that the container's arguments name."""
-    if arguments[:2] in SERVER_COMMANDS:
-        arguments = arguments[2:]
-    elif arguments and not arguments[0].startswith("-"):
+    options = server_options(arguments)
+    if options is None:
         try:
             os.execvp(arguments[0], arguments)
         except (OSError, ValueError) as error:
             sys.exit(f"Error: cannot run {arguments[0]!r}: {error}; give options of `coord serve`, or `coord COMMAND`")
-    serve_in_image(arguments, prog_name="coord serve")
+    serve_in_image(options, prog_name="coord serve")
 
 
 if __name__ == "__main__":

@@ -2,28 +2,49 @@
 
 The check does not require a quorum. Docker Swarm publishes the name of a container only when the container is healthy.
 If health required a quorum, the members of a new cluster would never find each other.
+
+The check first asks the client port, because a container may have no HTTP port: ZooKeeper's configuration can turn it
+off, and containers in the host's network compete for it. It then asks the HTTP port, because the client port does not
+answer if it requires TLS or is full. If COORD_ADMIN is set, the check asks only that address.
 """
 
 import os
+import socket
 import sys
-from contextlib import closing
-from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException
+from typing import Final
 
 from coord.packaging.zoo_variables import translate
+from coord.platform.sockets import is_wildcard
+from coord.server.configuration.environment import settings_in
 from coord_protocol.address import Address
+
+TIMEOUT: Final = 4.0  # seconds for each port; together less than the timeout in the Dockerfile
+REQUESTS: Final = {"client": b"srvr", "admin": b"GET /health/live HTTP/1.0\r\n\r\n"}
+"""Request for the address in each setting. Only the server's main loop answers these requests."""
+
+
+def ask(address: Address, request: bytes) -> None:
+    """Send a request, and read its answer. Raises `OSError` if no answer arrives."""
+    host = "127.0.0.1" if is_wildcard(address.host) else address.host
+    with socket.create_connection((host, address.port), TIMEOUT) as sock, sock.makefile("rb") as answer:
+        sock.sendall(request)
+        if not answer.read():
+            raise ConnectionError("the connection was closed")
 
 
 def main() -> None:
-    address = Address.parse(os.environ.get("COORD_ADMIN") or translate(os.environ).settings["admin"])
-    try:
-        with closing(HTTPConnection(*address)) as connection:  # Linux connects a wildcard address to loopback
-            connection.request("GET", "/health/live")
-            status = connection.getresponse().status
-    except (OSError, HTTPException) as error:
-        sys.exit(f"no answer from {address}: {error}; if the server has another admin address, set it as COORD_ADMIN")
-    if status != HTTPStatus.OK:
-        sys.exit(f"http://{address}/health/live answers {status}: see the log of the server")
+    given = settings_in(os.environ)
+    settings = {"admin": given["admin"]} if "admin" in given else translate(os.environ, None, given).settings | given
+    problems = []
+    for key, request in REQUESTS.items():
+        if key in settings:
+            try:
+                ask(Address.parse(settings[key]), request)
+            except OSError as error:
+                problems.append(f"no answer from {settings[key]}: {error}")
+            else:
+                return
+    sys.exit(f"{'; '.join(problems)}; if the server has other addresses, set them as COORD_CLIENT or COORD_ADMIN")
 
 
 if __name__ == "__main__":

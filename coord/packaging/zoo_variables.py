@@ -1,181 +1,204 @@
-"""Translate the configuration of the official ZooKeeper image into settings.
+"""Convert the variables, files and volumes of ZooKeeper's images to entries of `zoo.cfg`, and translate these.
 
-That image writes its ZOO_… variables to `zoo.cfg`, unless the file exists. So this module treats both the variables and
-the lines of an existing file as entries of `zoo.cfg`.
-
-An entry is translated if coord has an equivalent, and ignored if it only tunes ZooKeeper. Any other entry is refused,
-because it might demand TLS or name other members.
+The images are the official one, Confluent's and Bitnami's. Most of their variables are the name of an entry behind a
+prefix: ZOO_TICK_TIME and ZOOKEEPER_TICK_TIME are `tickTime`. This module lists only the exceptions. So a variable of
+any other image also reaches the table in `coord.server.configuration.zookeeper.rules`, which refuses unknown entries.
 """
 
+import json
 import re
-import socket
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
-from coord.admin.four_letter_words import WORDS
-from coord.server.configuration.environment import parse_setting
-from coord.server.configuration.settings import WILDCARDS, ConfigError
-from coord.storage.identity import IDENTITY_NAME
+from coord.packaging.volumes import Volumes
+from coord.server.configuration.settings import ConfigError
+from coord.server.configuration.stored import stored_member
+from coord.server.configuration.zookeeper.entries import (
+    FLAG_VARIABLES,
+    Entries,
+    Entry,
+    by_key,
+    key_of,
+    overlay,
+    parse_properties,
+    read_flags,
+    read_properties,
+    read_text,
+)
+from coord.server.configuration.zookeeper.translation import Translation, data_directory, translate_entries
 
-ENTRIES: Final = {
-    "ZOO_DATA_DIR": "dataDir",
-    "ZOO_DATA_LOG_DIR": "dataLogDir",
-    "ZOO_PORT": "clientPort",
-    "ZOO_TICK_TIME": "tickTime",
-    "ZOO_MAX_CLIENT_CNXNS": "maxClientCnxns",
-    "ZOO_4LW_COMMANDS_WHITELIST": "4lw.commands.whitelist",
-    "ZOO_ADMINSERVER_ENABLED": "admin.enableServer",
+ENVIRONMENT: Final = "the environment"
+
+PREFIX: Final = re.compile(r"ZOO_CFG_|ZOO_|ZOOKEEPER_|ZK_|(?=4LW_|MYID$|SERVERS$|SERVER_COUNT$)")
+"""Beginning of the variables that are meant for ZooKeeper. The last three belong to images that are not translated."""
+
+LINK: Final = re.compile(r"\w+_(SERVICE_(HOST|PORT)|PORT(_\d+_|=(tcp|udp|sctp)://)|NAME=/|ENV_)")
+"""Matches `NAME=value` for the variables that Kubernetes sets for each service, and Docker for each link. A service
+named zookeeper-client even produces ZOOKEEPER_CLIENT_PORT."""
+
+ALIASES: Final = {
+    "PORT": "clientPort",
+    "PORT_NUMBER": "clientPort",
+    "ID": "myid",
+    "SERVER_ID": "myid",
+    "LISTEN_ALLIPS_ENABLED": "quorumListenOnAllIPs",
+    "ADMINSERVER_ENABLED": "admin.enableServer",
+    "ENABLE_ADMIN_SERVER": "admin.enableServer",
+    "ADMIN_SERVER_PORT_NUMBER": "admin.serverPort",
+    "PROMETHEUS_METRICS_PORT_NUMBER": "metricsProvider.httpPort",
+    "ENABLE_QUORUM_AUTH": "quorum.auth.enableSasl",
+    "TLS_CLIENT_ENABLE": "client.secure",
+    "TLS_QUORUM_ENABLE": "sslQuorum",
 }
-"""Name of the entry in `zoo.cfg` for each variable that corresponds to exactly one entry."""
-OTHER_VARIABLES: Final = re.compile(
-    r"ZOO_(MY_ID|SERVERS|CFG_EXTRA|CONF_DIR|(INIT|SYNC)_LIMIT|STANDALONE_ENABLED|AUTOPURGE_\w+|LOG\w+)"
+"""Entry for each variable, without its prefix, that has another name than its entry."""
+
+WITHOUT_EFFECT: Final = re.compile(
+    r"""(ZOO|ZOOKEEPER|ZK)_(
+        HEAP_SIZE | (SERVER|CLIENT)_HEAP | HC_TIMEOUT | LOG_\w+ | TOOLS_LOG4J_\w+   # the JVM, and logs
+        | HOME | VERSION | USER | GROUP | (BASE|BIN|VOLUME)_DIR | DAEMON_\w+         # the installation
+        | HOST | HOSTNAME | CONNECT\w*STRING | CONNECT | URL | CLIENT_(USER|PASSWORD)  # clients
+        | (PEER|LEADER|ELECTION)_PORT                                                # no effect in ZooKeeper either
+        | TLS_(PORT_NUMBER | (CLIENT|QUORUM)_(AUTH|(KEY|TRUST)STORE_\w+))            # only with TLS_…_ENABLE
+        | QUORUM_(LEARNER|SERVER)_(USER|PASSWORD)S?                                  # only with ENABLE_QUORUM_AUTH
+    ) | (ZOOKEEPER|ZK)_PORT""",
+    re.VERBOSE,
 )
-"""Variables that are accepted besides `ENTRIES`. They are read separately, or ignored."""
+"""Variables that are not entries, and change neither safety nor access."""
 
-SERVICE_LINK: Final = re.compile(r"\w+_SERVICE_(HOST|PORT)|\w+_PORT(_\d+_|=tcp://)")
-"""Matches `NAME=value` for the variables that Kubernetes sets for each service. They are ignored, because a service
-named zoo produces variables such as ZOO_PORT."""
-
-SAME: Final = {
-    "reconfigEnabled": "reconfig",
-    "readonlymode.enabled": "read_only_mode",
-    "jute.maxbuffer": "limits.max_frame_bytes",
-    "DigestAuthenticationProvider.superDigest": "super_digest",
-}
-"""Name of coord's setting for each entry whose value needs no conversion."""
-TUNING: Final = re.compile(
-    r"(init|sync|globalOutstanding)Limit|(standalone|extendedTypes)Enabled|snapCount|preAllocSize|forceSync"
-    r"|electionPortBindRetry|enforceQuota|(autopurge|log|root)\..*"
+READ_ELSEWHERE: Final = (
+    *("ZOO_CFG_EXTRA", "ZOO_CONF_DIR", "ZOO_CONF_FILE", "ZOO_ENABLE_AUTH", "ZOO_SERVER_USERS", "ZOO_SERVER_PASSWORDS"),
+    *("ZOOKEEPER_SASL_ENABLED", *FLAG_VARIABLES),
 )
-"""Entries that only tune ZooKeeper, and are ignored."""
+NAMES_A_VALUE: Final = re.compile(r"(ZOO_\w+|JVMFLAGS|ALLOW_ANONYMOUS_LOGIN)(?<!CONF|_LOG|TORE|NFIG)_FILE")
+"""Bitnami reads the value of a variable NAME from the file NAME_FILE. The exceptions, such as ZOO_CONF_FILE and
+ZOO_TLS_CLIENT_KEYSTORE_FILE, are paths themselves."""
 
-_HOST: Final = r"(?:\[[^\]]+\]|[^:;|]+)"
-SERVER: Final = re.compile(
-    rf"(?P<host>{_HOST}):(?P<port>\d+):\d+(?::participant)?(?:;(?:(?P<client_host>{_HOST}):)?(?P<client_port>\d+))?"
-)
-SESSION_TICKS: Final = {"min": 2, "max": 20}  # ZooKeeper's default range of session timeouts
-UNLIMITED: Final = 2**31 - 1
+OTHER_FILES: Final = ("opt/bitnami/zookeeper/conf/zoo.cfg", "etc/kafka/zookeeper.properties")
+"""Configuration files of Bitnami's and Confluent's images."""
 
-
-class Translation(NamedTuple):
-    """The configuration of ZooKeeper's image, in coord's terms."""
-
-    settings: dict[str, Any]
-    """coord's settings by dotted key, such as "timing.min_session"."""
-
-    zookeeper_directories: list[Path]
-    """ZooKeeper's dataDir and dataLogDir, which may contain data that must be imported."""
+SASL_SETTINGS: Final = ("sasl_users", "sasl_passwords", "kerberos.keytab")
+EXPORTER: Final = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
 
 
-def translate(environment: Mapping[str, str]) -> Translation:
-    """Translate the variables of ZooKeeper's image, and the files `zoo.cfg` and `myid`. Raises `ConfigError`."""
-    variables = {name: text for name, text in environment.items() if text and not SERVICE_LINK.match(f"{name}={text}")}
-    entries = _entries(variables)
-    data, logs = Path(entries.pop("dataDir", "/data")), Path(entries.pop("dataLogDir", "/datalog"))
-    member = _member(variables, data / "myid")
-    settings = {
-        "id": member,
-        # `coord import` needs an empty directory, and a volume may have ZooKeeper's files or lost+found.
-        "data": data if (data / IDENTITY_NAME).exists() else data / "coord",
-        **_take_addresses(entries, member),
-        **_take_limits(entries),
-        **{key: parse_setting(key, entries.pop(name)) for name, key in SAME.items() if name in entries},
-    }
-    unknown = [name for name in entries if not TUNING.fullmatch(name)]
-    unknown += [
-        name for name in variables.keys() - ENTRIES if name.startswith("ZOO_") and not OTHER_VARIABLES.fullmatch(name)
+def translate(
+    environment: Mapping[str, str], file: Path | None, given: Mapping[str, Any], root: Path = Path("/")
+) -> Translation:
+    """Translate all that a container has of ZooKeeper's configuration. Raises `ConfigError`.
+
+    `file` is the `zoo.cfg` that the arguments name, or None. `given` has the settings of coord that will override the
+    result. `root` is the root of the container's files.
+    """
+    variables = _variables(environment)
+    from_variables = _entries(variables)
+    file = file or _mounted_file(variables, root)
+    from_file = {} if file is None else read_properties(file, "--config or ZOO_CONF_FILE")
+    entries = overlay(read_flags(variables, file) | from_variables, from_file)
+    warnings = [
+        f"{entry.name} in {entry.source} has no effect: {file} overrides it"
+        for key, entry in from_variables.items()
+        if key not in entries or entries[key].text != entry.text
     ]
-    if unknown:
+    volumes = Volumes(root)
+    directories = volumes.places(with_official="datadir" not in entries)
+    if "datadir" not in entries:
+        entries["datadir"] = Entry("dataDir", str(volumes.choose()), ENVIRONMENT)
+    if "ZOOKEEPER_SERVERS" not in variables:
+        stored = stored_member(Path(given.get("data") or data_directory(Path(entries["datadir"].text))))
+        entries.setdefault("myid", Entry("ZOO_MY_ID", str(stored or 1), ENVIRONMENT))
+    elif "myid" in from_variables:  # Confluent's image has no default for the id, and overwrites the file myid
+        given = {"id": from_variables["myid"].number(), **given}
+    result = translate_entries(entries, variables, given)
+    settings = result.settings | _bitnami_logins(variables)
+    if _is_on(variables, "ZOOKEEPER_SASL_ENABLED") and {*settings, *given}.isdisjoint(SASL_SETTINGS):
         raise ConfigError(
-            f"{', '.join(sorted(unknown))}: cannot be translated for coord; remove it from the variables or zoo.cfg,"
-            " and use a setting of `coord serve --help`"
+            "ZOOKEEPER_SASL_ENABLED: no client could log in; name a JAAS file in KAFKA_OPTS, or remove it"
         )
-    return Translation(settings, [data, logs])
+    return Translation(
+        settings,
+        [*result.directories, *directories],
+        [*result.ignored, *filter(WITHOUT_EFFECT.fullmatch, variables)],
+        [*warnings, *volumes.check(Path(given.get("data", settings["data"])))],
+    )
 
 
-def _entries(variables: Mapping[str, str]) -> dict[str, str]:
-    """Return the entries from the JVM's flags, and from `zoo.cfg` or, if that file does not exist, from the
-    variables."""
-    java = f"{variables.get('JVMFLAGS', '')} {variables.get('SERVER_JVMFLAGS', '')}"
-    lines = re.findall(r"-D(?:zookeeper\.|(?=jute\.|readonlymode\.|java\.security\.auth\.))(\S+)", java)
-    file = Path(variables.get("ZOO_CONF_DIR", "/conf"), "zoo.cfg")
-    if file.exists():
-        lines += [line for line in map(str.strip, file.read_text("latin-1").splitlines()) if line and line[0] != "#"]
-    else:
-        lines += [f"{entry}={variables[name]}" for name, entry in ENTRIES.items() if name in variables]
-        lines += [*variables.get("ZOO_SERVERS", "").split(), *variables.get("ZOO_CFG_EXTRA", "").split()]
-    return {name.strip(): text.strip() for name, _, text in (line.partition("=") for line in lines)}
+def _variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that the operator has set, with the values that Bitnami would read from files."""
+    variables = {name: text for name, text in environment.items() if text and not LINK.match(f"{name}={text}")}
+    for name in list(filter(NAMES_A_VALUE.fullmatch, variables)):
+        variables[name.removesuffix("_FILE")] = read_text(Path(variables.pop(name)), name).rstrip("\n")
+    return variables
 
 
-def _member(variables: Mapping[str, str], file: Path) -> int:
-    """Return the id of this member. As in the official image, the file `myid` takes precedence over ZOO_MY_ID."""
-    if "COORD_ID" in variables:
-        return _number("COORD_ID", variables["COORD_ID"])
-    if file.exists():
-        return _number(str(file), file.read_text("latin-1").strip())
-    return _number("ZOO_MY_ID", variables.get("ZOO_MY_ID", "1"))
+def _mounted_file(variables: Mapping[str, str], root: Path) -> Path | None:
+    """Return the configuration file that is at the place of one of the images, or None."""
+    directory = Path(variables.get("ZOOCFGDIR") or variables.get("ZOO_CONF_DIR") or root / "conf")
+    if named := variables.get("ZOO_CONF_FILE") or variables.get("ZOOCFG"):
+        return directory / named
+    files = {file.resolve() for file in (directory / "zoo.cfg", *map(root.joinpath, OTHER_FILES)) if file.exists()}
+    if len(files) > 1:
+        raise ConfigError(f"{' and '.join(sorted(map(str, files)))} configure ZooKeeper: mount only one of them")
+    return next(iter(files), None)
 
 
-def _take_addresses(entries: dict[str, str], member: int) -> dict[str, Any]:
-    """Remove the entries for addresses and members from `entries`, and return the equivalent settings."""
-    admin_host = entries.pop("admin.serverAddress", "0.0.0.0")
-    if entries.pop("admin.enableServer", "true").lower() != "true":
-        admin_host = "127.0.0.1"  # the health check needs the HTTP port, so it stays open on loopback
-    settings: dict[str, Any] = {"admin": f"{admin_host}:{entries.pop('admin.serverPort', '8080')}"}
-    client_host, client_port = entries.pop("clientPortAddress", "0.0.0.0"), entries.pop("clientPort", "2181")
-    listens_everywhere = entries.pop("quorumListenOnAllIPs", "").lower() == "true"
-    servers = _take_servers(entries)
-    if servers:
-        if member not in servers:
-            raise ConfigError(f"ZOO_SERVERS: server.{member} is missing; add it, or correct ZOO_MY_ID or the file myid")
-        own = servers[member]
-        client_host, client_port = own["client_host"] or client_host, own["client_port"] or client_port
-        if len(servers) > 1:
-            name = socket.gethostname() if own["host"].strip("[]") in WILDCARDS else own["host"]
-            members = {number: f"{server['host']}:{server['port']}" for number, server in servers.items()}
-            settings["members"] = members | {member: f"{name}:{own['port']}"}
-            settings["peer"] = f"0.0.0.0:{own['port']}" if listens_everywhere else members[member]
-            if client_host.strip("[]") in WILDCARDS:
-                settings["advertise_client"] = f"{name}:{client_port}"
-    return settings | {"client": f"{client_host}:{client_port}"}
+def _entries(variables: Mapping[str, str]) -> Entries:
+    """Return the entries that the variables stand for. Raises `ConfigError` if two variables contradict each other."""
+    entries: Entries = {}
+    for name, text in variables.items():
+        prefix = PREFIX.match(name)
+        if prefix is None or name in READ_ELSEWHERE or WITHOUT_EFFECT.fullmatch(name):
+            continue
+        for key, entry in _entries_of(name[prefix.end() :], Entry(name, text.strip(), ENVIRONMENT)):
+            other = entries.setdefault(key, entry)
+            if other.text != entry.text:
+                raise ConfigError(
+                    f"{entry.name} in {entry.source} contradicts {other.name} in {other.source}: remove one of them"
+                )
+    extra = "\n".join(variables.get("ZOO_CFG_EXTRA", "").split())
+    return entries | by_key(parse_properties(extra, "ZOO_CFG_EXTRA"))
 
 
-def _take_servers(entries: dict[str, str]) -> dict[int, re.Match[str]]:
-    """Remove the `server.N` entries from `entries`, and return their matches of `SERVER` by member id."""
-    servers = {}
-    for name in [name for name in entries if name.startswith("server.")]:
-        text = entries.pop(name)
-        server = SERVER.fullmatch(text)
-        if server is None:
-            raise ConfigError(
-                f"{name} = {text!r}: expected HOST:PORT:PORT or HOST:PORT:PORT;CLIENTPORT; instead of an observer, run"
-                " `coord member add --learner`"
-            )
-        servers[_number(name, name.removeprefix("server."))] = server
-    return servers
+def _entries_of(suffix: str, variable: Entry) -> Iterator[tuple[str, Entry]]:
+    """Yield the entries of one variable with their keys. `suffix` is the variable's name without its prefix."""
+    if suffix == "SERVERS":
+        yield from ((key_of(entry.name), entry) for entry in _servers(variable))
+    elif suffix == "ENABLE_PROMETHEUS_METRICS":
+        if variable.switch():
+            yield key_of("metricsProvider.className"), replace(variable, text=EXPORTER)
+    elif (suffix, variable.text) != ("SERVER_COUNT", "1"):
+        yield key_of(ALIASES.get(suffix, suffix)), variable
 
 
-def _take_limits(entries: dict[str, str]) -> dict[str, Any]:
-    """Remove the entries for timeouts, limits and four-letter words from `entries`, and return the equivalent
-    settings."""
-    settings: dict[str, Any] = {}
-    tick = entries.pop("tickTime", None)
-    for end, ticks in SESSION_TICKS.items():
-        if text := entries.pop(f"{end}SessionTimeout", None):
-            settings[f"timing.{end}_session"] = _number(f"{end}SessionTimeout", text) / 1000
-        elif tick:
-            settings[f"timing.{end}_session"] = _number("ZOO_TICK_TIME", tick) * ticks / 1000
-    if text := entries.pop("maxClientCnxns", None):
-        settings["limits.max_connections_per_address"] = _number("ZOO_MAX_CLIENT_CNXNS", text, lowest=0) or UNLIMITED
-    if text := entries.pop("4lw.commands.whitelist", None):
-        words = parse_setting("four_letter_words", text)
-        # As in ZooKeeper, unknown words are ignored.
-        settings["four_letter_words"] = [word for word in words if word in (*WORDS, "*")]
-    return settings
+def _servers(variable: Entry) -> Iterator[Entry]:
+    """Yield the entries `server.N` for a list of servers.
+
+    The official image lists the entries themselves. Confluent and Bitnami list HOST:PORT:PORT, and number the servers
+    from 1, unless Bitnami's `::ID` follows.
+    """
+    if variable.text.startswith("server.") and "=" in variable.text:
+        yield from parse_properties("\n".join(variable.text.split()), variable.name)
+        return
+    for position, item in enumerate(re.findall(r"[^;,\s]+", variable.text), 1):
+        found = re.fullmatch(r"(.+)::([0-9]+)", item)
+        yield Entry(f"server.{found[2] if found else position}", found[1] if found else item, variable.name)
 
 
-def _number(name: str, text: str, lowest: int = 1) -> int:
-    if not re.fullmatch(r"[0-9]{1,10}", text) or int(text) < lowest:
-        raise ConfigError(f"{name} = {text!r}: expected a whole number of at least {lowest}")
-    return int(text)
+def _is_on(variables: Mapping[str, str], name: str, default: str = "no") -> bool:
+    return Entry(name, variables.get(name, default), ENVIRONMENT).switch()
+
+
+def _bitnami_logins(variables: Mapping[str, str]) -> dict[str, Any]:
+    """Return the settings for Bitnami's SASL users.
+
+    Bitnami's image keeps other clients out with an ACL on the root. coord requires the login instead.
+    """
+    if not _is_on(variables, "ZOO_ENABLE_AUTH"):
+        if "ZOO_SERVER_USERS" in variables or not _is_on(variables, "ALLOW_ANONYMOUS_LOGIN", default="yes"):
+            name = "ZOO_SERVER_USERS" if "ZOO_SERVER_USERS" in variables else "ALLOW_ANONYMOUS_LOGIN"
+            raise ConfigError(f"{name}: no client could log in; set ZOO_ENABLE_AUTH=yes, or remove it")
+        return {}
+    users, words = (re.findall(r"[^;,\s]+", variables.get(f"ZOO_SERVER_{name}", "")) for name in ("USERS", "PASSWORDS"))
+    if not users or len(users) != len(words):
+        raise ConfigError("ZOO_ENABLE_AUTH: list users in ZOO_SERVER_USERS, and as many ZOO_SERVER_PASSWORDS")
+    return {"sasl_passwords": json.dumps(dict(zip(users, words, strict=True))), "required_auth": ["sasl"]}

@@ -1,4 +1,4 @@
-"""Socket options, and the users and paths of Unix sockets."""
+"""Listening sockets, socket options, and the users and paths of Unix sockets."""
 
 import errno
 import fcntl
@@ -8,7 +8,8 @@ import struct
 import termios
 from contextlib import ExitStack, suppress
 from functools import cache
-from typing import Any, Final
+from ipaddress import ip_address
+from typing import Final
 
 _USER_OPTIONS: Final = (
     # Socket options that return the peer's credentials: the option's level, its name, and the layout of the user id in
@@ -18,15 +19,60 @@ _USER_OPTIONS: Final = (
 )
 
 
-def accept(listener: socket.socket) -> tuple[socket.socket, Any]:
-    """Return a non-blocking connection and its address. Raises `ConnectionAbortedError` if the client has reset the
-    connection already, and other errors like `socket.accept`."""
+def open_listener(host: str, port: int, backlog: int) -> socket.socket:
+    """Return a listening TCP socket. Raises `OSError`.
+
+    Hosts mean the same as in Java, and so in ZooKeeper. Each wildcard address serves IPv4 and IPv6, or only IPv4 if the
+    kernel has no IPv6. A name stands for the first of its addresses that this machine has, and IPv4 comes first.
+    """
+    if is_wildcard(host):
+        if socket.has_dualstack_ipv6():
+            return socket.create_server(("::", port), family=socket.AF_INET6, backlog=backlog, dualstack_ipv6=True)
+        return socket.create_server(("0.0.0.0", port), backlog=backlog)
+    *preferred, last = sorted(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM), key=lambda found: found[0])
+    for family, *_, address in preferred:
+        try:
+            return socket.create_server(address, family=family, backlog=backlog)
+        except OSError as error:
+            if error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
+                raise
+    return socket.create_server(last[4], family=last[0], backlog=backlog)
+
+
+def is_wildcard(host: str) -> bool:
+    """Return whether `host` means all addresses of a machine. Such a host is for listening, not for connecting.
+
+    >>> [is_wildcard(host) for host in ("0.0.0.0", "::", "0:0:0:0:0:0:0:0", "::1", "zoo1")]
+    [True, True, True, False, False]
+    """
+    try:
+        return ip_address(host).is_unspecified
+    except ValueError:
+        return False
+
+
+def unmapped(host: str) -> str:
+    """Return the real address of a peer. A socket for IPv4 and IPv6 reports IPv4 addresses with a prefix (RFC 4291,
+    section 2.5.5.2), with which they would match no ACL.
+
+    >>> unmapped("::ffff:10.0.0.1"), unmapped("10.0.0.1"), unmapped("::ffff:1")
+    ('10.0.0.1', '10.0.0.1', '::ffff:1')
+    """
+    return host.removeprefix("::ffff:") if "." in host else host
+
+
+def accept(listener: socket.socket) -> tuple[socket.socket, str]:
+    """Return a non-blocking connection and its peer's IP address, which is "" for a Unix socket.
+
+    Raises `ConnectionAbortedError` if the client has reset the connection already, and other errors like
+    `socket.accept`.
+    """
     sock, address = listener.accept()
     if address is None:  # macOS may report a reset in this way
         sock.close()
         raise ConnectionAbortedError(errno.ECONNABORTED, os.strerror(errno.ECONNABORTED))
     sock.setblocking(False)
-    return sock, address
+    return sock, "" if sock.family == socket.AF_UNIX else unmapped(address[0])
 
 
 def send_without_delay(sock: socket.socket) -> None:

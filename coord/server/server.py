@@ -108,7 +108,7 @@ async def serve(
     Raises `ConfigError`, `StorageError`, `CannotListen`, and the errors of the main loop.
     """
     member = MemberId(settings.id)
-    users = read_users(settings.sasl_users)
+    users = read_users(settings.sasl_users, settings.sasl_passwords)
     check_keytab(settings.kerberos)
     certificates = None if settings.tls.cert is None else load_certificates(settings.tls)
     credentials = credentials_of(settings)
@@ -238,15 +238,17 @@ class _Server:
             if self._certificates is not None:
                 nursery.start_soon(self._certificates.watch_files)
             if listeners.members is not None:
+                log.info("listens for members on %s", address_of(listeners.members))
                 warn_if_open(address_of(listeners.members), self._credentials.value)
                 nursery.start_soon(self._credentials.watch_files)
                 nursery.start_soon(self._links.run, SparingListener(listeners.members))
-            if listeners.http is not None:
+            if listeners.http:
                 from coord.admin.http import HttpServer  # noqa: PLC0415 - takes 0.3 MB
 
-                log.info("answers HTTP on http://%s: /metrics, /health/ready, /commands", address_of(listeners.http))
                 http = HttpServer(self._monitor, self._replica.config.super_digest)
-                nursery.start_soon(http.run, SparingListener(listeners.http))
+                for port in listeners.http:
+                    log.info("answers HTTP on http://%s: /metrics, /health/ready, /commands", address_of(port))
+                    nursery.start_soon(http.run, SparingListener(port))
             await until(settings.client)
             self._hub.acceptor.stop_listening(listeners.clients)
             if listeners.tls_clients is not None:

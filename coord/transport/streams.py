@@ -6,7 +6,7 @@ from typing import Protocol, TypeVar
 
 import trio
 
-from coord.platform.sockets import detect_dead_peer, send_without_delay
+from coord.platform.sockets import detect_dead_peer, send_without_delay, unmapped
 
 T = TypeVar("T")
 
@@ -63,7 +63,7 @@ def detach(stream: trio.SocketStream) -> socket.socket:
 def host_of(stream: trio.SocketStream) -> str:
     """Return the address of the dialler, for logs."""
     try:
-        return str(stream.socket.getpeername()[0])
+        return unmapped(stream.socket.getpeername()[0])
     except OSError:
         return "a host that disconnected at once"
 

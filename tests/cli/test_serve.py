@@ -18,7 +18,7 @@ from coord.tree.acl import digest_of
 from tests.cli.commands import TEST_TIMEOUT, until
 from tests.conftest import serving
 
-SECRETS = {"peer_secret", "super_digest"}
+SECRETS = {"peer_secret", "super_digest", "sasl_passwords"}
 FILES_WITH_SECRETS = {
     "peer_secret_file",
     "super_digest_file",

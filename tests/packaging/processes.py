@@ -1,6 +1,7 @@
 """Run the commands of the image and of the chart as local processes."""
 
 import json
+import os
 import re
 import subprocess
 import sys
@@ -15,7 +16,7 @@ from tests.docs.reader import ROOT
 from tests.e2e.clusters import TEST_TIMEOUT
 
 PACKAGING = ROOT / "coord" / "packaging"
-PATH = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin"}
+PATH = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin", "PYTHONPATH": os.environ.get("PYTHONPATH", "")}
 
 
 def new_network() -> str:

@@ -59,7 +59,7 @@ def container_of(values: str) -> Any:
 
 @pytest.mark.parametrize(
     ("values", "kubernetes"),
-    [("", "1.27"), (f"{TLS},storage.className=ssd,listenAddress=[::],env[0].name=A,env[0].value=b", "1.32")],
+    [("", "1.27"), (f"{TLS},storage.className=ssd,env[0].name=A,env[0].value=b", "1.32")],
 )
 def test_resources_are_valid_and_fit_together(values: str, kubernetes: str) -> None:
     from kubernetes_validate import validate

@@ -2,14 +2,11 @@
 
 import shlex
 import signal
-import socket
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from coord.packaging.zoo_variables import translate
-from coord.server.configuration.loading import load_settings
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.configuration.zookeeper_data import require_import
 from coord_client.sync import connect
@@ -25,78 +22,9 @@ def volumes(directory: Path) -> dict[str, str]:
     return {f"ZOO_{name.upper()}_DIR": str(directory / name) for name in ("data", "data_log", "conf")}
 
 
-def translated(directory: Path, **variables: str) -> Settings:
-    return load_settings(None, {}, translate(volumes(directory) | variables).settings)
-
-
 def write(file: Path, content: bytes) -> None:
     file.parent.mkdir(parents=True)
     file.write_bytes(content)
-
-
-def test_image_listens_on_all_addresses(tmp_path: Path) -> None:
-    settings = translated(tmp_path)
-
-    assert (settings.client, settings.admin) == (("0.0.0.0", 2181), ("0.0.0.0", 8080))
-
-
-def test_variables_become_settings(tmp_path: Path) -> None:
-    settings = translated(
-        tmp_path,
-        ZOO_MY_ID="2",
-        ZOO_SERVERS="server.1=zoo1:2888:3888 server.2=0.0.0.0:2889:3888;2182\nserver.3=[fd00::3]:2888:3888:participant",
-        ZOO_TICK_TIME="3000",
-        ZOO_MAX_CLIENT_CNXNS="0",
-        ZOO_4LW_COMMANDS_WHITELIST="stat, reqs",
-        ZOO_ADMINSERVER_ENABLED="false",
-        ZOO_CFG_EXTRA="maxSessionTimeout=90000 snapCount=5",
-        JVMFLAGS="-Xmx1g -Djute.maxbuffer=2000000",
-        ZOO_INIT_LIMIT="5",
-        ZOO_PORT="tcp://10.0.0.1:2181",
-        ZOO_SERVICE_HOST="10.0.0.1",
-    )
-
-    own = socket.gethostname()
-    assert settings.members == {1: ("zoo1", 2888), 2: (own, 2889), 3: ("fd00::3", 2888)}
-    assert (settings.peer, settings.client) == (("0.0.0.0", 2889), ("0.0.0.0", 2182))
-    assert (settings.advertise_client, settings.admin) == ((own, 2182), ("127.0.0.1", 8080))
-    assert (settings.timing.min_session, settings.timing.max_session) == (6, 90)
-    assert settings.limits.max_connections_per_address > settings.limits.max_connections
-    assert (settings.limits.max_frame_bytes, settings.four_letter_words) == (2_000_000, ["stat"])
-
-
-def test_files_take_precedence_over_variables(tmp_path: Path) -> None:
-    """If `zoo.cfg` were ignored, each member would be a cluster of its own."""
-    write(tmp_path / "data/myid", b"2\n")
-    write(tmp_path / "conf/zoo.cfg", f"# ours\ndataDir={tmp_path}/data\nserver.1=a:1:2\nserver.2 = b:1:2\n".encode())
-
-    settings = translated(tmp_path, ZOO_MY_ID="1", ZOO_SERVERS="server.1=c:1:2")
-
-    assert (settings.id, settings.members) == (2, {1: ("a", 1), 2: ("b", 1)})
-
-
-def test_volume_may_be_a_data_directory_of_coord(tmp_path: Path) -> None:
-    write(tmp_path / "data/identity.json", b"")
-
-    assert translated(tmp_path).data == tmp_path / "data"
-
-
-@pytest.mark.parametrize(
-    ("name", "text", "expected"),
-    [
-        ("ZOO_MY_ID", "one", "ZOO_MY_ID = 'one': expected a whole number"),
-        ("ZOO_SERVERS", "server.2=a:1:2", "server.1 is missing"),
-        ("ZOO_SERVERS", "server.0=a:1:2 server.1=b:1:2", "server.0 = '0': expected"),
-        ("ZOO_SERVERS", "server.1=a:1:2:observer", "--learner"),
-        ("ZOO_SERVERS", "a:2888:3888,b:2888:3888", "cannot be translated"),
-        ("ZOO_CFG_EXTRA", "ssl.keyStore.password=secret", "^ssl.keyStore.password: cannot"),
-        ("JVMFLAGS", "-Dzookeeper.sessionRequireClientSASLAuth=true", "^sessionRequireClientSASLAuth: cannot"),
-        ("ZOO_ENABLE_AUTH", "yes", "^ZOO_ENABLE_AUTH: cannot"),
-    ],
-)
-def test_untranslatable_configuration_is_refused(tmp_path: Path, name: str, text: str, expected: str) -> None:
-    with pytest.raises(ConfigError, match=expected):
-        translated(tmp_path, **{name: text})
 
 
 @pytest.mark.parametrize("file", ["version-2/log.1", "data/version-2/snapshot.0"])
@@ -146,3 +74,21 @@ def test_zoo_servers_form_a_cluster(tmp_path: Path) -> None:
         for n, path in {"1": "/a", "2": "/a/b", "3": "/a/b/c"}.items():
             with connect(f"{network}.{n}:2181", connect_timeout=TEST_TIMEOUT) as client:
                 client.create(path)
+
+
+@pytest.mark.e2e
+@pytest.mark.slow
+def test_single_server_refuses_a_later_list_of_servers_at_each_start(tmp_path: Path) -> None:
+    """The server would stay a cluster of its own, and the other two servers would form a second cluster."""
+    network = new_network()
+    variables = volumes(tmp_path) | {"COORD_CLIENT": f"{network}.1:2181", "ZOO_ADMINSERVER_ENABLED": "false"}
+    with started(ENTRYPOINT, variables, tmp_path / "log") as server:
+        with connect(f"{network}.1:2181", connect_timeout=TEST_TIMEOUT) as client:
+            client.create("/a")
+        server.stop()
+    variables["ZOO_SERVERS"] = ",".join(f"{network}.{n}:2888:3888" for n in "123")
+
+    for refused in (finished(ENTRYPOINT, variables), finished(ENTRYPOINT, variables)):
+        assert refused.returncode == 1
+        assert "has the data of a single server" in refused.stderr
+        assert "Traceback" not in refused.stderr

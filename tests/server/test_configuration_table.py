@@ -11,7 +11,7 @@ from coord.server.configuration.settings import Settings
 from tests.docs.reader import ROOT, examples_in
 
 PAGE = "coord/README.md"
-FROM_ENVIRONMENT = {"super_digest", "peer_secret"}  # secrets, which have no place in the file
+FROM_ENVIRONMENT = {"super_digest", "peer_secret", "sasl_passwords"}  # secrets, which have no place in the file
 
 
 def defaults(settings: Any, prefix: str = "") -> Iterator[tuple[str, str]]:

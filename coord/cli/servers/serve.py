@@ -18,6 +18,7 @@ from coord.server.configuration.environment import parse_setting, settings_in, w
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.configuration.stored import stored_member
+from coord.server.configuration.zookeeper.translation import Translation, is_zoo_cfg, translate_file
 from coord.server.configuration.zookeeper_data import require_import
 from coord.server.logs.log_lines import log_to_stderr
 from coord.server.network.listeners import CannotListen
@@ -63,6 +64,8 @@ FLAGS: Final = {
     "four_letter_words stat,mntr,…": "Enabled four-letter words, as in ZooKeeper's whitelist; * for all.  "
     f"[default: {','.join(DEFAULT_WORDS)}]",
     "admin HOST:PORT": "Address for HTTP: /metrics, health probes, and ZooKeeper's /commands.  [default: none]",
+    "admin_required": "Refuse to start if the address --admin cannot be used.  [default: yes]",
+    "metrics HOST:PORT": "Second address that answers like --admin.  [default: none]",
     "tls.cert FILE": "Certificate in PEM. --client then accepts TLS as well as plain text.",
     "tls.key FILE": "Private key of --tls-cert.",
     "tls.ca FILE": "Accept TLS only from clients with a certificate of this CA.",
@@ -99,7 +102,7 @@ FLAGS: Final = {
 """Help text of each setting that has a command-line flag. A key is the setting's name and the form of its value; a
 setting without a form is a switch. Secrets have no flags, because other users can read the command line."""
 
-TYPES: Final = {"INTEGER": int, "FLOAT": float, "": bool}  # by form; `settings_of` parses the other forms from text
+TYPES: Final = {"INTEGER": int, "FLOAT": float, "": bool}  # by form; `given_settings` parses the other forms from text
 
 
 def setting_flags(command: Callable[..., None]) -> Callable[..., None]:
@@ -120,7 +123,9 @@ def setting_flags(command: Callable[..., None]) -> Callable[..., None]:
 
 @click.command()
 @click.option(
-    "--config", type=click.Path(path_type=Path), help="TOML file with any of these settings; options take precedence."
+    "--config",
+    type=click.Path(path_type=Path),
+    help="TOML file with any of these settings, or ZooKeeper's zoo.cfg; options take precedence.",
 )
 @setting_flags
 def serve(config: Path | None, **flags: Any) -> None:
@@ -132,29 +137,49 @@ def serve(config: Path | None, **flags: Any) -> None:
     Each key of the configuration file is also a variable: timing.election is COORD_TIMING_ELECTION. Options override
     variables, which override the file. SIGHUP reloads certificates and peer secrets.
     """
-    with reporting_errors(flags["log_format"]), errors_as_exit_codes(*EXPECTED_ERRORS):
-        settings = settings_of(config, flags)
-    run_server(settings, config)
+    run_server(config, flags, translate_file)
+
+
+def given_settings(flags: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings that the flags and the environment have, by dotted key. Flags take precedence."""
+    given = {name.replace("__", "."): value for name, value in flags.items() if value is not None}
+    parsed = {key: parse_setting(key, value) if isinstance(value, str) else value for key, value in given.items()}
+    return settings_in(os.environ) | parsed
 
 
 def settings_of(config: Path | None, flags: Mapping[str, Any], defaults: Mapping[str, Any] | None = None) -> Settings:
     """Return the settings from the flags, the environment, the file and `defaults`, in this order of precedence."""
-    given = {name.replace("__", "."): value for name, value in flags.items() if value is not None}
-    parsed = {key: parse_setting(key, value) if isinstance(value, str) else value for key, value in given.items()}
-    parsed = settings_in(os.environ) | parsed
-    settings = load_settings(config, parsed, defaults)
+    given = given_settings(flags)
+    settings = load_settings(config, given, defaults)
     if (member := stored_member(settings.data)) in (None, settings.id):
         return settings
-    return load_settings(config, parsed, {"id": member, **(defaults or {})})
+    return load_settings(config, given, {"id": member, **(defaults or {})})
 
 
-def run_server(settings: Settings, config: Path | None) -> None:
-    """Set up the log, and run one member until SIGTERM. `config`: the file that the settings were read from."""
+def run_server(
+    config: Path | None,
+    flags: Mapping[str, Any],
+    translate: Callable[[Mapping[str, str], Path | None, Mapping[str, Any]], Translation],
+) -> None:
+    """Read the settings, set up the log, and run one member until SIGTERM.
+
+    `translate` has the arguments of `translate_file`. Its settings have the lowest precedence.
+    """
+    zoo_cfg, toml = (config, None) if is_zoo_cfg(config) else (None, config)
+    with reporting_errors(flags["log_format"]), errors_as_exit_codes(*EXPECTED_ERRORS, OSError):
+        translation = translate(os.environ, zoo_cfg, given_settings(flags))
+        settings = settings_of(toml, flags, translation.settings)
+        if "members" in translation.settings and settings.id != translation.settings["id"]:
+            raise ConfigError(f"id = {settings.id}: ZooKeeper's configuration has another id; give --id or COORD_ID")
     with reporting_errors(settings.log_format), errors_as_exit_codes(*EXPECTED_ERRORS):
         log_to_stderr(settings.id, settings.log_level, settings.log_format)
+        require_import(settings, [*translation.directories, settings.data])
+        if translation.ignored:
+            log.info("ignores settings that only tune ZooKeeper or Java: %s", ", ".join(translation.ignored))
+        for warning in translation.warnings:
+            log.warning("%s", warning)
         warn_of_readable_secrets(settings, config)
         warn_of_misspelled(os.environ)
-        require_import(settings, [settings.data])
         trio.run(serve_until_signal, settings)
 
 

@@ -64,8 +64,6 @@ resources:
     memory: 256Mi
 
 clusterDomain: cluster.local
-# "[::]" in an IPv6 cluster.
-listenAddress: 0.0.0.0
 
 podAnnotations: {}
 nodeSelector: {}

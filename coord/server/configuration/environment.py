@@ -69,6 +69,7 @@ def warn_of_misspelled(names: Iterable[str]) -> None:
         if name.startswith("COORD_") and name not in VARIABLES:
             from difflib import get_close_matches  # noqa: PLC0415 (most servers do not need its memory)
 
-            with_table = [known for known in VARIABLES if known.endswith(name.removeprefix("COORD"))]
+            suffix = "." + name.removeprefix("COORD_").lower()
+            with_table = [known for known, key in VARIABLES.items() if key.endswith(suffix)]
             if similar := with_table or get_close_matches(name, VARIABLES, 1, SIMILAR):
                 log.warning("%s is not a setting, and is ignored: did you mean %s?", name, " or ".join(similar))

@@ -13,6 +13,7 @@ from coord.config import (
     SNAPSHOT_LOG_BYTES,
     ReplicaConfig,
 )
+from coord.platform.sockets import is_wildcard
 from coord.raft.config import Config as RaftConfig
 from coord.raft.configuration import MemberInfo
 from coord.raft.types import MemberId
@@ -32,9 +33,6 @@ BACKLOG = 65_535
 member arrive at once, and a client that finds the backlog full repeats its attempt only after a second or more."""
 
 DEFAULT_CLIENT_ADDRESS = Address("127.0.0.1", 2181)
-
-WILDCARDS = ("0.0.0.0", "::")
-"""Addresses that are valid for listening, but not for connecting."""
 
 AUTH_SCHEMES = ("sasl", "x509", "digest", "ip")
 """Schemes in which a client can have an identity."""
@@ -229,6 +227,9 @@ class Settings:
     initial members need the setting. It has no effect on an existing cluster."""
     sasl_users: Path | None = None
     """File with the users that may authenticate with SASL: see `coord.server.security.users`."""
+    sasl_passwords: str = field(default="", repr=False)
+    """Users in the format of `sasl_users`, from the environment variable COORD_SASL_PASSWORDS. The file takes
+    precedence."""
     sasl_superusers: Sequence[str] = ()
     """SASL users that pass every ACL and are operators; ZooKeeper's superUser and superUser.SUFFIX."""
     sasl_allow_failed: bool = False
@@ -248,6 +249,10 @@ class Settings:
     """Four-letter words that are answered (`coord.admin.four_letter_words`); `*` means all."""
     admin: Address | None = None
     """Address for metrics, health probes and the commands of ZooKeeper's AdminServer (`coord.admin.http`), or None."""
+    admin_required: bool = True
+    """Whether the server refuses to start if it cannot listen at `admin`. Otherwise it logs a warning."""
+    metrics: Address | None = None
+    """Second address that answers like `admin`, because ZooKeeper's Prometheus exporter has a port of its own."""
     readers: int = 0
     """Number of reader processes (`coord.readers`)."""
     log_level: str = "info"
@@ -295,7 +300,7 @@ class Settings:
         """Peer address that is published to other members; "" if the server has no peer address, or only a wildcard, to
         which other members could not connect."""
         address = self.members.get(self.id) or self.peer
-        return "" if address is None or address.host in WILDCARDS else str(address)
+        return "" if address is None or is_wildcard(address.host) else str(address)
 
     @property
     def published_client(self) -> Address | None:
@@ -436,7 +441,7 @@ def _check_authentication(settings: Settings) -> None:
         if scheme not in AUTH_SCHEMES:
             raise ConfigError(f"required_auth = {scheme!r}: expected some of {', '.join(AUTH_SCHEMES)}")
     kerberos = settings.kerberos
-    missing = {"sasl"} if settings.sasl_users is None and kerberos.keytab is None else set()
+    missing = set() if settings.sasl_users or settings.sasl_passwords or kerberos.keytab else {"sasl"}
     missing |= {"x509"} if settings.tls.ca is None else set()
     if settings.required_auth and missing.issuperset(settings.required_auth):
         raise ConfigError(

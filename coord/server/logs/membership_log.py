@@ -4,7 +4,7 @@ import logging
 
 from coord.raft.configuration import NO_MEMBERS, Configuration, Membership
 from coord.raft.types import BEFORE_FIRST, MemberId
-from coord.server.configuration.settings import Settings
+from coord.server.configuration.settings import ConfigError, Settings
 
 log = logging.getLogger("coord.server")
 
@@ -51,7 +51,11 @@ class MembershipLog:
 
     def _compare(self, configuration: Configuration) -> None:
         """Log if the settings `members` or `join` disagree with the cluster's configuration. These settings matter
-        mainly at the first start, but an operator may expect them to change the members."""
+        mainly at the first start, but an operator may expect them to change the members.
+
+        Raises `ConfigError` if a server that has always been alone is given other members. These would form a second
+        cluster, and clients of the same servers could hold the same lock.
+        """
         settings = self._settings
         if settings.join is not None:
             if configuration.members == (self._member,):
@@ -63,6 +67,13 @@ class MembershipLog:
             else:
                 log.info("has joined before: --join is not needed any more")
         elif settings.members:
+            is_alone = configuration.members == (self._member,) and not any(one.address for one in configuration.infos)
+            if is_alone and len(settings.members) > 1:
+                raise ConfigError(
+                    f"{settings.data} has the data of a single server, but the settings list {len(settings.members)}"
+                    " members: to form a new cluster, empty that directory; to keep the data, start this server with"
+                    " --peer and without the list, and add the other members with `coord member add`"
+                )
             listed = {MemberId(member): str(address) for member, address in settings.members.items()}
             if listed != {info.member: info.address for info in configuration.infos}:
                 log.info(

@@ -121,7 +121,7 @@ class _Listener:
                 continue
             send_without_delay(sock)
             limit_unsent(sock, MAX_UNSENT_BYTES)
-            self._acceptor.admit(sock, address[0], self._tls_setting)
+            self._acceptor.admit(sock, address, self._tls_setting)
         return work_since(begin)
 
     def on_writable(self) -> int:

@@ -1,6 +1,7 @@
 """Open all listening sockets of a server at its start, so that an unusable address stops the server at once."""
 
 import errno
+import logging
 import os
 import socket
 from contextlib import ExitStack
@@ -9,12 +10,21 @@ from dataclasses import dataclass, replace
 import trio
 
 from coord.platform.descriptors import is_among_last
+from coord.platform.sockets import open_listener
 from coord.server.configuration.settings import BACKLOG, Settings
 from coord.server.network.operator_socket import OperatorSocket, open_operator_socket
 from coord_protocol.address import Address
 from coord_protocol.pickling import PicklableError
 
-_FLAGS = {"clients": "client", "clients under TLS": "tls-client", "members": "peer", "HTTP": "admin"}
+log = logging.getLogger("coord.server")
+
+_FLAGS = {
+    "clients": "client",
+    "clients under TLS": "tls-client",
+    "members": "peer",
+    "HTTP": "admin",
+    "metrics": "metrics",
+}
 """Command-line flag that sets the address for each kind of connection."""
 
 
@@ -35,7 +45,7 @@ class Listeners:
     clients: socket.socket
     tls_clients: socket.socket | None
     members: socket.socket | None
-    http: socket.socket | None
+    http: tuple[socket.socket, ...]
     operators: OperatorSocket | None
 
 
@@ -68,11 +78,20 @@ def listen(settings: Settings, resources: ExitStack) -> Listeners:
 
     clients = resources.enter_context(_listen("clients", settings.client))
     tls_clients = on("clients under TLS", settings.tls.client)
+    members = on("members", settings.listens_to_members)
+    metrics = on("metrics", settings.metrics)
+    try:
+        admin = on("HTTP", settings.admin)
+    except CannotListen as error:
+        if settings.admin_required:
+            raise
+        log.warning("continues without its admin address: %s", error)
+        admin = None
     return Listeners(
         clients,
         tls_clients,
-        on("members", settings.listens_to_members),
-        on("HTTP", settings.admin),
+        members,
+        tuple(port for port in (admin, metrics) if port is not None),
         open_operator_socket([address_of(port) for port in (clients, tls_clients) if port is not None], resources),
     )
 
@@ -89,8 +108,7 @@ def address_of(listener: socket.socket) -> Address:
 
 def _listen(what: str, address: Address) -> socket.socket:
     try:
-        family = socket.getaddrinfo(*address, type=socket.SOCK_STREAM)[0][0]
-        listener = socket.create_server(address, family=family, backlog=BACKLOG, reuse_port=False)
+        listener = open_listener(*address, BACKLOG)
     except OSError as error:
         raise CannotListen(what, address, error) from error
     listener.setblocking(False)

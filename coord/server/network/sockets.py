@@ -231,7 +231,7 @@ class ClientSocket:
         if self.is_operator:
             return f"{self.address}:0"  # a Unix socket has no port, and monitoring tools expect one
         try:
-            return str(Address(*self.socket.getpeername()[:2]))
+            return str(Address(self.address, self.socket.getpeername()[1]))
         except OSError:
             return self.address
 

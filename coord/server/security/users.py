@@ -13,18 +13,21 @@ from pathlib import Path
 from coord.server.configuration.settings import ConfigError
 
 
-def read_users(path: Path | None) -> Mapping[str, str]:
-    """Return the passwords by user name; empty without a file. Raises `ConfigError`, which never contains a
-    password."""
-    if path is None:
+def read_users(path: Path | None, text: str = "") -> Mapping[str, str]:
+    """Return the passwords by user name from the file, or else from `text`, which has the same format.
+
+    The result is empty if neither is given. Raises `ConfigError`, which never contains a password.
+    """
+    if path is None and not text:
         return {}
+    setting = "COORD_SASL_PASSWORDS" if path is None else f"sasl_users = {str(path)!r}"
     try:
-        users: dict[str, str] | None = json.loads(path.read_text(encoding="utf-8"))
+        users: dict[str, str] | None = json.loads(text if path is None else path.read_text(encoding="utf-8"))
     except OSError as error:
-        raise ConfigError(f"sasl_users = {str(path)!r}: {error.strerror}; give a readable file") from error
+        raise ConfigError(f"{setting}: {error.strerror}; give a readable file") from error
     except ValueError:
-        raise ConfigError(f'sasl_users = {str(path)!r}: expected JSON like {{"user": "password"}}') from None
+        raise ConfigError(f'{setting}: expected JSON like {{"user": "password"}}') from None
     is_table = isinstance(users, dict) and all(name and isinstance(word, str) for name, word in users.items())
     if not users or not is_table:
-        raise ConfigError(f'sasl_users = {str(path)!r}: expected passwords by name, like {{"user": "password"}}')
+        raise ConfigError(f'{setting}: expected passwords by name, like {{"user": "password"}}')
     return users

@@ -1,5 +1,6 @@
 """Checks of a server's configuration file by `coord doctor`."""
 
+import os
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,6 +11,7 @@ from coord.cli.servers.doctor.findings import Finding, bad, ok, warn
 from coord.platform.descriptors import RESERVED, max_file_descriptors, room_for_clients
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.configuration.zookeeper.translation import is_zoo_cfg, translate_file
 
 BUSY_STALL: Final = 0.3  # seconds for which a busy machine or a garbage collection can stop a healthy leader
 
@@ -17,7 +19,10 @@ BUSY_STALL: Final = 0.3  # seconds for which a busy machine or a garbage collect
 def check_configuration(path: Path) -> tuple[list[Finding], Settings | None]:
     """Check a configuration file. Return the findings, and the settings or None if they are invalid."""
     try:
-        settings = load_settings(path, {})
+        if is_zoo_cfg(path):
+            settings = load_settings(None, translate_file(os.environ, path, {}).settings)
+        else:
+            settings = load_settings(path, {})
     except ConfigError as error:
         remedy = f"correct {path}"
         return [bad("configuration", line, remedy) for line in str(error).splitlines()], None

@@ -68,9 +68,9 @@ spec:
           # Options, not variables: commands in `kubectl exec` would take COORD_TLS_CERT as their own certificate.
           args:
             - --data=/data/coord
-            - --client={{ .Values.listenAddress }}:2181
-            - --peer={{ .Values.listenAddress }}:2888
-            - --admin={{ .Values.listenAddress }}:8080
+            - --client=0.0.0.0:2181
+            - --peer=0.0.0.0:2888
+            - --admin=0.0.0.0:8080
             {{- if .Values.publishClientAddresses }}
             - --advertise-client=$(POD_NAME).{{ $domain }}:2181
             {{- end }}

@@ -1,0 +1,46 @@
+"""Read the SASL users and the Kerberos keys of a server from ZooKeeper's JAAS file.
+
+The format is that of `javax.security.auth.login.Configuration`. As in ZooKeeper, each option `user_NAME` is the
+password of a user, whichever login module has it.
+"""
+
+import json
+import re
+from pathlib import Path
+from typing import Any, Final
+
+from coord.server.configuration.settings import ConfigError
+from coord.server.configuration.zookeeper.entries import Entry, read_text
+
+_STRING: Final = r'"(?:\\.|[^"\\])*"' + r"|'(?:\\.|[^'\\])*'"
+_COMMENT: Final = re.compile(rf"({_STRING})|//[^\n]*|/\*.*?\*/", re.DOTALL)
+_SECTION: Final = re.compile(rf"([\w.-]+)\s*\{{((?:{_STRING}|[^\"'}}])*)\}}")
+_OPTION: Final = re.compile(rf"([^\s=;]+)\s*=\s*({_STRING}|[^\s;]+)")
+
+
+def read_jaas(entry: Entry, section: str) -> dict[str, Any]:
+    """Return the settings for one section of the file that `entry` names. Raises `ConfigError`, which never contains a
+    password."""
+    file = Path(entry.text.removeprefix("=").removeprefix("file:"))
+    text = _COMMENT.sub(lambda found: found[1] or " ", read_text(file, entry.name))
+    body = dict(_SECTION.findall(text)).get(section, "")
+    options = {name: _unquoted(value) for name, value in _OPTION.findall(body)}
+    if any("${" in value for value in options.values()):
+        raise ConfigError(f"{file}: coord does not expand ${{…}} in the section {section}; write the values themselves")
+    settings: dict[str, Any] = {}
+    if users := {name.removeprefix("user_"): word for name, word in options.items() if name.startswith("user_")}:
+        settings["sasl_passwords"] = json.dumps(users)
+    if keytab := options.get("keyTab"):
+        settings["kerberos.keytab"] = keytab.removeprefix("file:")
+        if options.get("principal", "*") != "*":
+            settings["kerberos.principal"] = options["principal"]
+    if not settings:
+        raise ConfigError(
+            f"{file}: no section {section} with the option keyTab or user_NAME; add it, or remove {entry.name} from"
+            f" {entry.source}"
+        )
+    return settings
+
+
+def _unquoted(value: str) -> str:
+    return re.sub(r"\\(.)", r"\1", value[1:-1]) if value[0] in "\"'" else value

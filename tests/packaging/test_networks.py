@@ -1,0 +1,110 @@
+"""The image in different networks. Linux's namespaces take the place of a container engine."""
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.packaging.processes import PATH, finished, image_command, started
+
+pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.e2e]
+
+ENTRYPOINT = image_command("ENTRYPOINT")
+TOOLS = {"PATH": f"{PATH['PATH']}:/usr/sbin:/sbin"}
+
+ASK = """
+import socket, sys
+with socket.create_connection((sys.argv[1], sys.argv[2]), 30) as sock:
+    sock.sendall(sys.argv[3].encode())
+    print(sock.makefile().read())
+"""
+
+USE_IP_ACL = """
+from coord_client import ACL
+from coord_client.sync import connect
+with connect("127.0.0.1:2181") as client:
+    client.get(client.create("/a", acl=[ACL(31, "ip", "127.0.0.1")]))
+"""
+
+
+@contextmanager
+def machine(setup: str) -> Iterator[list[str]]:
+    """Create a machine with its own network, mounts and host name. Yield the prefix that runs a command on it."""
+    script = f"ip link set lo up; {setup}; echo ready; read end"
+    command = ["unshare", "--map-root-user", "--net", "--mount", "--uts", "sh", "-ec", script]
+    with subprocess.Popen(command, env=TOOLS, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        assert holder.stdout is not None
+        assert holder.stdout.readline() == b"ready\n", "the kernel must allow user namespaces"
+        yield ["nsenter", f"--target={holder.pid}", "--user", "--preserve-credentials", "--net", "--mount", "--uts"]
+
+
+def ask(inside: list[str], host: str, port: int, request: str) -> str:
+    return finished([*inside, sys.executable, "-S", "-c", ASK, host, str(port), request], {}).stdout
+
+
+def test_all_ports_serve_both_protocols_and_the_data_is_on_the_volume(tmp_path: Path) -> None:
+    place = "/var/lib/zookeeper/data"
+    variables = {"ZOO_ENABLE_PROMETHEUS_METRICS": "yes", "ZOO_4LW_COMMANDS_WHITELIST": "*", "ZOO_SYNC_LIMIT": "5"}
+    with (
+        machine(f"mount -t tmpfs none /var/lib; mkdir -p {place}; mount --bind {tmp_path} {place}") as inside,
+        started([*inside, *ENTRYPOINT], variables, tmp_path / "log") as server,
+    ):
+        server.until_logged("became leader")
+
+        for host in ("127.0.0.1", "::1"):
+            assert ask(inside, host, 2181, "ruok") == "imok\n"
+            assert "200" in ask(inside, host, 8080, "GET /health/live HTTP/1.0\r\n\r\n")
+            assert "znode_count" in ask(inside, host, 7000, "GET /metrics HTTP/1.0\r\n\r\n")
+        assert finished([*inside, *image_command("HEALTHCHECK")], variables).returncode == 0
+        # The ACL matches only if the server sees the client's IPv4 address without the prefix of IPv6.
+        client = finished([*inside, sys.executable, "-c", USE_IP_ACL], {})
+        assert client.returncode == 0, client.stderr
+
+    assert (tmp_path / "coord/identity.json").exists()
+    assert "only tune ZooKeeper or Java: ZOO_SYNC_LIMIT" in server.log.read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("host", ["::", "localhost"])
+def test_zoo_cfg_is_served_where_ipv6_is_disabled(tmp_path: Path, host: str) -> None:
+    (tmp_path / "hosts").write_text("::1 localhost\n127.0.0.1 localhost\n")
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nclientPortAddress={host}\nadmin.enableServer=false\n")
+    setup = f"echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6; mount --bind {tmp_path}/hosts /etc/hosts"
+    command = [sys.executable, "-m", "coord", "serve", "--config", f"{tmp_path}/zoo.cfg"]
+    with machine(setup) as inside, started([*inside, *command], {}, tmp_path / "log") as server:
+        server.until_logged("became leader")
+
+        assert finished([*inside, *image_command("HEALTHCHECK")], {"ZOO_CONF_DIR": str(tmp_path)}).returncode == 0
+
+
+@pytest.mark.slow
+def test_members_meet_by_ipv6_in_the_network_of_one_host(tmp_path: Path) -> None:
+    """All members want port 8080. Member 1 calls itself 0.0.0.0, and its host name does not resolve. The names of the
+    other members resolve only after their start."""
+    hosts = tmp_path / "hosts"
+    hosts.write_text("")
+    setup = f"ip address add fd00::1 dev lo; echo unknown > /proc/sys/kernel/hostname; mount --bind {hosts} /etc/hosts"
+    with machine(setup) as inside, ExitStack() as stack:
+        servers = []
+        for n in (1, 2, 3):
+            variables = {
+                "ZOOKEEPER_SERVER_ID": str(n),
+                "ZOOKEEPER_CLIENT_PORT": f"{n}2181",
+                "ZOOKEEPER_SERVERS": f"{'0.0.0.0' if n == 1 else 'zk1'}:12888:13888;zk2:22888:23888;zk3:32888:33888",
+                "ZOO_DATA_DIR": str(tmp_path / str(n)),
+            }
+            servers.append(stack.enter_context(started([*inside, *ENTRYPOINT], variables, tmp_path / f"{n}.log")))
+        for server in servers:
+            server.until_logged("listens for members on [::]")
+
+        hosts.write_text("fd00::1 zk1 zk2 zk3\n")
+
+        for server in servers:
+            server.until_logged("this is cluster")
+        modes = [ask(inside, "fd00::1", int(f"{n}2181"), "srvr") for n in (1, 2, 3)]
+        assert not any("standalone" in mode for mode in modes)
+        assert len({server.log.read_text().partition("this is cluster")[2].split()[0] for server in servers}) == 1
+        assert sum("continues without its admin address" in server.log.read_text() for server in servers) == 2
