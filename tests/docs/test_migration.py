@@ -17,6 +17,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from tests.bench.kinds import ZOOKEEPER_JAR
+from tests.cli.commands import Shell
 from tests.docs.reader import ROOT, blocks
 from tests.java import SHORT_LIVED
 from tests.zookeeper_import.applications import SESSION_SECONDS, WRITTEN
@@ -136,6 +137,9 @@ def test_applications_keep_sessions_writes_and_locks(network: str, tmp_path: Pat
         applications.wait_for_progress()
         run("Define")
         run("Prepare")
+        copies = [str(tmp_path / f"{network}.1" / f"zk{number}") for number in MACHINES]
+        too_early = Shell(servers).ask("import", *copies, "--data", str(tmp_path / "too-early"))
+        assert "ZooKeeper still runs (its election port" in too_early.stderr
         applications.wait_for_progress()
         holder = stack.enter_context(client_of(servers, timeout=HOLDER_SECONDS))
         assert holder.Lock("/cut-off").acquire(blocking=False)
