@@ -85,6 +85,11 @@ def test_chart_has_the_version_of_the_server() -> None:
     assert f"appVersion: {__version__}" in (CHART / "Chart.yaml").read_text().replace('"', "").splitlines()
 
 
+def test_pods_publish_their_names_only_on_request() -> None:
+    assert "--advertise-client" not in str(container_of("publishClientAddresses=false"))
+    assert "--advertise-client" in str(container_of("publishClientAddresses=true"))
+
+
 def test_replicas_change_no_pod_and_initial_members_are_immutable() -> None:
     three, seven, other = (render(values)[-1]["spec"] for values in ("", "replicas=7", "replicas=7,initialMembers=7"))
 

@@ -56,6 +56,8 @@ def test_request_with_any_body_has_one_record(body: bytes) -> None:
         for client in joined(world, 1), operator(world):
             client.request(op, body)
             world.settle()
+            if op is OpCode.RECONFIG:  # an empty change is answered when its configuration is committed
+                world.pass_time(0.1)
 
             assert len(take_records(world)) == 1, op
 

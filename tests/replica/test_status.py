@@ -2,7 +2,9 @@
 
 import pytest
 
+from coord.raft import MemberId
 from coord.replica.status import MAX_SUBTREES
+from coord.tree import commands
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
@@ -31,6 +33,19 @@ def test_unmerged_entries_are_counted_once_for_each_znode(type_: str) -> None:
     statuses = [replica.status() for replica in world.replicas.values()]
     assert {each.subtrees for each in statuses} == {(SubtreeStatus(path="/m", policy=policy),)}
     assert {each.unmerged for each in statuses} == {0}
+
+
+def test_status_shows_the_host_of_the_peer_address_in_place_of_a_wildcard() -> None:
+    """coord's tools find the other members by this address, also if /zookeeper/config has none."""
+    world = World(3)
+    world.replicas[MemberId(2)].core.command_queue.add(commands.announce(2, "0.0.0.0:2182", "host2:2281", 2))
+    world.pass_time(0.01)
+
+    assert [member.client for member in world.leader.status().members.values()] == [
+        "host1:2181",
+        "host2:2182",
+        "host3:2181",
+    ]
 
 
 def test_status_lists_some_of_many_subtrees() -> None:

@@ -207,3 +207,11 @@ def test_peer_address_is_never_a_wildcard(tmp_path: Path, text: str, listens: Ad
     assert settings.listens_to_members == listens
     assert settings.peer_address == announced
     assert settings.infos[0].address == announced
+
+
+@pytest.mark.parametrize(("clients", "published"), [(None, ""), ({"1": "a:2181", "2": "b:2181"}, "a:2181,b:2181")])
+def test_client_addresses_are_published_only_on_request(clients: dict[str, str] | None, published: str) -> None:
+    settings = load_settings(None, {"members": {"1": "a:2281", "2": "b:2281"}, "member_clients": clients})
+
+    assert ",".join(info.client for info in settings.infos if info.client) == published
+    assert (settings.published_client is not None) == bool(published)
