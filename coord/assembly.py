@@ -128,19 +128,7 @@ def build_server(
         handlers={opcode: handler for group in operations for opcode, handler in group.handlers.items()},
         listener=auditor,
     )
-    host = Host(
-        config,
-        clock,
-        core.budget,
-        machine,
-        core.command_queue,
-        core.read_index,
-        surroundings.entropy,
-        surroundings.on_event,
-        core.write_latency.add,
-        surroundings.kerberos,
-    )
-    frontend = Frontend(host, features)
+    frontend = Frontend(_host_of(core, surroundings), features)
     feed = None if readers is None else Feed(core, frontend, links, chain_backend, readers.publish)
     replica: Replica = Replica(
         core,
@@ -159,6 +147,22 @@ def build_server(
         turn_listener=feed,
     )
     return MainProcessParts(replica, disk_space, chain, deltas, exchange, auditor, feed)
+
+
+def _host_of(core: Core, surroundings: Surroundings) -> Host:
+    """Return the parts of the main process that its frontend uses."""
+    return Host(
+        core.config,
+        core.clock,
+        core.budget,
+        core.machine,
+        core.command_queue,
+        core.read_index,
+        surroundings.entropy,
+        surroundings.on_event,
+        core.write_latency.add,
+        surroundings.kerberos,
+    )
 
 
 def build_reader(

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import count
 from types import MappingProxyType
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from coord.assembly import MainProcessParts, NewBackend, ReaderHooks, build_server
 from coord.config import MAX_WAITING_BYTES, ReplicaConfig
@@ -150,14 +150,6 @@ class World:
         lease_reads: bool = False,
         reconfig: bool = True,
         publishing: Container[int] = (),
-        audit: bool = False,
-        closed_root: bool = False,
-        read_only_mode: bool = False,
-        sasl_users: Mapping[str, str] | None = None,
-        sasl_superusers: frozenset[str] = frozenset(),
-        sasl_allow_failed: bool = False,
-        required_auth: tuple[str, ...] = (),
-        ensemble_names: tuple[str, ...] = (),
         levels: Mapping[int, int] = MappingProxyType({}),
         stopwatch: Callable[[], float] = lambda: 0.0,
         max_watch_bytes: int = MAX_WATCH_BYTES,
@@ -165,9 +157,11 @@ class World:
         max_waiting_bytes: int = MAX_WAITING_BYTES,
         max_state_bytes: int = MAX_STATE_BYTES,
         mounts: Mapping[str, NewBackend] = MappingProxyType({}),
+        **settings: Any,
     ) -> None:
         """`levels`: highest level that a member knows, if it differs from that of this release. `stopwatch`: clock for
-        the time budgets of all members. `publishing`: members that publish their client addresses."""
+        the time budgets of all members. `publishing`: members that publish their client addresses. `settings`: further
+        fields of `ReplicaConfig`."""
         self._publishing = publishing
         self._stopwatch = stopwatch
         self._mounts = mounts
@@ -209,21 +203,14 @@ class World:
             max_waiting_bytes=max_waiting_bytes,
             max_state_bytes=max_state_bytes,
             super_digest=super_digest,
-            sasl_users=sasl_users or {},
-            sasl_superusers=sasl_superusers,
-            sasl_allow_failed=sasl_allow_failed,
-            required_auth=required_auth,
-            ensemble_names=ensemble_names,
             member_change_timeout=MEMBER_CHANGE_TIMEOUT,
             reconfig=reconfig,
-            audit=audit,
-            closed_root=closed_root,
-            read_only_mode=read_only_mode,
             snapshot_log_bytes=snapshot_log_bytes,
             retained_log_bytes=0,
             snapshot_piece_znodes=3,
             snapshot_piece_bytes=100,
             snapshot_piece_pause=snapshot_piece_pause,
+            **settings,
         )
         for member in voters:
             self._start(member, voters, levels.get(member, LATEST_FEATURE_LEVEL))
