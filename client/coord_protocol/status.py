@@ -199,7 +199,7 @@ class ChangeStatus:
     """Reason why the last change was given up; "" if it was completed."""
 
     index: int
-    """Index of the configuration in the log; 0 if it is not in the log yet."""
+    """Log index of the configuration, which is the version in /zookeeper/config; 0 if it is not in the log yet."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -93,7 +93,7 @@ class StatusCollector:
             members={member: self._member(member) for member in raft.configuration.members},
             is_handing_over=raft.is_leader and not raft.can_propose,
             change=ChangeStatus(
-                doing=machine.members.doing(), failure=machine.members.failure, index=machine.members.membership.index
+                doing=machine.members.doing(), failure=machine.members.failure, index=machine.members.version
             ),
             events=events,
             operator_socket=core.config.operator_socket,

@@ -74,9 +74,9 @@ def configuration_text(membership: Membership, announced: Mapping[MemberId, Addr
     infos = _infos(membership, announced)
     for info in infos:
         own = announced.get(info.member, NOTHING_ANNOUNCED)
-        peer = info.address or f":{NO_PEER_PORT}"
+        peer = _on_common_host(info, infos) or info.address or f":{NO_PEER_PORT}"
         peers[info.member] = without_wildcard(peer, own.client) or without_wildcard(peer, f"{NO_HOST}:")
-        clients[info.member] = without_wildcard(_requested_client(info, own), info.address)
+        clients[info.member] = without_wildcard(_requested_client(info, own), peer)
     if len(infos) <= 1 and not any(info.address and clients[info.member] for info in infos):
         return b""
     if not all(clients[voter] for voter in membership.configuration.voters):
@@ -107,6 +107,13 @@ def _infos(membership: Membership, announced: Mapping[MemberId, Addresses]) -> l
     known = {info.member: info for info in present.infos}
     infos = [known.get(member, MemberInfo(member, "")) for member in present.members]
     return [replace(info, address=info.address or announced.get(info.member, NOTHING_ANNOUNCED).peer) for info in infos]
+
+
+def _on_common_host(info: MemberInfo, infos: list[MemberInfo]) -> str:
+    """Return the peer address from a `reconfig`, with the host of all other members in place of a wildcard. Return ""
+    if they have no common host. A member that connects to a wildcard reaches its own machine."""
+    hosts = {host for one in infos if not _is_wildcard(host := one.address.rpartition(":")[0])}
+    return without_wildcard(info.address, f"{hosts.pop()}:") if info.is_from_reconfig and len(hosts) == 1 else ""
 
 
 def _requested_client(info: MemberInfo, own: Addresses) -> str:

@@ -624,7 +624,7 @@ class Machine:
     def _show_configuration(self, zxid: int) -> None:
         """Write the members and their addresses into /zookeeper/config, and fire its watches if that changes it."""
         old = self.znodes[CONFIG_PATH]
-        text = configuration_text(self.members.membership, self.members.announced)
+        text = configuration_text(self.members.shown, self.members.announced)
         if text == old.data:
             return
         # Always version -1: ZooKeeper writes the configuration with the version that means "any".

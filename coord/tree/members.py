@@ -17,8 +17,8 @@ import msgspec
 from msgspec.structs import replace
 
 from coord.raft.configuration import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
-from coord.raft.types import MemberId
-from coord.tree.configuration import Addresses
+from coord.raft.types import Index, MemberId
+from coord.tree.configuration import Addresses, requested_text
 from coord.tree.origins import CLUSTER_SENDER
 from coord.tree.outcomes import Refusal
 from coord_protocol.errors import Code
@@ -107,7 +107,7 @@ class Desired(msgspec.Struct, frozen=True, array_like=True):
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_change = msgspec.msgpack.Decoder(MembersChange).decode
-_decode_members = msgspec.msgpack.Decoder(tuple[Membership, list[list[Any]], Desired | None, str]).decode
+_decode_members = msgspec.msgpack.Decoder(tuple[Membership, list[list[Any]], Desired | None, str, Index]).decode
 
 
 def _fields(change: MembersChange | Desired) -> tuple[object, ...]:
@@ -131,14 +131,14 @@ def encode_members(members: "Members") -> bytes:
     """Encode the complete `Members`, for snapshots and digests."""
     announced = [(member, *addresses) for member, addresses in sorted(members.announced.items())]
     desired = None if members.desired is None else _fields(members.desired)
-    return _encode((members.membership, announced, desired, members.failure))
+    return _encode((members.membership, announced, desired, members.failure, members.version))
 
 
 def decode_members(data: bytes) -> "Members":
     """Decode `Members`. Raises `msgspec.MsgspecError`."""
-    membership, announced, desired, failure = _decode_members(data)
+    membership, announced, desired, failure, version = _decode_members(data)
     known = {MemberId(member): Addresses(*addresses) for member, *addresses in announced}
-    return Members(membership, known, desired, failure)
+    return Members(membership, known, desired, failure, version)
 
 
 @dataclass(slots=True)
@@ -157,10 +157,23 @@ class Members:
     failure: str = ""
     """Why the last change was abandoned; empty if it succeeded, or if another change was requested since."""
 
+    version: Index = UNKNOWN_MEMBERSHIP.index
+    """Version that clients see and give in a conditional change: the index of the newest configuration that matters to
+    them. The leader also writes configurations of its own, with a directory id or an awaited vote. These must not make
+    a conditional change fail."""
+
+    @property
+    def shown(self) -> Membership:
+        """Newest applied configuration, with `version` in place of its index."""
+        return Membership(self.version, self.membership.configuration)
+
     def configured(self, membership: Membership) -> None:
         """Apply a configuration from the log."""
         assert membership.index > self.membership.index, "configurations are applied in the order of the log"
+        before = requested_text(self.shown, self.announced)
         self.membership = membership
+        if self.desired is not None or requested_text(self.shown, self.announced) != before:
+            self.version = membership.index
         present = membership.configuration
         members = present.members
         for member in [member for member in self.announced if member not in members]:
@@ -197,7 +210,7 @@ class Members:
             return Refusal(Code.RECONFIG_IN_PROGRESS, "the cluster has just started: try again in a second")
         if self.desired is not None:
             return Refusal(Code.RECONFIG_IN_PROGRESS, f"one change at a time, and {self.doing()}")
-        if change.version not in (-1, self.membership.index):
+        if change.version not in (-1, self.version):
             return Code.BAD_VERSION
         refusal = _find_problem(change, present)
         if refusal:

@@ -155,6 +155,24 @@ def test_server_that_has_not_started_gets_its_vote_when_it_has_caught_up() -> No
     assert parts(world) == ([1, 2, 3, 4], [])
 
 
+def test_version_stays_when_an_added_server_starts() -> None:
+    """The leader records the server's directory id and gives it its vote, but no operator has changed anything."""
+    world = World(3)
+    client = operator(world)
+    client.request(OpCode.RECONFIG, ReconfigRequest("server.4=host4:2281:3888", "", "", -1))
+    world.pass_time(1.0)
+    assert client.take()[2] == Code.OK
+    before = shown(client)
+
+    world.join(4)
+    world.pass_time(1.0)
+
+    assert parts(world) == ([1, 2, 3, 4], [])
+    assert shown(client) == before
+    assert reconfig(client, leaving="4", version=version_of(before))[0] == Code.OK
+    assert reconfig(client, version=version_of(before))[0] == Code.BAD_VERSION
+
+
 def test_reconfig_fails_if_the_new_voters_need_a_server_that_never_starts() -> None:
     world = World(1)
     client = operator(world)

@@ -38,6 +38,18 @@ def test_initial_client_address_counts_until_the_member_announces_its_own_settin
     assert ";" not in "".join(lines(infos, {B: Addresses("b:2181")}))
 
 
+@pytest.mark.parametrize(
+    ("host", "line"),
+    [("a", "server.3=a:2283:3883:participant;a:2183"), ("b", "server.3=localhost:2283:3883:participant")],
+)
+def test_wildcards_of_a_reconfig_stand_for_the_host_of_all_other_members(host: str, line: str) -> None:
+    """Curator's tests add servers in this way."""
+    added = MemberInfo(MemberId(3), "0.0.0.0:2283", client="0.0.0.0:2183", election="3883")
+    infos = [MemberInfo(A, "a:2281", client="a:2181"), MemberInfo(B, f"{host}:2282", client=f"{host}:2182"), added]
+
+    assert lines(infos, {})[-1] == line
+
+
 @pytest.mark.parametrize("wildcard", ["0.0.0.0", "0", "[::]", "[0:0:0:0:0:0:0:0]", "[::0]", "[::ffff:0.0.0.0]"])
 def test_znode_has_no_wildcard(wildcard: str) -> None:
     anywhere = Addresses(f"{wildcard}:2181", is_published=True)

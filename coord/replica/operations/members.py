@@ -86,7 +86,7 @@ class MemberRequests(Subsystem):
         change = self._with_hand_over(change_of(ReconfigRequest.decode(request.frame, BODY)))
         if not request.caller.is_operator:
             # ZooKeeper checks the version first, and one of kazoo's tests relies on that.
-            is_old = change.version not in (ANY_VERSION, self._machine.members.membership.index)
+            is_old = change.version not in (ANY_VERSION, self._machine.members.version)
             raise RequestRefused(Code.BAD_VERSION if is_old else Code.NO_AUTH)
         reply.propose(_command_of(change, request.caller), partial(self._on_reconfig, reply))
 
@@ -108,7 +108,7 @@ class MemberRequests(Subsystem):
                 if members.failure:
                     reply.fail(Code.NEW_CONFIG_NO_QUORUM)
                 else:
-                    text = requested_text(members.membership, members.announced)
+                    text = requested_text(members.shown, members.announced)
                     reply.succeed(GetDataResponse(text, self._machine.znodes[CONFIG_PATH].stat()).encode())
 
     def _with_hand_over(self, change: MembersChange) -> MembersChange:
