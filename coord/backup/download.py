@@ -40,6 +40,9 @@ would make a restore slow."""
 
 T = TypeVar("T")
 
+Report = Callable[[int, int], None]
+"""Is called with the finished work and the total work: bytes of a snapshot, or entries of the log."""
+
 
 class WholeBackupReason(Enum):
     """Why the whole state was saved."""
@@ -61,31 +64,31 @@ class BackupResult:
     """Reason why the whole state was saved; None if only new log entries were saved."""
 
 
-async def back_up(client: Client, archive: Archive, *, is_whole: bool) -> BackupResult:
+async def back_up(client: Client, archive: Archive, *, is_whole: bool, report: Report) -> BackupResult:
     """Save all writes that were acknowledged before this call. If possible, only the log entries since the last backup
     are added. `is_whole` forces a new copy of the whole state.
 
     Raises `BackupError`, `StorageError`, `CoordError`, OSError; then the previous backup is unchanged.
     """
-    return await as_operator(client, lambda operator: _back_up(operator, archive, is_whole=is_whole))
+    return await as_operator(client, lambda operator: _back_up(operator, archive, report, is_whole=is_whole))
 
 
-async def _back_up(client: Client, archive: Archive, *, is_whole: bool) -> BackupResult:
+async def _back_up(client: Client, archive: Archive, report: Report, *, is_whole: bool) -> BackupResult:
     await client.sync()
     manifest = archive.manifest
     if manifest is None:
-        return await _save_whole(client, archive, WholeBackupReason.FIRST)
+        return await _save_whole(client, archive, WholeBackupReason.FIRST, report)
     if is_whole:
-        return await _save_whole(client, archive, WholeBackupReason.ASKED)
+        return await _save_whole(client, archive, WholeBackupReason.ASKED, report)
     if sum(part.size for part in manifest.log) > max(OUTGROWN_BYTES, manifest.state.size):
-        return await _save_whole(client, archive, WholeBackupReason.OUTGROWN)
-    return await _save_new(client, archive, manifest)
+        return await _save_whole(client, archive, WholeBackupReason.OUTGROWN, report)
+    return await _save_new(client, archive, manifest, report)
 
 
 # -- whole backups
 
 
-async def _save_whole(client: Client, archive: Archive, why: WholeBackupReason) -> BackupResult:
+async def _save_whole(client: Client, archive: Archive, why: WholeBackupReason, report: Report) -> BackupResult:
     for _ in range(ATTEMPTS):
         taken = await client.snapshot()
         draft = archive.begin_state()
@@ -99,6 +102,7 @@ async def _save_whole(client: Client, archive: Archive, why: WholeBackupReason) 
                 draft = archive.begin_state()
             if chunk.offset == draft.size:
                 await _blocking(draft.write, chunk.data or b"")
+                report(draft.size, size)
         else:
             manifest = await _blocking(archive.take_state, draft, _wall_ms())
             return BackupResult(manifest, draft.size, why)
@@ -115,17 +119,18 @@ async def _read_snapshot(client: Client, request: ReadSnapshotRequest) -> ReadSn
 # -- incremental backups
 
 
-async def _save_new(client: Client, archive: Archive, manifest: Manifest) -> BackupResult:
+async def _save_new(client: Client, archive: Archive, manifest: Manifest, report: Report) -> BackupResult:
     answer = await _read_log(client, manifest.end)
     archive.check_servers(answer.cluster, answer.last_zxid)
     draft = archive.begin_log()
     goal = answer.last_zxid  # later entries belong to the next backup
     while answer.is_held and draft.log_id.index < goal:
         await _blocking(_write, draft, answer.batches)
+        report(draft.log_id.index - manifest.end.index, goal - manifest.end.index)
         if draft.log_id.index < goal:
             answer = await _read_log(client, draft.log_id)
     if not answer.is_held:
-        return await _save_whole(client, archive, WholeBackupReason.CUT)
+        return await _save_whole(client, archive, WholeBackupReason.CUT, report)
     if draft.log_id == manifest.end:
         return BackupResult(manifest, 0, None)
     changed = await _blocking(archive.take_log, draft, _wall_ms())

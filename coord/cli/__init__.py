@@ -3,6 +3,7 @@
     servers      run a server; inspect and operate a running cluster
     recovery     backups and data directories
     znodes       read and change znodes, ACLs, policies, quotas, leases and sessions
+    subtrees     export and load a subtree as JSON
     locks        run another program while holding a lock
     tryout       local clusters for trying coord out
     bench        the load generator
@@ -55,6 +56,8 @@ SECTIONS = {
         "create": ("znodes.writing:create", "Create a znode."),
         "put": ("znodes.writing:put", "Write a znode's data, and create the znode if necessary."),
         "rm": ("znodes.rm:rm", "Delete znodes, optionally with all descendants."),
+        "export": ("subtrees.commands:export", "Print a subtree as JSON."),
+        "load": ("subtrees.commands:load", "Make a subtree equal to an exported file, or show the differences."),
         "acl": ("znodes.acl:acl", "Show or replace a znode's ACL."),
         "policy": ("znodes.policy:policy", "Choose how a subtree is read and replicated: chain, crdt."),
         "quota": ("znodes.quota:quota", "Limit the znodes and bytes of a subtree."),

@@ -34,6 +34,8 @@ USES: Final = {
     "ls": "-l /flood",
     "tree": "/",
     "get": "/flood",
+    "export": "/flood",
+    "load": "{directory}/flood.json --dry-run --prune",
     "stat": "/flood",
     "set": "/flood a",
     "put": "/flood b",
@@ -105,6 +107,7 @@ def test_each_command_is_tried_or_reads_no_list() -> None:
 
 @pytest.mark.ci
 def test_each_command_works_whatever_clients_have_stored(flood: Flood, tmp_path: Path) -> None:
+    (tmp_path / "flood.json").write_text('{"path": "/flood", "znodes": {"/": {"data": ""}}}')
     for command, arguments in USES.items():
         words = f"{command} {arguments}".format(directory=tmp_path, **flood._asdict()).split()
 

@@ -165,7 +165,7 @@ async def test_backup_continues_after_restart_of_server(tmp_path: Path, monkeypa
         on_each_read(monkeypatch, kill_at_first)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(revive)
-            await back_up(client, archive, is_whole=False)
+            await back_up(client, archive, is_whole=False, report=lambda done, total: None)
         archive.close()
     assert len(read) > 2
     assert read == sorted(set(read)), "from where it was, not from the beginning"
@@ -184,7 +184,7 @@ async def test_backup_restarts_on_another_server(tmp_path: Path, monkeypatch: py
                 old.processes[killed[0]].kill()
 
         on_each_read(monkeypatch, kill_at_first)
-        await back_up(client, archive, is_whole=False)
+        await back_up(client, archive, is_whole=False, report=lambda done, total: None)
         archive.close()
         assert len(killed) == 1, "the one that gave the snapshot"
         new = NewCluster(tmp_path / "new", size=1)

@@ -6,7 +6,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import click
-from rich.console import Console
 
 from coord.backup.archive import Archive
 from coord.backup.download import BackupResult, back_up
@@ -14,6 +13,7 @@ from coord.backup.errors import DATA_ERRORS
 from coord.backup.manifest import Manifest
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.common.progress import Tally, progress_bar
 from coord.cli.znodes.policy import subtrees_of_kind
 from coord_protocol.printable import printable
 
@@ -39,13 +39,14 @@ def backup(cluster: ClusterOptions, *, directory: Path, full: bool, as_json: boo
 
     Exits with 1 if DIRECTORY contains other files, a backup of another cluster, or a damaged backup.
     """
+    tally = Tally()
     with (
         errors_as_exit_codes(*DATA_ERRORS),
         closing(Archive(str(directory))) as archive,
-        Console(stderr=True).status("saving"),
+        progress_bar("saving", tally.read),
     ):
         crdt_roots = subtrees_of_kind(cluster, "crdt")
-        done = cluster.run(lambda client: back_up(client, archive, is_whole=full), endless=True)
+        done = cluster.run(lambda client: back_up(client, archive, is_whole=full, report=tally.update), endless=True)
     for path in map(printable, crdt_roots):
         warning = f"warning: {path} is a CRDT subtree, and its unmerged writes are not in the backup"
         click.echo(f"{warning}: see `coord status`", err=True)

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 import click
-from rich.console import Console
 
 from coord.backup.bootstrap import LogEnd, NewMember, bootstrap_member, load
 from coord.backup.errors import BootstrapError
@@ -21,6 +20,7 @@ from coord.backup.survivors import Survivor
 from coord.backup.validation import Dropped, validate
 from coord.cli.common.cluster import json_option
 from coord.cli.common.parameters import Parsed
+from coord.cli.common.progress import progress_bar
 from coord.config import MAX_FRAME_BYTES
 from coord.raft.types import MemberId
 from coord.server.configuration.loading import parse_members
@@ -94,7 +94,7 @@ class Plan:
             self._check_losses([one for one in invalid if one.is_user_data])
             dropped.extend(invalid)
 
-        with Console(stderr=True).status("writing and checking the new directory"):
+        with progress_bar("writing and checking the new directory"):
             restored = bootstrap_member(machine, saved, self.new, RealFiles(str(self.data)), confirm=confirm)
             if verifies:
                 with closing(Survivor(StoppedFiles(str(self.data)))) as written:

@@ -6,13 +6,13 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import click
-from rich.console import Console
 
 from coord.backends.crdt.deltas import unmerged_paths
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
 from coord.backup.survivors import Survivor, losses, most_up_to_date
 from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import Plan, bootstrap_options, policy_warnings
 from coord.cli.recovery.options import directories_argument, require_terminal_or_yes, yes_option
 from coord.raft.types import MemberId
@@ -41,7 +41,7 @@ def recover(plan: Plan, *, directories: tuple[Path, ...], yes: bool) -> None:
     require_terminal_or_yes(yes)
     with errors_as_exit_codes(*DATA_ERRORS), _opened(directories) as survivors:
         best = most_up_to_date(survivors)
-        with Console(stderr=True).status("loading"):
+        with progress_bar("loading"):
             machine = load(best)
         _report_losses(survivors, best, machine)
         if not yes:

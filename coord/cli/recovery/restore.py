@@ -4,12 +4,12 @@ from contextlib import closing
 from pathlib import Path
 
 import click
-from rich.console import Console
 
 from coord.backup.archive import SavedBackup
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
 from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import Plan, bootstrap_options, policy_warnings
 from coord.storage.files import StoppedFiles
 
@@ -42,7 +42,7 @@ def restore(plan: Plan, *, backup: Path) -> None:
     """
     with errors_as_exit_codes(*DATA_ERRORS), closing(StoppedFiles(str(backup))) as files:
         saved = SavedBackup.open(files)
-        with Console(stderr=True).status("loading"):
+        with progress_bar("loading"):
             machine = load(saved)
         plan.carry_out(machine, saved, ["coord", "restore", str(backup)])
         for warning in policy_warnings(machine):

@@ -4,12 +4,12 @@ from contextlib import closing
 from pathlib import Path
 
 import click
-from rich.console import Console
 
 from coord.backup.errors import DATA_ERRORS
 from coord.backup.verification import verify as verify_directory
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
+from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.options import directories_argument
 from coord.storage.files import StoppedFiles
 
@@ -25,7 +25,7 @@ def verify(*, directories: tuple[Path, ...]) -> None:
     """
     are_all_intact = True
     for directory in directories:
-        with closing(StoppedFiles(str(directory))) as files, Console(stderr=True).status("checking"):
+        with closing(StoppedFiles(str(directory))) as files, progress_bar("checking"):
             try:
                 found = verify_directory(files)
             except DATA_ERRORS as error:

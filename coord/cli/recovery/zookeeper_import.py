@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Final
 
 import click
-from rich.console import Console
 
 from coord.backup.errors import DATA_ERRORS, BootstrapError
 from coord.cli.common.exit_codes import errors_as_exit_codes
+from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import Plan, bootstrap_options
 from coord.tree.machine import Machine
 from coord.zookeeper_import.conversion import cache_results, convert
@@ -82,7 +82,7 @@ def import_(
         raise click.UsageError(f"--prepare-until {prepare_until} exists: remove it, and create it after the stop")
     ensemble = Ensemble(list(zip_longest(data_dirs, log_dirs)))
     with errors_as_exit_codes(*DATA_ERRORS):
-        with Console(stderr=True).status("loading"):
+        with progress_bar("loading"):
             _read_running(ensemble)
         if prepare_until is not None:
             _refuse(ensemble.missing_majority(), force=force)

@@ -3,10 +3,12 @@
 import json
 import sys
 from collections.abc import Sequence
+from contextlib import nullcontext
 
 import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.progress import progress_bar
 from coord.cli.common.znode_paths import znode_path
 from coord_client import Client
 from coord_client.deletion import delete_subtree
@@ -46,8 +48,11 @@ def rm(
         raise click.UsageError("--version is for a single znode, not for -r")
     if "/" in paths:
         raise click.UsageError("the root cannot be removed; name what is below it")
-    if recursive and not yes:
-        _confirm(cluster, paths)
+    if recursive and not yes and not sys.stdin.isatty():
+        raise click.UsageError("-r requires --yes without a terminal")
+    total = _count(cluster, paths) if recursive and (not yes or sys.stderr.isatty()) else 0
+    if recursive and not yes:  # the user may take long to answer, so the session that deletes is opened afterwards
+        click.confirm(f"Remove {total:,} znodes?", abort=True, err=True)
     removed: list[str] = []
 
     async def remove(client: Client) -> None:
@@ -63,20 +68,15 @@ def rm(
                     raise
 
     try:
-        # Deleting a subtree has no timeout.
-        cluster.run(remove, writes=True, endless=recursive)
+        with progress_bar("deleting", lambda: (len(removed), total)) if recursive else nullcontext():
+            cluster.run(remove, writes=True, endless=recursive)  # deleting a subtree has no timeout
     finally:
         if as_json:
             click.echo(json.dumps({"removed": removed}))
 
 
-def _confirm(cluster: ClusterOptions, paths: Sequence[str]) -> None:
-    """Count the znodes below `paths`, and ask the user to confirm their deletion.
-
-    The user may take long to answer, so the session that deletes is opened only afterwards.
-    """
-    if not sys.stdin.isatty():
-        raise click.UsageError("-r requires --yes without a terminal")
+def _count(cluster: ClusterOptions, paths: Sequence[str]) -> int:
+    """Return the number of znodes in the subtrees of `paths`."""
 
     async def count(client: Client) -> int:
         total = 0
@@ -87,4 +87,4 @@ def _confirm(cluster: ClusterOptions, paths: Sequence[str]) -> None:
                 continue
         return total
 
-    click.confirm(f"Remove {cluster.run(count):,} znodes?", abort=True, err=True)
+    return cluster.run(count)

@@ -1,0 +1,1 @@
+"""`coord export` and `coord load`: a subtree as a JSON file."""

@@ -1,0 +1,131 @@
+"""`coord export` and `coord load`: save a subtree as JSON, and make a subtree equal to such a file."""
+
+import json
+from typing import IO
+
+import click
+
+from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.lines import print_lines
+from coord.cli.common.progress import Tally, progress_bar
+from coord.cli.common.znode_paths import path_argument, znode_path
+from coord.cli.subtrees.changes import Change, find_changes, find_deletions, lines_of, write_changes
+from coord.cli.subtrees.document import Content, Document, format_document, parse_document
+from coord.cli.subtrees.reading import Stored, read_subtree
+from coord_client import OPEN_ACL_UNSAFE, Client
+from coord_protocol.errors import BadArguments, NoNode
+from coord_protocol.paths import parent_of, validate_path
+
+acls_option = click.option("--acls/--no-acls", default=True, show_default=True, help="Whether to copy ACLs.")
+
+
+@click.command()
+@path_argument
+@acls_option
+@cluster_options
+def export(cluster: ClusterOptions, *, path: str, acls: bool) -> None:
+    """Print a subtree as JSON, for version control or for `coord load`.
+
+    The output has one line for each znode, with its data, and with its ACL unless that is world:anyone:cdrwa. Ephemeral
+    znodes and /zookeeper are left out. Containers and znodes with a TTL appear as ordinary znodes.
+
+    The znodes are read one after the other. For the state of one moment, use `coord backup`.
+
+    Exits with 1 if the znode does not exist or is ephemeral, and with 4 if an ACL hides a part of the subtree.
+    """
+    tally = Tally()
+
+    async def read(client: Client) -> dict[str, Stored]:
+        found = await read_subtree(client, path, tally, with_acls=acls)
+        if not found:
+            raise NoNode(path)
+        return found
+
+    with progress_bar("reading", tally.read):
+        stored = cluster.run(read, is_list=True)
+    if stored[path].stat.ephemeral_owner:
+        raise Failure(f"{path}: is ephemeral, so it cannot be exported; `coord get` prints its data", ExitCode.NO)
+    znodes = {
+        each.removeprefix(path.rstrip("/")) or "/": Content(data, None if acl == OPEN_ACL_UNSAFE else acl)
+        for each, (data, stat, acl) in stored.items()
+        if not stat.ephemeral_owner
+    }
+    click.echo(format_document(Document(path, znodes)).encode())  # JSON is UTF-8 in every locale
+    if len(znodes) < len(stored):
+        click.echo(f"note: left out {len(stored) - len(znodes):,} ephemeral znodes", err=True)
+
+
+@click.command()
+@click.argument("file", type=click.File("rb"))
+@click.argument("path", type=znode_path(), required=False)
+@click.option("-n", "--dry-run", is_flag=True, help="Show the differences, and change nothing.")
+@click.option("--prune", is_flag=True, help="Also delete the znodes that FILE lacks, except ephemeral znodes.")
+@acls_option
+@json_option
+@cluster_options
+def load(
+    cluster: ClusterOptions, *, file: IO[bytes], path: str | None, dry_run: bool, prune: bool, acls: bool, as_json: bool
+) -> None:
+    """Create and change znodes until a subtree is equal to FILE, and print each change.
+
+    FILE is the output of `coord export`; - is stdin. PATH is the root of the subtree, by default the exported path.
+    Its missing parents are created. A znode that is equal already is not written, so its watches do not fire.
+
+    If FILE has no ACL for a znode, an existing znode keeps its ACL, and a new znode gets --default-acl.
+
+    Changed ACLs are written first. All other changes are one transaction, unless they have more than about 0.5 MB. If a
+    larger load is interrupted, run it again. CRDT subtrees cannot be loaded.
+
+    Exits with 2 if FILE is invalid, and with 1 if another client changes one of the znodes meanwhile.
+    """
+    root, wanted = _read_file(file, path, with_acls=acls)
+    reading, writing = Tally(), Tally()
+
+    async def compare(client: Client) -> dict[str, Stored]:
+        return await read_subtree(client, root, reading, with_acls=any(each.acl for each in wanted.values()))
+
+    with progress_bar("comparing", reading.read):
+        stored = cluster.run(compare, is_list=True)
+    deletions = find_deletions(stored, wanted)
+    changes = find_changes(stored, wanted) + (deletions if prune else [])
+    if changes and not dry_run:
+        with progress_bar("writing", writing.read):
+            _write(cluster, changes, writing, missing_root=None if stored else root)
+    if as_json:
+        click.echo(json.dumps([{"action": change.action, "path": change.path} for change in changes]))
+    else:
+        print_lines(line for change in changes for line in lines_of(change, with_details=dry_run))
+    if deletions and not prune:
+        click.echo(f"note: {len(deletions):,} znodes are not in the file; --prune deletes them", err=True)
+
+
+def _read_file(file: IO[bytes], path: str | None, *, with_acls: bool) -> tuple[str, dict[str, Content]]:
+    """Return the root of the subtree, and the file's znodes by their paths in the cluster."""
+    try:
+        document = parse_document(file.read())
+        root, wanted = path or document.path, {}
+        for relative, content in document.znodes.items():
+            full = root if relative == "/" else root.rstrip("/") + relative
+            validate_path(full)  # it may have become too long
+            wanted[full] = content if with_acls else content._replace(acl=None)
+    except (ValueError, BadArguments) as error:
+        message = f"{getattr(file, 'name', 'stdin')}: {error}; `coord export` shows the form of this file"
+        raise Failure(message, ExitCode.USAGE) from None
+    return root, wanted
+
+
+def _write(cluster: ClusterOptions, changes: list[Change], tally: Tally, *, missing_root: str | None) -> None:
+    """Write the changes. An error says how many of them were written."""
+
+    async def write(client: Client) -> None:
+        if missing_root not in (None, "/"):  # the parent of a chroot has no path
+            await client.ensure_path(parent_of(missing_root))
+        await write_changes(client, changes, tally)
+
+    try:
+        cluster.run(write, is_list=True)
+    except Failure as error:
+        remedy = "`coord load --dry-run` shows what is left"
+        message = f"{error.message}\n{tally.done:,} of {len(changes):,} changes are known to be written; {remedy}"
+        raise Failure(message, error.exit_code) from None

@@ -1,0 +1,124 @@
+"""The file that `coord export` writes and `coord load` reads.
+
+    {
+      "path": "/app",
+      "znodes": {
+        "/": {"data": ""},
+        "/logo": {"data": "/w==", "encoding": "base64"},
+        "/password": {"data": "secret", "acl": ["digest:ann:HASH:cdrwa"]}
+      }
+    }
+
+The paths of the znodes are relative to `path`. The file has no versions and no times, and one line for each znode in a
+fixed order. So two exports differ only in the lines of the znodes that differ.
+"""
+
+import base64
+import json
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any, Literal, NamedTuple
+
+import msgspec
+
+from coord.cli.common.acl_option import format_acl
+from coord.cli.common.znode_documents import data_document
+from coord_client import ACL
+from coord_client.profiles.values import parse_acl
+from coord_protocol.errors import BadArguments
+from coord_protocol.paths import parent_of, validate_path
+
+
+class Content(NamedTuple):
+    """What a file says about one znode."""
+
+    data: bytes
+
+    acl: tuple[ACL, ...] | None
+    """None if the file names no ACL."""
+
+
+class Document(NamedTuple):
+    """A subtree."""
+
+    path: str
+
+    znodes: Mapping[str, Content]
+    """Znodes by their paths relative to `path`. "/" is the subtree's root."""
+
+
+class _ZnodeFields(msgspec.Struct, forbid_unknown_fields=True):
+    data: str
+    encoding: Literal["utf-8", "base64"] = "utf-8"
+    acl: list[str] | None = None
+
+
+class _DocumentFields(msgspec.Struct, forbid_unknown_fields=True):
+    path: str
+    znodes: dict[str, Any]
+
+
+def tree_order(path: str) -> list[str]:
+    """Return a sort key that puts each znode directly before its descendants."""
+    return path.split("/")
+
+
+def format_document(document: Document) -> str:
+    """Return the text of the file, without a final newline."""
+    lines = [
+        f"    {_json(path)}: {_json(_fields_of(document.znodes[path]))}"
+        for path in sorted(document.znodes, key=tree_order)
+    ]
+    return "\n".join(["{", f'  "path": {_json(document.path)},', '  "znodes": {', ",\n".join(lines), "  }", "}"])
+
+
+def _fields_of(content: Content) -> dict[str, Any]:
+    fields: dict[str, Any] = data_document(content.data)
+    if fields["encoding"] == "utf-8":
+        del fields["encoding"]
+    if content.acl is not None:
+        fields["acl"] = list(map(format_acl, content.acl))
+    return fields
+
+
+def _json(value: object) -> str:
+    """Keep letters of all alphabets readable. Text with a character that could mislead a terminal is escaped."""
+    text = json.dumps(value, ensure_ascii=False)
+    return text if text.isprintable() else json.dumps(value)
+
+
+def parse_document(text: bytes) -> Document:
+    """Parse and check a whole file. Raises `ValueError`, whose message names the wrong place."""
+    try:
+        fields = msgspec.convert(json.loads(text, object_pairs_hook=_without_repeated_keys), _DocumentFields)
+        validate_path(fields.path)
+    except (msgspec.ValidationError, BadArguments, RecursionError) as error:
+        raise ValueError(str(error)) from None
+    if "/" not in fields.znodes:
+        raise ValueError('the znode "/" is missing, which is the root of the subtree')
+    znodes = {}
+    for path, znode in fields.znodes.items():
+        try:
+            validate_path(path)
+            znodes[path] = _content_of(msgspec.convert(znode, _ZnodeFields))
+        except (ValueError, msgspec.ValidationError, BadArguments) as error:
+            raise ValueError(f"znode {path!r}: {error}") from None
+        if path != "/" and parent_of(path) not in fields.znodes:
+            raise ValueError(f"znode {path!r}: its parent {parent_of(path)!r} is missing")
+    return Document(fields.path, znodes)
+
+
+def _content_of(fields: _ZnodeFields) -> Content:
+    if fields.acl == []:
+        raise ValueError("an ACL needs an entry")
+    data = base64.b64decode(fields.data, validate=True) if fields.encoding == "base64" else fields.data.encode()
+    return Content(data, None if fields.acl is None else tuple(map(parse_acl, fields.acl)))
+
+
+def _without_repeated_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """A careless merge can leave two lines for one znode, and `json` would silently use the second line."""
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        ((key, _),) = Counter(key for key, _ in pairs).most_common(1)
+        raise ValueError(f"{key!r} appears twice")
+    return fields

@@ -1,0 +1,218 @@
+"""`coord export` and `coord load`, with coord and with ZooKeeper servers."""
+
+import json
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from coord.cli.subtrees import commands
+from coord.cli.subtrees.document import parse_document
+from coord.tree.acl import digest_of
+from coord_client import ACL, OPEN_ACL_UNSAFE
+from coord_client.sync import Client, connect
+from tests.cli.commands import Ended, Shell
+from tests.conftest import SERVER_KINDS
+
+pytestmark = pytest.mark.e2e
+
+ANN: Final = "digest:ann:a"
+ONLY_ANN: Final = (ACL(31, "digest", digest_of(b"ann:a")),)
+
+
+@pytest.fixture(params=SERVER_KINDS)
+def shell(request: pytest.FixtureRequest) -> Shell:
+    """A shell whose root is a new znode."""
+    server = request.getfixturevalue(f"{request.param}_address")
+    root = f"/cli-{os.urandom(8).hex()}"
+    assert Shell(server).ask("create", root).code == 0
+    return Shell(f"{server}{root}")
+
+
+@pytest.fixture
+def client(shell: Shell) -> Iterator[Client]:
+    with connect(shell.servers, auth=[("digest", "ann:a")]) as client:
+        yield client
+
+
+def file_of(znodes: dict[str, Any]) -> bytes:
+    """Return a file for /app. A znode may be given by its data alone."""
+    whole = {path: {"data": each} if isinstance(each, str) else each for path, each in znodes.items()}
+    return json.dumps({"path": "/app", "znodes": {"/": {"data": ""}} | whole}).encode()
+
+
+def load(shell: Shell, znodes: dict[str, Any], *options: str) -> Ended:
+    return shell.ask("load", "-", *options, stdin=file_of(znodes), COORD_AUTH=ANN)
+
+
+def test_copy_has_the_same_data_and_acls(shell: Shell, client: Client) -> None:
+    values = {"/a": bytes(range(256)), '/a/\u00e9 "x"': "two\nlines \u00e9\u202e".encode(), "/a-b": b""}
+    for path, data in values.items():
+        client.create(f"/app{path}", data, make_parents=True)
+    client.create("/app/secret", b"s", acl=ONLY_ANN)
+
+    exported = shell.ask("export", "/app", COORD_AUTH=ANN)
+    loaded = shell.ask("load", "-", "/other/copy", stdin=exported.stdout)
+
+    assert (exported.code, loaded.code, exported.stderr, loaded.stderr) == (0, 0, "", "")
+    assert {path: client.get(f"/other/copy{path}").data for path in values} == values
+    assert client.get_acl("/other/copy/secret")[0] == ONLY_ANN
+    assert shell.ask("export", "/other/copy", COORD_AUTH=ANN).text == exported.text.replace("/app", "/other/copy")
+    assert all(line.isprintable() for line in exported.lines)
+
+
+def test_export_of_the_root_leaves_out_system_znodes_and_ephemeral_znodes(coord_address: str) -> None:
+    with connect(coord_address) as client:
+        client.create("/members/a", ephemeral=True, make_parents=True)
+        exported = Shell(coord_address).ask("export", "/")
+        pruned = Shell(coord_address).ask("load", "-", "--prune", stdin=exported.stdout)
+
+    assert list(exported.document["znodes"]) == ["/", "/members"]
+    assert "left out 1 ephemeral" in exported.stderr
+    assert (pruned.code, pruned.text) == (0, "")
+
+
+def test_export_fails_instead_of_leaving_out_what_acls_hide(shell: Shell, client: Client) -> None:
+    client.create("/app/secret", acl=ONLY_ANN, make_parents=True)
+    client.create("/masked", acl=[*ONLY_ANN, ACL(1, "world", "anyone")])
+
+    hidden, masked, missing = (shell.ask("export", path) for path in ("/app", "/masked", "/missing"))
+
+    assert [(each.code, each.text) for each in (hidden, masked, missing)] == [(4, ""), (4, ""), (1, "")]
+    assert "--no-acls" in masked.stderr
+    assert shell.ask("export", "/masked", "--no-acls").document["znodes"] == {"/": {"data": ""}}
+
+
+def test_dry_run_shows_the_differences_and_changes_nothing(shell: Shell) -> None:
+    load(shell, {"/same": "1", "/text": "a\nb", "/old": "x", "/acl": ""})
+    before = shell.ask("export", "/app").text
+    wanted = {"/same": "1", "/text": "a\nc", "/new": {"data": "/w==", "encoding": "base64"}}
+
+    shown = load(shell, wanted | {"/acl": {"data": "", "acl": ["world:anyone:r"]}}, "--dry-run", "--prune")
+
+    assert shown.lines == [
+        *("change /app/acl", "  acl: world:anyone:cdrwa -> world:anyone:r"),
+        *("create /app/new", "  binary data: 0 bytes -> 1 bytes"),
+        *("change /app/text", "   a", "  -b", "  +c"),
+        *("delete /app/old", "  -x"),
+    ]
+    assert shell.ask("export", "/app").text == before
+
+
+def test_load_writes_only_the_differences_in_one_transaction(shell: Shell, client: Client) -> None:
+    load(shell, {"/same": "1", "/changed": "1", "/extra": ""})
+
+    loaded = load(shell, {"/same": "1", "/changed": "2", "/new": ""}, "--json")
+
+    assert [each["path"] for each in loaded.document] == ["/app/changed", "/app/new"]
+    assert client.get("/app/same").stat.version == 0
+    assert client.get("/app/changed").stat.mzxid == client.get("/app/new").stat.czxid
+    assert client.exists("/app/extra")
+    assert "--prune" in loaded.stderr
+
+
+def test_prune_keeps_ephemeral_znodes_and_their_ancestors(shell: Shell, client: Client) -> None:
+    client.create("/app/locks/job/holder", ephemeral=True, make_parents=True)
+    client.create("/app/old/child", make_parents=True)
+
+    pruned = load(shell, {}, "--prune")
+    refused = load(shell, {"/locks": "", "/locks/job": "", "/locks/job/holder": "x"})
+
+    assert pruned.lines == ["delete /app/old/child", "delete /app/old"]
+    assert (refused.code, client.get("/app/locks/job/holder").data) == (1, b"")
+
+
+def test_load_changes_an_acl_only_if_the_file_has_one(shell: Shell, client: Client) -> None:
+    client.create("/app/open", make_parents=True)
+    client.create("/app/closed", acl=ONLY_ANN)
+    wanted = {"/open": {"data": "new", "acl": [f"digest:{ONLY_ANN[0].id}:cdrwa"]}, "/closed": "new"}
+
+    load(shell, wanted, "--no-acls")
+    assert client.get_acl("/app/open")[0] == OPEN_ACL_UNSAFE
+    load(shell, wanted)
+
+    assert client.get_acl("/app/open")[0] == client.get_acl("/app/closed")[0] == ONLY_ANN
+
+
+def test_load_does_not_overwrite_a_concurrent_write(
+    shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    load(shell, {"/a": "1"})
+    find_deletions = commands.find_deletions
+
+    def write_meanwhile(*arguments: Any) -> Any:
+        client.set("/app/a", b"theirs")
+        return find_deletions(*arguments)
+
+    monkeypatch.setattr(commands, "find_deletions", write_meanwhile)
+    failed = load(shell, {"/0": "", "/a": "ours"})
+
+    assert (failed.code, failed.text) == (1, "")
+    assert "0 of 2 changes" in failed.stderr
+    assert (client.get("/app/a").data, client.exists("/app/0")) == (b"theirs", None)
+
+
+def test_load_larger_than_a_request_is_split(shell: Shell, client: Client) -> None:
+    assert load(shell, {f"/{number}": "x" * 400_000 for number in range(3)} | {"/big": "y" * 1_000_000}).code == 0
+    assert len(client.get_children("/app")) == 4
+
+
+def test_load_into_a_counter_is_refused_because_it_would_add(coord_address: str) -> None:
+    shell = Shell(coord_address)
+    shell.ask("policy", "set", "/app", "kind=crdt", "type=counter")
+    shell.ask("set", "/app/jobs", "+2")
+    exported = shell.ask("export", "/app")
+
+    refused = shell.ask("load", "-", stdin=exported.stdout.replace(b'"2"', b'"+5"'))
+
+    assert (refused.code, shell.ask("get", "/app/jobs").text.strip()) == (5, "2")
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        (b"", "line 1"),
+        (b"[" * 100_000, "recursion"),
+        (b'{"path": "/app", "znodes": {}}', '"/" is missing'),
+        (b'{"path": "app", "znodes": {"/": {"data": ""}}}', "app"),
+        (b'{"path": "/app", "znodes": {"/": {"data": ""}, "/": {"data": ""}}}', "'/' appears twice"),
+        (file_of({"/a/b": ""}), "parent '/a' is missing"),
+        (file_of({"/..": ""}), "znode '/..'"),
+        (file_of({"/a": {"data": 5}}), "znode '/a': Expected `str`"),
+        (file_of({"/a": {"data": "", "acls": []}}), "unknown field `acls`"),
+        (file_of({"/a": {"data": "", "acl": []}}), "needs an entry"),
+        (file_of({"/a": {"data": "?", "encoding": "base64"}}), "base64"),
+        (file_of({"/a": "\ud800"}), "surrogates"),
+    ],
+    ids=lambda value: value if isinstance(value, str) else "",
+)
+def test_invalid_file_is_refused_with_its_place(text: bytes, problem: str) -> None:
+    with pytest.raises(ValueError, match=problem):
+        parse_document(text)
+
+
+def test_invalid_file_is_refused_before_any_connection(tmp_path: Path) -> None:
+    (tmp_path / "cut.json").write_bytes(file_of({"/a": "1"})[:-1])
+
+    refused = Shell("127.0.0.1:1").ask("load", str(tmp_path / "cut.json"), "--prune")
+
+    assert refused.code == 2
+    assert "cut.json" in refused.stderr
+
+
+@pytest.mark.ci
+def test_long_operations_show_a_progress_bar_on_a_terminal(coord_address: str, tmp_path: Path) -> None:
+    """Other tests show that stderr stays empty without a terminal."""
+    (tmp_path / "app.json").write_bytes(file_of({"/a": "1"}))
+    for activity, *arguments in (
+        ("writing", "load", f"{tmp_path}/app.json"),
+        ("reading", "export", "/app"),
+        ("saving", "backup", f"{tmp_path}/backup"),
+        ("deleting", "rm", "-r", "--yes", "/app"),
+    ):
+        with Shell(coord_address).on_terminal(*arguments) as terminal:
+            terminal.until_shown(activity)
+            terminal.until_shown("100%")
+            assert terminal.wait() == 0
