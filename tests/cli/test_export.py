@@ -9,6 +9,7 @@ from typing import Any, Final
 import pytest
 
 from coord.cli.subtrees import commands
+from coord.cli.subtrees.changes import find_deletions
 from coord.cli.subtrees.document import parse_document
 from coord.tree.acl import digest_of
 from coord_client import ACL, OPEN_ACL_UNSAFE
@@ -140,7 +141,6 @@ def test_load_does_not_overwrite_a_concurrent_write(
     shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     load(shell, {"/a": "1"})
-    find_deletions = commands.find_deletions
 
     def write_meanwhile(*arguments: Any) -> Any:
         client.set("/app/a", b"theirs")
