@@ -97,8 +97,8 @@ class MembershipChanges:
         """Log index of the change that `_newcomers` belong to."""
         self._change_since = 0.0
         """Time at which this leader began to work on that change."""
-        self._given_up = 0
-        """Log index of the newest change that was given up."""
+        self._given_up: Desired | None = None
+        """The newest change that this leader has given up."""
         self._leadership_transfers = 0
 
     def tick(self, now: float, guard: ChangeGuard) -> bytes | None:
@@ -158,16 +158,16 @@ class MembershipChanges:
         """Take the next step towards the requested members. Return the command that gives up the change, or None."""
         assert not present.is_joint, "a step begins only after the previous step is committed"
         assert desired.index >= self._change_index, "changes are made one after another"
+        if desired == self._given_up:
+            return None  # the command that reverts the change is not applied yet
         if desired.index != self._change_index:
             self._change_index, self._change_since = desired.index, now
             self._newcomers = {}
             self._leadership_transfers = 0
-        if desired.needs_hand_over:
-            if self._given_up == desired.index:
-                return None
-            if reason := guard.why_impossible(desired, present, now, has_newcomers=bool(self._newcomers)):
-                self._given_up = desired.index
-                return commands.give_up_change(desired.index, reason)
+        if desired.needs_hand_over and (
+            reason := guard.why_impossible(desired, present, now, has_newcomers=bool(self._newcomers))
+        ):
+            return self._give_up(reason)
         raft, members = self._raft, self._machine.members
         newcomers = desired.newcomers(present)
         if newcomers:
@@ -182,13 +182,13 @@ class MembershipChanges:
             if not self._are_ready(newcomers, now):
                 absent = self._absent(desired, newcomers, now)
                 if not absent:
-                    return self._give_up_on_newcomers(desired, now)
+                    return self._give_up_on_newcomers(now)
                 desired = desired.without_votes_for(absent)
         return self._complete(desired, present, now, guard)
 
     def _absent(self, desired: Desired, newcomers: list[MemberId], now: float) -> list[MemberId]:
         """Return the new members that have not started, if a `reconfig` may complete without them now."""
-        if not desired.is_reconfig or not self._has_waited(now) or self._given_up == desired.index:
+        if not desired.is_reconfig or not self._has_waited(now):
             return []
         running = list(filter(self._is_running, newcomers))
         if not self._are_ready(running, now) or not self._has_quorum(desired.voters):
@@ -207,10 +207,9 @@ class MembershipChanges:
         if final == present and not desired.is_reconfig:
             return None  # the change is marked as done when the configuration is applied
         if desired.is_reconfig and not self._has_quorum(final.voters):
-            if self._given_up == desired.index or not self._has_waited(now):
+            if not self._has_waited(now):
                 return None
-            self._given_up = desired.index
-            return commands.give_up_change(desired.index, "no majority of the new voters is running: start them first")
+            return self._give_up("no majority of the new voters is running: start them first")
         role = raft.role
         assert isinstance(role, Leader)
         if final.voters != present.voters and not role.can_decide(final.voters):
@@ -242,20 +241,22 @@ class MembershipChanges:
             for member in newcomers
         )
 
-    def _give_up_on_newcomers(self, desired: Desired, now: float) -> bytes | None:
+    def _give_up_on_newcomers(self, now: float) -> bytes | None:
         """Return the command that gives up the change if a new member is stalled, too slow or of too old a release;
         otherwise None."""
-        if self._given_up == desired.index:
-            return None
-        assert self._given_up < desired.index, "changes are made one after another"
         for member, newcomer in self._newcomers.items():
             fetched_at = self._snapshots.fetched_at.get(member, float("-inf"))
             shortcoming = self._machine.feature_levels.shortcoming(member)
             is_stalled = now - max(newcomer.moved_at, fetched_at) >= self._change_timeout
             if shortcoming or is_stalled or now - newcomer.since >= CATCH_UP_TIMEOUT_FACTOR * self._change_timeout:
-                self._given_up = desired.index
-                return commands.give_up_change(desired.index, shortcoming or self._reason(member, newcomer, now))
+                return self._give_up(shortcoming or self._reason(member, newcomer, now))
         return None
+
+    def _give_up(self, reason: str) -> bytes:
+        """Return the command that reverts the requested change. The leader takes no further step of that change."""
+        desired = self._given_up = self._machine.members.desired
+        assert desired is not None, "only a change in progress is given up"
+        return commands.give_up_change(desired.index, reason)
 
     def _reason(self, member: MemberId, newcomer: _Newcomer, now: float) -> str:
         """Return a message for the operator that says why a new member did not become ready."""
