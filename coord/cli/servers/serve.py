@@ -207,8 +207,9 @@ def warn_of_readable_secrets(settings: Settings, config: Path | None) -> None:
     """Log a warning for each file with a secret that all users of the machine can read."""
     has_digest = settings.super_digest and not (settings.super_digest_file or os.environ.get("COORD_SUPER_DIGEST"))
     has_peer_secret = settings.peer_secret and not os.environ.get("COORD_PEER_SECRET")
+    has_passwords = settings.sasl_passwords and not os.environ.get("COORD_SASL_PASSWORDS")
     for path in (
-        config if has_digest or has_peer_secret else None,
+        config if has_digest or has_peer_secret or has_passwords else None,
         *(settings.super_digest_file, settings.sasl_users, settings.kerberos.keytab, settings.tls.key),
         *(settings.peer_secret_file, settings.peer_tls.key),
     ):
