@@ -30,6 +30,14 @@ NO_PEER_PORT: Final = "2"
 NO_HOST: Final = "localhost"
 """Placeholder for the host of a member that has only wildcard addresses."""
 
+_HOST: Final = r"(?:\[[^\]\s]+\]|[^:;|\[\]\s]+)"
+SERVER_ADDRESSES: Final = re.compile(
+    rf"(?P<host>{_HOST}):(?P<peer>[0-9]{{1,5}}):(?P<election>[0-9]{{1,5}})(?::(?P<part>participant|observer)?)?"
+    rf"(?:;(?:(?:(?P<client_host>{_HOST}):)?(?P<client>[0-9]{{1,5}}))?)?",
+    re.IGNORECASE,
+)
+"""The text behind `server.N=`, in a `reconfig` request and in `zoo.cfg`."""
+
 _is_wildcard: Final = re.compile(r"\[?(?:[0:]*:ffff:)?[0.:]*\]?", re.IGNORECASE).fullmatch
 """Matches all spellings of 0.0.0.0 and [::], and the empty host."""
 

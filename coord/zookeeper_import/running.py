@@ -10,7 +10,6 @@ each for servers that the other signs miss:
 An idle standalone server in another container shows no sign, and neither does a standalone server on another machine.
 """
 
-import re
 import socket
 import threading
 import time
@@ -22,6 +21,7 @@ from typing import Final
 
 from coord.platform.files import has_writer
 from coord.platform.process import Program, running_programs
+from coord.server.configuration.zookeeper.entries import parse_properties
 from coord.zookeeper_import.ensemble import Ensemble
 from coord.zookeeper_import.files import VERSION_DIRECTORY, ServerFiles
 from coord_protocol.address import Address
@@ -30,7 +30,6 @@ PROBE_SECONDS: Final = 0.25
 """Time for resolving and connecting to all election ports. It adds to the pause if a host does not answer at all."""
 
 _MAIN_CLASSES: Final = (".QuorumPeerMain", ".ZooKeeperServerMain")
-_DATA_DIR: Final = re.compile(r"^\s*dataDir\s*[=: ]\s*(.*\S)", re.MULTILINE)
 
 
 def signs_of_life(ensemble: Ensemble, own_ports: Collection[int]) -> Iterator[str]:
@@ -60,7 +59,8 @@ def _data_directory_of(program: Program) -> Path | None:
     """Return the dataDir of a ZooKeeper server, or None for another program. Raises `OSError`."""
     match list(dropwhile(lambda argument: not argument.endswith(_MAIN_CLASSES), program.arguments)):
         case [_, configuration] if program.file(configuration).is_file():
-            names = _DATA_DIR.findall(program.file(configuration).read_text(errors="replace"))
+            entries = parse_properties(program.file(configuration).read_text(errors="replace"), configuration)
+            names = [entry.text for entry in entries if entry.name == "dataDir"]
             return program.file(names[-1]) if names else None
         case [_, _port, name, *_]:
             return program.file(name)

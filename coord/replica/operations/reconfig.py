@@ -11,18 +11,13 @@ import re
 from coord.frontend.request import RequestRefused
 from coord.raft.configuration import MAX_MEMBER_ID
 from coord.raft.types import MemberId
+from coord.tree.configuration import SERVER_ADDRESSES
 from coord.tree.members import Joining, MembersChange
 from coord_protocol.address import MAX_PORT
 from coord_protocol.errors import Code
 from coord_protocol.requests import ReconfigRequest
 
-_HOST = r"(?:\[[^\]\s]+\]|[^:;\[\]\s]+)"
-_SERVER = re.compile(
-    rf"(?:server\.)?(?P<member>[0-9]{{1,19}})\s*=\s*(?P<host>{_HOST}):(?P<peer>[0-9]{{1,5}}):(?P<election>[0-9]{{1,5}})"
-    rf"(?::(?P<part>participant|observer)?)?(?:;(?:(?:(?P<client_host>{_HOST}):)?(?P<client>[0-9]{{1,5}}))?)?",
-    re.IGNORECASE,
-)
-
+_SERVER = re.compile(rf"(?:server\.)?(?P<member>[0-9]{{1,19}})\s*=\s*{SERVER_ADDRESSES.pattern}", re.IGNORECASE)
 _is_number = re.compile(r"[-+]?[0-9]{1,19}").fullmatch
 _is_skipped = re.compile(r"$|[#!]|version\s*=").match
 

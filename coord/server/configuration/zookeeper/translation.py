@@ -4,7 +4,6 @@ This is the only translation. `coord serve --config zoo.cfg` gives it the entrie
 converts the variables of ZooKeeper's images to entries. The entries mean the same as in ZooKeeper's `QuorumPeerConfig`.
 """
 
-import re
 import socket
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -29,6 +28,7 @@ from coord.server.configuration.zookeeper.entries import (
 from coord.server.configuration.zookeeper.jaas import read_jaas
 from coord.server.configuration.zookeeper.rules import TRANSLATED, Refused, rule_for
 from coord.storage.identity import IDENTITY_NAME
+from coord.tree.configuration import SERVER_ADDRESSES
 from coord_protocol.address import MAX_PORT, Address
 from coord_protocol.errors import LocalProtocolError
 
@@ -51,11 +51,6 @@ SIMPLE: Final[dict[str, tuple[str, Callable[[Entry], object]]]] = {
     "security.auth_to_local": ("kerberos.auth_to_local", lambda entry: entry.text),
 }
 """Setting and conversion for each entry that depends on no other entry. The value None keeps coord's default."""
-
-_HOST: Final = r"(?:\[[^\]]+\]|[^:;|]+)"
-_SERVER: Final = re.compile(
-    rf"(?P<peer>{_HOST}:\d+):\d+(?::(?i:participant))?(?:;(?:(?P<client_host>{_HOST}):)?(?P<client_port>\d+))?"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,13 +169,14 @@ def _id_of(key: str, entry: Entry) -> int:
 
 def _parse_server(entry: Entry) -> _Server:
     expected = "HOST:PORT:PORT or HOST:PORT:PORT;[HOST:]CLIENTPORT"
-    found = _SERVER.fullmatch(entry.text)
+    if entry.text.partition(";")[0].lower().endswith(":observer"):
+        raise entry.invalid(f"{expected}, and `coord member add --learner` instead of an observer")
+    found = SERVER_ADDRESSES.fullmatch(entry.text)
     if found is None:
-        hint = ", and `coord member add --learner` instead of an observer" if "observer" in entry.text.lower() else ""
-        raise entry.invalid(expected + hint)
+        raise entry.invalid(expected)
     try:
-        client = found["client_port"] and Address.parse(f"{found['client_host'] or EVERYWHERE}:{found['client_port']}")
-        return _Server(Address.parse(found["peer"]), client or None)
+        client = found["client"] and Address.parse(f"{found['client_host'] or EVERYWHERE}:{found['client']}")
+        return _Server(Address.parse(f"{found['host']}:{found['peer']}"), client or None)
     except LocalProtocolError:
         raise entry.invalid(expected) from None
 
