@@ -249,16 +249,18 @@ async def test_byte_changed_between_members_is_noticed(tmp_path: Path, monkeypat
 
 @pytest.mark.parametrize("changes_log", [False, True])
 async def test_member_with_other_data_restores_it(tmp_path: Path, changes_log: bool) -> None:
-    """The server starts again by itself."""
+    """The server starts again by itself. It disconnects its clients, which keep their sessions."""
     async with with_faulty_memory(tmp_path, changes_log=changes_log) as cluster:
         await cluster.start()
         log = cluster.log(VICTIM)
-        async with connect(cluster.address(1)) as client:
+        async with connect(cluster.address(1)) as client, connect(cluster.address(VICTIM), session_timeout=30) as own:
+            await own.create("/own", ephemeral=True)
             await client.create("/account", b"balance=100")
             with trio.fail_after(60):
                 while "restored all lost data" not in log.read_text():
                     await client.create("/tick-", sequence=True)
                     await trio.sleep(0.05)
-        assert "the data of this member differs from the others' data at index" in log.read_text()
-        async with connect(cluster.address(VICTIM), connect_timeout=20) as client:
-            assert (await client.get("/account")).data == b"balance=100"
+            assert "the data of this member differs from the others' data at index" in log.read_text()
+            assert (await own.get("/account")).data == b"balance=100"
+            assert own.session.connections > 1
+            assert await own.exists("/own")

@@ -7,10 +7,12 @@ import pytest
 
 from coord.frontend.events import ClientsSentAway
 from coord.raft.types import MemberId
+from coord.replica.inputs import DataLost
 from coord_protocol.errors import Code
 from coord_protocol.frames import PING_XID, frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse, ExistsRequest, OpCode, SetDataRequest, SyncRequest
 from tests.replica.test_crdt import crdt_world
+from tests.replica.test_members import change, operator
 from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers
@@ -184,6 +186,50 @@ def test_late_ping_does_not_disconnect_a_client_of_a_healthy_server() -> None:
     world.pass_time(1.0, STEP)
 
     assert not client.is_closed
+
+
+@pytest.mark.parametrize("has_led", [False, True])
+def test_removed_member_disconnects_old_and_new_clients(has_led: bool) -> None:
+    world = World(3)
+    member = world.leader.member if has_led else follower_of(world)
+    client = greet(world, member, 6)
+    session = client.welcome()
+
+    assert change(operator(world, member % 3 + 1), leaving=(member,)) == ""
+
+    seconds_until_closed(client, 4 + 2 * STEP, ping)
+    assert_resumes_elsewhere(world, member, session)
+    new = greet(world, member, 6)
+    seconds_until_closed(new, 1.5 + 2 * STEP)
+    assert not new.frames
+
+
+def test_recovering_member_serves_while_the_other_members_have_a_quorum() -> None:
+    world = World(3)
+    member = follower_of(world)
+    client = greet(world, member, 3)
+
+    world.give(member, DataLost())
+    for _ in range(40):
+        ping(client)
+        world.pass_time(STEP, STEP)
+
+    assert not client.is_closed
+
+
+def test_recovering_member_disconnects_its_clients_if_the_quorum_needs_it() -> None:
+    """The member is in contact with the leader, but its acknowledgements do not count."""
+    world = World(3)
+    member = follower_of(world)
+    client = greet(world, member, 3)
+    isolate(world, MemberId(member % 3 + 1))
+
+    world.give(member, DataLost())
+
+    seconds_until_closed(client, 2 + 2 * STEP, ping)
+    new = greet(world, member, 6)
+    seconds_until_closed(new, 1.5 + 2 * STEP)
+    assert not new.frames
 
 
 # Handshakes

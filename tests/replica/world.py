@@ -13,7 +13,7 @@ from coord.assembly import MainProcessParts, NewBackend, ReaderHooks, build_serv
 from coord.config import MAX_WAITING_BYTES, ReplicaConfig
 from coord.frontend.connection import Connection
 from coord.frontend.events import RequestFailed
-from coord.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
+from coord.frontend.inputs import Closed, ConnectionId, Drained, NewKerberosExchange, Opened, Received, Replies
 from coord.raft.config import Config
 from coord.raft.stored import Stored
 from coord.raft.types import MemberId
@@ -157,6 +157,7 @@ class World:
         max_waiting_bytes: int = MAX_WAITING_BYTES,
         max_state_bytes: int = MAX_STATE_BYTES,
         mounts: Mapping[str, NewBackend] = MappingProxyType({}),
+        kerberos: NewKerberosExchange | None = None,
         **settings: Any,
     ) -> None:
         """`levels`: highest level that a member knows, if it differs from that of this release. `stopwatch`: clock for
@@ -165,6 +166,7 @@ class World:
         self._publishing = publishing
         self._stopwatch = stopwatch
         self._mounts = mounts
+        self._kerberos = kerberos
         self.now = 100.0
         self.directories = 0
         """Number of data directories created so far."""
@@ -243,7 +245,7 @@ class World:
             stored,
             self.directories,
             self.now,
-            Surroundings(jitter, bytes, self._stopwatch, self._on_event),
+            Surroundings(jitter, bytes, self._stopwatch, self._on_event, kerberos=self._kerberos),
             pieces,
             readers=ReaderHooks(partial(self.published.__setitem__, member)) if self.has_readers else None,
             mounts=self._mounts,
