@@ -50,7 +50,10 @@ async def log_in(scheme: str, data: bytes, host: str, exchange: Exchange) -> Non
     async def next_token(token: bytes) -> bytes:
         answer = await exchange(token)
         if answer is None:
-            raise AuthFailed(detail=f"{host} does not offer SASL, or has refused the {scheme} credentials")
+            raise AuthFailed(
+                detail=f"{host} does not offer SASL, or has refused the {scheme} credentials; check that the server has"
+                " SASL users or a Kerberos keytab"
+            )
         return answer
 
     if scheme == "sasl":
@@ -98,7 +101,11 @@ async def _in_kerberos(function: Callable[[], T]) -> T:
         try:
             return function()
         except (GSSError, GeneralError) as error:
-            raise NoTicket(f"Kerberos: {error}; check `klist`, and the server's principal") from None
+            raise NoTicket(
+                f"Kerberos: {error}; run `kinit` if `klist` shows no valid ticket. The credentials name the server, not"
+                " the user: connect to the HOST of its principal SERVICE/HOST with kerberos:SERVICE, or give"
+                " kerberos:SERVICE/HOST@REALM"
+            ) from None
 
     return await in_daemon_thread(call)
 

@@ -475,7 +475,10 @@ class Session:
         if request.done is not None:
             request.done.set()
         elif request.opcode == OpCode.AUTH and request.err:  # sent by `_on_connected`, so no caller waits for it
-            self._auth_failure = AuthFailed(detail=f"{request.path} credentials were refused")
+            self._auth_failure = AuthFailed(
+                detail=f"{request.path} credentials were refused; credentials with a password have the form"
+                " digest:USER:PASSWORD, or sasl:USER:PASSWORD for SASL"
+            )
             connection.close("the credentials were refused")
         elif request.opcode != OpCode.SASL and request.err == Code.SESSION_CLOSED_REQUIRE_SASL_AUTH:
             self._auth_failure = SessionRequiresSasl()  # each new connection would begin with the same request
@@ -532,7 +535,10 @@ async def _exchange_token(transport: Transport, token: bytes) -> bytes | None:
     if request.fate is not Fate.ANSWERED:
         raise ConnectionLost(transport.connection.closed_because)
     if request.err:
-        raise AuthFailed(detail=f"{transport.address} has refused the SASL login; the server's log has the reason")
+        raise AuthFailed(
+            detail=f"{transport.address} has refused the SASL login; check the user and the password, or the server's"
+            " Kerberos principal; the server's log has the reason, in a line with `login failed`"
+        )
     try:
         return SetSASLResponse.decode(request.frame, ANSWER_OFFSET).token
     except MarshallingError as error:

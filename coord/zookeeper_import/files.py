@@ -93,7 +93,9 @@ class ServerFiles:
         )
         self._logs = _logs_in(self.log_directory)
         if not self._snapshots:
-            raise BootstrapError(f"{self.directory} has no snapshot: is this the dataDir of a ZooKeeper server?")
+            raise BootstrapError(
+                f"{self.directory} has no snapshot: name the dataDir from zoo.cfg, which has files version-2/snapshot.*"
+            )
         if not self._logs and logs is None:
             raise BootstrapError(
                 f"{self.directory} has no log: name the server's dataLogDir with --log-dir. If there is none, and the"

@@ -116,7 +116,7 @@ async def test_sdk_keeps_its_session_until_it_has_a_ticket_again(
 @pytest.mark.parametrize(
     ("auth", "message", "logged"),
     [
-        (("kerberos", "unknown/localhost"), "not found in Kerberos database", ""),
+        (("kerberos", "unknown/localhost"), "not found in Kerberos database.* name the server, not the user", ""),
         (("kerberos", "other/localhost"), "has refused the SASL login", "other/localhost"),
         (("sasl", "ann:secret"), "has refused the SASL login", "the server accepts only Kerberos"),
     ],

@@ -11,6 +11,7 @@ from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.configuration.zookeeper.entries import key_of
 from coord.server.configuration.zookeeper.rules import RULES, TRANSLATED, UNKNOWN, rule_for
 from coord.server.configuration.zookeeper.translation import translate_file
+from coord.server.configuration.zookeeper_data import require_import
 from coord.server.security.users import read_users
 from tests.docs.reader import ROOT
 
@@ -52,6 +53,26 @@ def test_each_setting_in_the_manual_of_zookeeper_has_a_rule() -> None:
     names = Path(__file__).with_name("zookeeper_settings.txt").read_text().split()
 
     assert [name for name in names if rule_for(key_of(name)) is UNKNOWN] == []
+
+
+def test_files_of_zookeeper_in_the_wrong_option_get_a_remedy(tmp_path: Path) -> None:
+    (tmp_path / "zoo.cfg.new").write_text("dataDir=/var/lib/zookeeper")
+    (tmp_path / "jaas.conf").write_text(JAAS)
+
+    with pytest.raises(ConfigError, match=r"not TOML: .* end its name with \.cfg"):
+        load_settings(tmp_path / "zoo.cfg.new", {})
+    with pytest.raises(ConfigError, match=r"expected JSON .* to use a JAAS file"):
+        read_users(tmp_path / "jaas.conf")
+    with pytest.raises(ConfigError, match=r"no client could log in; .* to use a JAAS file"):
+        settings_from(tmp_path, "sessionRequireClientSASLAuth=true")
+
+
+def test_server_without_data_mentions_an_earlier_import_before_a_new_one(tmp_path: Path) -> None:
+    """A second import would lack the writes since the first import."""
+    (tmp_path / "version-2").mkdir()
+
+    with pytest.raises(ConfigError, match=r"already imported, .* --data\. Otherwise stop ZooKeeper .*/coord --id 1`;"):
+        require_import(settings_from(tmp_path, ""), [tmp_path])
 
 
 def test_each_translated_entry_is_documented() -> None:
@@ -118,9 +139,10 @@ def test_client_addresses_are_published_unless_they_are_wildcards(tmp_path: Path
     assert (mixed.published_client, wildcards.published_client) == (("x", 3), None)
 
 
-def test_logins_come_from_the_jaas_file_that_a_script_names(tmp_path: Path) -> None:
+@pytest.mark.parametrize("script", ["java.env", "zookeeper-env.sh", "environment"])
+def test_logins_come_from_the_jaas_file_that_a_script_names(tmp_path: Path, script: str) -> None:
     (tmp_path / "jaas.conf").write_text(JAAS)
-    (tmp_path / "java.env").write_text(
+    (tmp_path / script).write_text(
         f'# -Dzookeeper.skipACL=yes\nSERVER_JVMFLAGS="-Djava.security.auth.login.config={tmp_path}/jaas.conf"\n'
     )
     text = "kerberos.removeHostFromPrincipal=true\nkerberos.removeRealmFromPrincipal=true\n"

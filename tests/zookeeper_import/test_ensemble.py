@@ -185,11 +185,23 @@ def test_cached_results_follow_later_transactions(tmp_path: Path, kind: int, bod
     assert (found.tree.digest(), state_of(found)) == (fresh.tree.digest(), state_of(fresh))
 
 
+def test_directory_that_holds_the_source_is_refused_untouched(tmp_path: Path) -> None:
+    directory = server(tmp_path, 1, last=1)
+    before = sorted(tmp_path.rglob("*"))
+
+    for data in directory, tmp_path:
+        refused = run_import(data, directory, "--force")
+        assert refused.code == 2
+        assert "holds ZooKeeper's files: name a new directory" in refused.stderr
+
+    assert sorted(tmp_path.rglob("*")) == before
+
+
 def test_preparation_reports_problems_before_the_stop(tmp_path: Path) -> None:
     directories = [server(tmp_path, number, last=1) for number in (1, 2)]
     option = ("--prepare-until", str(tmp_path / "stopped"))
     assert "other servers" in error_of(run_import(tmp_path / "new", directories[0], *option))
-    assert "not empty" in error_of(run_import(directories[0], *directories, *option))
+    assert "not empty" in error_of(run_import(server(tmp_path, 3, last=1), *directories, *option))
 
     written(directories[1], {"log.100000001": log_up_to(1, entry(EPOCH + 2, CREATE, create("/a\0", b"", 2)))})
 

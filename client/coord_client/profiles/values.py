@@ -51,7 +51,9 @@ def parse_credentials(text: str) -> tuple[str, str]:
     """Parse `scheme:credentials`. ZooKeeper's scheme is digest:USER:PASSWORD."""
     scheme, colon, credentials = text.partition(":")
     if not scheme or not colon:
-        raise ValueError("expected SCHEME:CREDENTIALS, such as digest:user:password")
+        raise ValueError(
+            "expected SCHEME:CREDENTIALS, such as digest:USER:PASSWORD, sasl:USER:PASSWORD or kerberos:zookeeper"
+        )
     return scheme, credentials
 
 

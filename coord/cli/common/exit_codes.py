@@ -71,7 +71,6 @@ _KINDS: Final[dict[ExitCode, tuple[type[CoordError], ...]]] = {
 
 _REMEDIES: Final[dict[type[CoordError], str]] = {
     errors.NoAuth: "set COORD_AUTH to credentials that the ACL allows, or to digest:super:PASSWORD",
-    errors.AuthFailed: "credentials with a password have the form digest:USER:PASSWORD, or sasl:USER:PASSWORD for SASL",
     errors.SessionRequiresSasl: "set COORD_AUTH to sasl:USER:PASSWORD, or to kerberos:zookeeper after `kinit`",
     errors.QuotaExceeded: "`coord quota list` shows the quotas, and `coord doctor` shows whether the state is full",
 }

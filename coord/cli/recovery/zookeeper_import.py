@@ -56,6 +56,9 @@ def import_(
     new member, with the same directories, --members and --bootstrap-time. Then start the members with `coord serve`, at
     ZooKeeper's client addresses. coord/MIGRATION.md has the whole procedure.
 
+    A standalone server needs only its DATADIR and --data. `coord serve --config zoo.cfg` expects the new directory at
+    DATADIR/coord.
+
     The clients may keep running. Their sessions are imported with ids, timeouts and ephemeral znodes, and each session
     has its whole timeout from the moment at which the new cluster has a leader. To keep the pause short, start the
     command with --prepare-until before you stop ZooKeeper.
@@ -80,6 +83,11 @@ def import_(
         raise click.UsageError(f"give --log-dir once for each of the {len(data_dirs)} DATADIRs, in the same order")
     if prepare_until is not None and prepare_until.exists():
         raise click.UsageError(f"--prepare-until {prepare_until} exists: remove it, and create it after the stop")
+    for source in (*data_dirs, *log_dirs):
+        if source.resolve().is_relative_to(plan.data.resolve()):
+            raise click.UsageError(
+                f"--data {plan.data} holds ZooKeeper's files: name a new directory, such as {plan.data / 'coord'}"
+            )
     ensemble = Ensemble(list(zip_longest(data_dirs, log_dirs)))
     with errors_as_exit_codes(*DATA_ERRORS):
         with progress_bar("loading"):

@@ -51,7 +51,9 @@ def load_settings(path: Path | None, flags: Mapping[str, Any], defaults: Mapping
         except OSError as error:
             raise ConfigError(f"{path}: {error.strerror}; give a readable file to --config, or leave it out") from error
         except (tomli.TOMLDecodeError, UnicodeDecodeError) as error:
-            raise ConfigError(f"{path}: not TOML: {error}") from error
+            raise ConfigError(
+                f"{path}: not TOML: {error}; correct the file, or, if it has ZooKeeper's format, end its name with .cfg"
+            ) from error
     for dotted, value in flags.items():
         if value is not None:
             table, key = _place_of(dotted, raw)

@@ -39,6 +39,8 @@ AUTH_SCHEMES = ("sasl", "x509", "digest", "ip")
 
 _is_digest = re.compile(r"[^:]+:(?:[A-Za-z0-9+/=]{4})+").fullmatch
 
+JAAS_ADVICE = "to use a JAAS file, give --config zoo.cfg and set JVMFLAGS=-Djava.security.auth.login.config=FILE"
+
 
 class ConfigError(Exception):
     """The configuration is invalid. The text names the key, the value and the expected value."""
@@ -439,14 +441,16 @@ def _check_authentication(settings: Settings) -> None:
         raise ConfigError("super_digest: expected NAME:BASE64, as `coord digest NAME` prints it")  # the value is secret
     for scheme in settings.required_auth:
         if scheme not in AUTH_SCHEMES:
-            raise ConfigError(f"required_auth = {scheme!r}: expected some of {', '.join(AUTH_SCHEMES)}")
+            raise ConfigError(
+                f"required_auth = {scheme!r}: expected some of {', '.join(AUTH_SCHEMES)}; Kerberos is part of sasl"
+            )
     kerberos = settings.kerberos
     missing = set() if settings.sasl_users or settings.sasl_passwords or kerberos.keytab else {"sasl"}
     missing |= {"x509"} if settings.tls.ca is None else set()
     if settings.required_auth and missing.issuperset(settings.required_auth):
         raise ConfigError(
             f"required_auth = {', '.join(settings.required_auth)!r}: no client could log in; set sasl_users or"
-            " kerberos.keytab for sasl, or tls.ca for x509"
+            f" kerberos.keytab for sasl, or tls.ca for x509; {JAAS_ADVICE}"
         )
     if kerberos.principal and kerberos.keytab is None:
         raise ConfigError(f"kerberos.principal = {kerberos.principal!r}: its keys are missing; set kerberos.keytab")

@@ -30,7 +30,10 @@ def require_import(settings: Settings, places: Sequence[Path]) -> None:
         command += f" --log-dir {logs[0]}"
     if settings.members:
         command += " --members " + ",".join(f"{member}={address}" for member, address in settings.members.items())
+    others = ", which prints the commands for other members" if len(settings.members) > 1 else ""
+    # A second import would lack the writes that coord has acknowledged since the first, so that case comes first.
     raise ConfigError(
-        f"{source} holds ZooKeeper's data, and this server would start without it: run `{command}`, which prints the"
-        " commands for other members; or, to start empty, move the directories version-2 away"
+        f"{source} holds ZooKeeper's data, and this server would start without it. If the data is already imported,"
+        f" name that directory with --data. Otherwise stop ZooKeeper and run `{command}`{others}; see"
+        " coord/MIGRATION.md. To start empty, move the directories version-2 away"
     )

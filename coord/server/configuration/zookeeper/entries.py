@@ -16,6 +16,9 @@ FLAG_VARIABLES: Final = (
 )
 """Variables whose flags reach ZooKeeper's JVM. Later variables override earlier ones."""
 
+FLAG_SCRIPTS: Final = ("environment", "zookeeper-env.sh", "java.env")
+"""Scripts beside `zoo.cfg` that set these variables. Debian's service reads the first, and `zkEnv.sh` the others."""
+
 _FLAG: Final = re.compile(
     r"""-D(?=zookeeper\.|jute\.|readonlymode\.|znode\.|java\.security\.(?:auth|krb5)\.)
         (?P<name>[\w.-]+) (?:= (?: \\?"(?P<double>[^"\s][^"]*?)\\?" | '(?P<single>[^'\s][^']*)' | (?P<bare>[^\s"']*) ))?
@@ -126,11 +129,11 @@ def parse_flags(text: str, source: str) -> Iterator[Entry]:
 def read_flags(environment: Mapping[str, str], file: Path | None) -> Entries:
     """Return the entries among the flags of ZooKeeper's JVM. Raises `ConfigError`.
 
-    The flags are in `environment`, and in the scripts beside `file`, the `zoo.cfg`, which `zkEnv.sh` would run.
+    The flags are in `environment`, and in the `FLAG_SCRIPTS` beside `file`, the `zoo.cfg`.
     """
     found = [entry for name in FLAG_VARIABLES for entry in parse_flags(environment.get(name, ""), name)]
-    for script in () if file is None else (file.with_name("zookeeper-env.sh"), file.with_name("java.env")):
-        if script.exists():
+    for script in () if file is None else map(file.with_name, FLAG_SCRIPTS):
+        if script.is_file():
             found += parse_flags(re.sub(r"(?m)(^|\s)#.*", "", read_text(script, "its directory")), str(script))
     return by_key(found)
 
