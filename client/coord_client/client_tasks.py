@@ -19,6 +19,7 @@ from coord_client.logs import log
 from coord_client.session import Session
 from coord_client.signals import new_event, running_trio
 from coord_protocol.errors import ConnectionLost, NoAuth, NoNode, OperationTimeout, SessionExpired
+from coord_protocol.names import POLL
 from coord_protocol.requests import ExistsRequest, OpCode
 
 _asyncio_tasks: set[object] = set()  # references to the running tasks, as asyncio keeps only weak ones
@@ -51,6 +52,11 @@ async def wait_for_first_connection(session: Session, hosts: str) -> None:
     Raises `OperationTimeout` after `connect_timeout`. `hosts`: the list of servers, for the error's message.
     """
     timeout = session.options.connect_timeout
+    names = session.connector.start_look_ups()
+    give_up_at = anyio.current_time() + session.options.look_up_timeout
+    while any(name.is_new for name in names) and anyio.current_time() < give_up_at and not session.connections:
+        with anyio.move_on_after(POLL):
+            await session.states.wait_changed()
     with anyio.move_on_after(timeout):
         while True:
             with suppress(ConnectionLost, SessionExpired):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import AsyncIterator, Iterable
+from dataclasses import replace
 from functools import partial
 from random import Random, SystemRandom
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -21,6 +22,7 @@ from coord_client.timeouts import seconds_of
 from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type, wrong_type
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.names import LOOK_UP_TIMEOUT
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 
 if TYPE_CHECKING:
@@ -39,6 +41,7 @@ async def connect(
     auth: Iterable[tuple[str, str | bytes]] = (),
     default_acl: Iterable[ACL] | None = None,
     connect_timeout: float | None = None,
+    look_up_timeout: float | None = None,
     retry_timeout: float | None = None,
     drift: float = DEFAULT_DRIFT,
     tls: SSLContext | bool | None = None,
@@ -65,6 +68,8 @@ async def connect(
       clients can.
     - `connect_timeout`: seconds to wait for the first connection before `OperationTimeout` is raised. The default is
       `session_timeout`. With 0, the servers get one second.
+    - `look_up_timeout`: seconds by which a slow name server may delay the start of `connect_timeout`. The default is
+      30, or 0 if `connect_timeout` is given. Servers whose addresses are known are tried meanwhile.
     - `retry_timeout`: seconds for which an operation waits for a connection. The default is `session_timeout`.
     - `drift`: safety margin for clocks of different speed. The client relies on the session for only (1 - drift) of
       the timeout that the server has granted.
@@ -85,18 +90,9 @@ async def connect(
     """
     target = _choose_target(hosts, profile, tuple(auth), default_acl, tls)
     addresses, chroot = parse_hosts(target.hosts)
-    _check_times(session_timeout, drift, connect_timeout=connect_timeout, retry_timeout=retry_timeout)
+    times = _options_with_times(session_timeout, drift, connect_timeout, look_up_timeout, retry_timeout)
     rng = rng or SystemRandom()  # unlike `Random`, it has no state that forked processes would share
-    options = SessionOptions(
-        session_timeout=session_timeout,
-        connect_timeout=session_timeout if connect_timeout is None else seconds_of(connect_timeout, "connect_timeout"),
-        retry_timeout=session_timeout if retry_timeout is None else retry_timeout,
-        drift=drift,
-        max_request_bytes=max_request_bytes,
-        name=name,
-        dial=dial,
-        tls=target.tls,
-    )
+    options = replace(times, max_request_bytes=max_request_bytes, name=name, dial=dial, tls=target.tls)
     _check_options(options)
     session = Session(
         host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),
@@ -183,6 +179,22 @@ def _check_options(options: SessionOptions) -> None:
     require_type("max_request_bytes", options.max_request_bytes, int)
     if options.tls is not None and options.dial is not dial_tcp:
         raise LocalProtocolError("`dial` replaces the TCP connection, and cannot be used with TLS")
+
+
+def _options_with_times(
+    session: float, drift: float, connect: float | None, look_up: float | None, retry: float | None
+) -> SessionOptions:
+    """Check the timeouts of `connect`, and fill in their defaults."""
+    _check_times(session, drift, connect_timeout=connect, look_up_timeout=look_up, retry_timeout=retry)
+    if look_up is None:
+        look_up = LOOK_UP_TIMEOUT if connect is None else 0.0
+    return SessionOptions(
+        session_timeout=session,
+        connect_timeout=session if connect is None else seconds_of(connect, "connect_timeout"),
+        look_up_timeout=look_up,
+        retry_timeout=session if retry is None else retry,
+        drift=drift,
+    )
 
 
 def _check_times(session_timeout: float, drift: float, **timeouts: float | None) -> None:

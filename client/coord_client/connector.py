@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable
+from enum import Enum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import anyio
 
-from coord_client.dialing import ByteStream, Route, close_now, routes_to
+from coord_client.dialing import ByteStream, close_now, dial_tcp, start_tls
 from coord_client.host_provider import HostProvider
 from coord_client.logs import log
 from coord_client.options import SessionOptions
+from coord_client.sasl import awaits_ticket
 from coord_client.transport import Transport
 from coord_protocol.address import Address
 from coord_protocol.errors import ConnectionLost
+from coord_protocol.names import POLL, Answer, Name, describe, look_up
 
 if TYPE_CHECKING:
     from random import Random
@@ -25,6 +27,18 @@ LONGEST_ATTEMPT: Final = 5.0
 
 LONGEST_PAUSE_SHARE: Final = 1 / 3
 """Share of a round's time that one pause may take. A longer pause could outlast a short session."""
+
+
+_LOOK_UP: Final = ""
+"""Key of a look-up's failure among the failures of a server's IP addresses."""
+
+
+class _Step(Enum):
+    """Steps of an attempt after the look-up. The value begins the description of a failure."""
+
+    CONNECTION = "the connection failed: "
+    TLS = "TLS failed: "
+    HANDSHAKE = ""
 
 
 class _Failure(NamedTuple):
@@ -49,13 +63,19 @@ class Connector:
         """Number of IP addresses of the host that was tried last."""
         self._closed_because: str | None = None
         """Reason why the last connection has ended; None until a connection ends."""
-        self._failures: dict[Address, _Failure] = {}
-        """Latest failure of each server that was tried since the last connection has ended."""
+        self._failures: dict[Address, dict[str, _Failure]] = {}
+        """Latest failure at each IP address of each server that was tried since the last connection has ended."""
+        self._new_names: dict[Address, Name] = {}
+        """Servers that are skipped until the first look-up of their name has finished."""
 
     @property
     def last_error(self) -> str:
         """Message that says why the last connection has ended, and why each server could not be reached since."""
-        reasons = [f"{address}: {failure}" for address, failure in self._failures.items()]
+        reasons = [
+            f"{_label(address, ip)}: {failure}"
+            for address, failures in self._failures.items()
+            for ip, failure in failures.items()
+        ]
         if self._closed_because is not None:
             reasons.insert(0, f"last connection: {self._closed_because}")
         return " | ".join(reasons) or "no server was tried yet"
@@ -63,12 +83,19 @@ class Connector:
     @property
     def may_lack_quorum(self) -> bool:
         """Whether a server has not answered an attempt, which is how a server without a quorum behaves."""
-        return any(failure.may_lack_quorum for failure in self._failures.values())
+        return any(failure.may_lack_quorum for failures in self._failures.values() for failure in failures.values())
 
     @property
     def has_other_server(self) -> bool:
         """Whether the list has more than one server, or the last host name had more than one IP address."""
         return len(self.host_provider.addresses) > 1 or self._routes > 1
+
+    def start_look_ups(self) -> list[Name]:
+        """Look up the names of all servers at the same time. Return the names whose first look-up is not finished."""
+        if self._options.dial is dial_tcp:
+            names = {address: look_up(address.host) for address in self.host_provider.addresses}
+            self._new_names = {address: name for address, name in names.items() if name.is_new}
+        return list(self._new_names.values())
 
     async def connect(
         self, shake_hands: Callable[[Address, ByteStream], Awaitable[Transport]], round_timeout: float
@@ -77,42 +104,96 @@ class Connector:
 
         `round_timeout`: seconds in which each server should be tried once. The attempts share this time equally.
         """
+        self.start_look_ups()
         while True:
-            pause, address = self.host_provider.next_attempt(round_timeout * LONGEST_PAUSE_SHARE)
-            await anyio.sleep(pause)
-            server_timeout = round_timeout / len(self.host_provider.addresses)
-            routes: list[Route] = []
-            with self._attempt(address, server_timeout):
-                routes = await routes_to(address, self._options.dial, self._options.tls)
-            self._rng.shuffle(routes)
-            self._routes = len(routes)
-            for route in routes:
-                with self._attempt(address, server_timeout / len(routes)):
-                    stream = await route()
-                    try:
-                        return await shake_hands(address, stream)
-                    except BaseException:
-                        await close_now(stream)
-                        raise
+            address = await self._next_server(round_timeout * LONGEST_PAUSE_SHARE)
+            ips = await self._ips_of(address)
+            self._rng.shuffle(ips)
+            self._routes = len(ips)
+            for ip in ips:
+                share = round_timeout / len(self.host_provider.addresses) / len(ips)
+                timeout = max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, share))
+                if transport := await self._attempt(address, ip, shake_hands, timeout):
+                    return transport
 
     def on_disconnected(self, reason: str) -> None:
         """Record why a connection has ended, and forget the failed attempts before that connection."""
         self._closed_because = reason
         self._failures = {}
 
-    @contextmanager
-    def _attempt(self, address: Address, timeout: float) -> Iterator[None]:
-        """Limit the time of the `with` block. If the block fails, record the reason and suppress the error."""
-        timeout = max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, timeout))
-        previous = self._failures.setdefault(address, _Failure("no answer yet", may_lack_quorum=True))
+    async def _next_server(self, longest_pause: float) -> Address:
+        """Pause, and return the server to try. A late first answer of the name server ends the pause."""
+        pause, address = self.host_provider.next_attempt(longest_pause)
+        end = anyio.current_time() + pause
+        while self._new_names and anyio.current_time() < end:
+            for late, name in self._new_names.items():
+                if not name.is_new:
+                    del self._new_names[late]
+                    return late
+            await anyio.sleep(POLL)
+            pause = max(0.0, end - anyio.current_time())
+        await anyio.sleep(pause)
+        return address
+
+    async def _ips_of(self, address: Address) -> list[str]:
+        """Return the known IP addresses of a server, without waiting for a slow name server."""
+        if self._options.dial is dial_tcp:
+            ips, problem = await look_up(address.host).resolve(anyio.sleep)
+        else:
+            ips, problem = Answer((address.host,))  # a custom `dial` gets the unresolved name
+        current = (*ips, _LOOK_UP) if problem else ips
+        self._failures[address] = {ip: old for ip, old in self._failures.get(address, {}).items() if ip in current}
+        if problem:
+            self._record(address, _LOOK_UP, _Failure(f"{problem}; using its last known address" if ips else problem))
+        return list(ips)
+
+    async def _attempt(
+        self,
+        address: Address,
+        ip: str,
+        shake_hands: Callable[[Address, ByteStream], Awaitable[Transport]],
+        timeout: float,
+    ) -> Transport | None:
+        """Try one IP address of a server. If that fails, record the step and the reason, and return None."""
+        failures = self._failures.setdefault(address, {})
+        is_first = ip not in failures
+
+        def begin(step: _Step) -> _Step:
+            if is_first:  # `connect_timeout` may end before this attempt
+                failures[ip] = _Failure(f"{step.value}no answer yet", step is _Step.HANDSHAKE)
+            return step
+
+        step = begin(_Step.CONNECTION)
         try:
             with anyio.fail_after(timeout):
-                yield
-        except anyio.EndOfStream:
-            self._failures[address] = _Failure("it closed the connection during the handshake", may_lack_quorum=True)
+                stream = await self._options.dial(Address(ip, address.port))
+                try:
+                    if self._options.tls is not None:
+                        step = begin(_Step.TLS)
+                        stream = await start_tls(stream, self._options.tls, address.host)
+                    step = begin(_Step.HANDSHAKE)
+                    return await shake_hands(address, stream)
+                except BaseException:
+                    await close_now(stream)
+                    raise
         except TimeoutError:
-            self._failures[address] = _Failure(f"no answer in {timeout:g} s", may_lack_quorum=True)
-        except (OSError, ValueError, anyio.BrokenResourceError, ConnectionLost) as error:
-            self._failures[address] = _Failure(str(error) or type(error).__name__)
-        if self._failures[address] != previous:  # log each new reason, not each attempt
-            log.warning("cannot connect to %s: %s", address, self._failures[address])
+            failure = _Failure(f"{step.value}no answer in {timeout:g} s", step is _Step.HANDSHAKE)
+            if step is _Step.HANDSHAKE and awaits_ticket(address.host):
+                failure = _Failure("Kerberos has no ticket yet: its name server or KDC is slow")
+        except anyio.EndOfStream:
+            failure = _Failure(f"{step.value}it closed the connection during the handshake", step is _Step.HANDSHAKE)
+        except anyio.BrokenResourceError:
+            failure = _Failure(f"{step.value}the connection broke during the handshake")
+        except (OSError, ValueError, ConnectionLost) as error:
+            failure = _Failure(f"{step.value}{describe(error)}")
+        self._record(address, ip, failure)
+        return None
+
+    def _record(self, address: Address, ip: str, failure: _Failure) -> None:
+        if self._failures.setdefault(address, {}).get(ip) != failure:  # log each new reason, not each attempt
+            log.warning("cannot connect to %s: %s", _label(address, ip), failure)
+        self._failures[address][ip] = failure
+
+
+def _label(address: Address, ip: str) -> str:
+    return str(address) if ip in (address.host, _LOOK_UP) else f"{address} ({ip})"

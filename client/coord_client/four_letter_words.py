@@ -1,7 +1,8 @@
 """Send ZooKeeper's four-letter words to a server. A server answers them without a session, even without a leader.
 
-These functions block for up to `timeout` seconds to connect, and again for the answer. They raise `OSError` if the
-server accepts no connection, or the TLS handshake fails. In asynchronous code, call them in a thread.
+These functions block for up to `timeout` seconds to connect, and again for the answer. The first look-up of a host
+name has a limit of its own (`coord_protocol.names`). They raise `OSError` if the name has no address, the server
+accepts no connection, or the TLS handshake fails. In asynchronous code, call them in a thread.
 """
 
 import socket
@@ -11,13 +12,14 @@ from typing import Final
 
 from coord_client.timeouts import seconds_of
 from coord_protocol.address import Address
+from coord_protocol.names import connect_blocking
 
 DEFAULT_TIMEOUT: Final = 1.0  # seconds; a running server answers at once, and a paused server never
 
 
 def open_socket(address: Address, timeout: float, tls: SSLContext | None) -> socket.socket:
     """Open a blocking connection to a server, with TLS if there is a context."""
-    connection = socket.create_connection(address, seconds_of(timeout))
+    connection = connect_blocking(address, seconds_of(timeout))
     if tls is None:
         return connection
     with connection:  # the TLS socket takes over its file descriptor

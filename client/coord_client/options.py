@@ -25,6 +25,9 @@ class SessionOptions:
     connect_timeout: float = DEFAULT_SESSION_TIMEOUT
     """Seconds to wait for the first connection."""
 
+    look_up_timeout: float = 0.0
+    """Seconds by which the first look-ups of the servers' names may delay the start of `connect_timeout`."""
+
     retry_timeout: float = DEFAULT_SESSION_TIMEOUT
     """Seconds for which a request waits for a connection."""
 

@@ -8,14 +8,18 @@ A login is an item of `auth` with one of these schemes:
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
 from functools import partial
 from importlib.util import find_spec
 from random import SystemRandom
 from typing import Any, Final, TypeVar
 
-from coord_client.dialing import in_daemon_thread
+import anyio
+
 from coord_protocol.errors import AuthFailed, LocalProtocolError
+from coord_protocol.names import POLL, in_daemon_thread
 
 SASL_SCHEMES: Final = ("sasl", "kerberos")
 DEFAULT_SERVICE: Final = "zookeeper"
@@ -26,6 +30,12 @@ Exchange = Callable[[bytes], Awaitable[bytes | None]]
 """Sends a token to the server, and returns the server's next token."""
 
 T = TypeVar("T")
+
+MAX_TOKEN_AGE: Final = 60.0  # seconds; a server refuses a token that is older than Kerberos's clock skew of 300 s
+
+_abandoned: dict[tuple[str, str], tuple[float, Future[tuple[Any, bytes]]]] = {}
+"""First steps of Kerberos logins that have outlasted their connection attempt, by host and service, with their start
+time. That step asks name servers and the KDC. The next attempt continues with it, because a new step is as slow."""
 
 
 class NoTicket(Exception):
@@ -79,8 +89,7 @@ async def _present_ticket(service: str, host: str, exchange: Callable[[bytes], A
 
     `service` is the first part of the server's principal, or the whole principal.
     """
-    context = await _in_kerberos(partial(_context_for, service, host))
-    token = await _in_kerberos(partial(_step, context, None))
+    context, token = await _first_token(service, host)
     while True:
         answer = await exchange(token)
         if context.complete:
@@ -92,7 +101,34 @@ async def _present_ticket(service: str, host: str, exchange: Callable[[bytes], A
     return await _in_kerberos(lambda: bytes(context.wrap(bytes([_NO_SECURITY_LAYER, 0, 0, 0]), False).message))
 
 
+def awaits_ticket(host: str) -> bool:
+    """Return whether a login at `host` was abandoned while it waited for Kerberos."""
+    return any(one == host for one, _ in list(_abandoned))
+
+
+async def _first_token(service: str, host: str) -> tuple[Any, bytes]:
+    """Return a new security context and its first token."""
+    began, step = _abandoned.pop((host, service), (0.0, None))
+    if step is None or time.monotonic() > began + MAX_TOKEN_AGE:
+        began, step = time.monotonic(), _start_in_kerberos(partial(_begin, service, host))
+    try:
+        return await _outcome_of(step)
+    except anyio.get_cancelled_exc_class():
+        _abandoned[host, service] = began, step
+        raise
+
+
 async def _in_kerberos(function: Callable[[], T]) -> T:
+    return await _outcome_of(_start_in_kerberos(function))
+
+
+async def _outcome_of(step: Future[T]) -> T:
+    while not step.done():
+        await anyio.sleep(POLL)
+    return step.result()
+
+
+def _start_in_kerberos(function: Callable[[], T]) -> Future[T]:
     """Call a function of `gssapi` in a thread, because Kerberos reads files, and asks name servers and the KDC."""
 
     def call() -> T:
@@ -107,10 +143,10 @@ async def _in_kerberos(function: Callable[[], T]) -> T:
                 " kerberos:SERVICE/HOST@REALM"
             ) from None
 
-    return await in_daemon_thread(call)
+    return in_daemon_thread(call)
 
 
-def _context_for(service: str, host: str) -> Any:
+def _begin(service: str, host: str) -> tuple[Any, bytes]:
     import gssapi  # noqa: PLC0415  (an optional package)
 
     if "/" in service or "@" in service:
@@ -118,7 +154,8 @@ def _context_for(service: str, host: str) -> Any:
     else:
         name = gssapi.Name(f"{service}@{host}", gssapi.NameType.hostbased_service)
     flags = [gssapi.RequirementFlag.mutual_authentication, gssapi.RequirementFlag.integrity]
-    return gssapi.SecurityContext(name=name, mech=gssapi.MechType.kerberos, flags=flags, usage="initiate")
+    context = gssapi.SecurityContext(name=name, mech=gssapi.MechType.kerberos, flags=flags, usage="initiate")
+    return context, _step(context, None)
 
 
 def _step(context: Any, token: bytes | None) -> bytes:

@@ -1,8 +1,9 @@
-"""Wire protocol of ZooKeeper and coord's extensions, shared by server and client. No I/O, no dependencies.
+"""Wire protocol of ZooKeeper and coord's extensions, shared by server and client. No dependencies.
 
 errors      error codes and exceptions, which say whether the request may have been applied
 paths       rules for the paths of znodes
 address     addresses of servers in the form HOST:PORT
+names       look-ups of host names; no other module does I/O
 jute        encoding; codecs are compiled from the declarations of records
 records     Stat, ACL, watch events
 requests    all opcodes and their records

@@ -17,6 +17,7 @@ from coord.packaging.zoo_variables import translate
 from coord.platform.sockets import open_listener
 from coord.server.configuration.zookeeper.translation import EVERYWHERE, Translation
 from coord_protocol.address import Address
+from coord_protocol.names import describe
 
 SERVER_COMMANDS: Final = (
     ["coord", "serve"],
@@ -49,7 +50,7 @@ def translate_for_container(environment: Mapping[str, str], file: Path | None, g
     try:
         open_listener(own.host, 0, backlog=1).close()
     except OSError as error:
-        warning = f"listens for members on all addresses, because it cannot listen on {own}: {error.strerror}"
+        warning = f"listens for members on all addresses, because it cannot listen on {own}: {describe(error)}"
         everywhere = {"peer": f"{EVERYWHERE}:{own.port}"}
         return replace(result, settings=settings | everywhere, warnings=[*result.warnings, warning])
     return result

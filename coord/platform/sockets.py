@@ -11,6 +11,8 @@ from functools import cache
 from ipaddress import ip_address
 from typing import Final
 
+from coord_protocol.names import look_up
+
 _USER_OPTIONS: Final = (
     # Socket options that return the peer's credentials: the option's level, its name, and the layout of the user id in
     # its value.
@@ -24,19 +26,25 @@ def open_listener(host: str, port: int, backlog: int) -> socket.socket:
 
     Hosts mean the same as in Java, and so in ZooKeeper. Each wildcard address serves IPv4 and IPv6, or only IPv4 if the
     kernel has no IPv6. A name stands for the first of its addresses that this machine has, and IPv4 comes first.
+    Unlike in Java, loopback addresses come last, because other machines cannot reach them.
     """
     if is_wildcard(host):
         if socket.has_dualstack_ipv6():
             return socket.create_server(("::", port), family=socket.AF_INET6, backlog=backlog, dualstack_ipv6=True)
         return socket.create_server(("0.0.0.0", port), backlog=backlog)
-    *preferred, last = sorted(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM), key=lambda found: found[0])
-    for family, *_, address in preferred:
+
+    def listen_at(ip: str) -> socket.socket:
+        family, *_, address = socket.getaddrinfo(ip, port, type=socket.SOCK_STREAM)[0]  # parses the zone of IPv6
+        return socket.create_server(address, family=family, backlog=backlog)
+
+    *preferred, last = sorted(look_up(host).resolve_blocking(), key=lambda ip: ip_address(ip).is_loopback)
+    for ip in preferred:
         try:
-            return socket.create_server(address, family=family, backlog=backlog)
+            return listen_at(ip)
         except OSError as error:
             if error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
                 raise
-    return socket.create_server(last[4], family=last[0], backlog=backlog)
+    return listen_at(last)
 
 
 def is_wildcard(host: str) -> bool:

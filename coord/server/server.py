@@ -113,7 +113,7 @@ async def serve(
     certificates = None if settings.tls.cert is None else load_certificates(settings.tls)
     credentials = credentials_of(settings)
     with contextlib.ExitStack() as resources:
-        listeners = listen(settings, resources)
+        listeners = await listen(settings, resources)
         ports = [port for port in (listeners.clients, listeners.tls_clients) if port is not None]
         doorkeeper = resources.enter_context(Doorkeeper(ports))
         settings = replace(
@@ -131,7 +131,8 @@ async def serve(
                 with contextlib.ExitStack() as on_error:
                     on_error.callback(store.close)
                     if (peer := stored_peer_address(store, member)) is not None:
-                        settings, listeners = replace(settings, peer=peer), with_members(listeners, peer, resources)
+                        settings = replace(settings, peer=peer)
+                        listeners = await with_members(listeners, peer, resources)
                     on_error.pop_all()
             server = _Server(settings, listeners, store, users, certificates, credentials, directory, audit)
             try:

@@ -4,6 +4,8 @@ The members and their addresses are looked up again for each attempt. The server
 change. Links to former members are closed after a delay, because the message about their removal may still be on its
 way.
 
+An attempt tries each known IP address of a name. It does not wait for a slow name server (`coord_protocol.names`).
+
 If a member cannot be reached at its address in the configuration, its address from this server's settings is tried as
 well. All members may have moved while they were stopped, and only a majority can change the configuration.
 
@@ -22,7 +24,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
-from typing import NoReturn, Protocol
+from typing import NamedTuple, NoReturn, Protocol
 
 import trio
 
@@ -43,12 +45,14 @@ from coord.transport.handshake import (
 from coord.transport.streams import causes, detach, host_of, reason
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
+from coord_protocol.names import look_up
 from coord_protocol.printable import printable
 
 log = logging.getLogger("coord.transport")
 
 HANDSHAKE_SECONDS = 5.0  # far above a few round trips, and short enough to get rid of silent connections
 CONNECT_SECONDS = 2.0  # enough for one lost SYN, which is sent again after one second
+SHORTEST_CONNECT = 0.5  # seconds; the IP addresses of a name share CONNECT_SECONDS, but each gets at least this time
 REFUSAL_SECONDS = 1.0  # time for the other side to read a refusal; a member needs one round trip
 
 # Maximum number of accepted connections that are not authenticated yet. At the limit, the host with the most such
@@ -102,6 +106,16 @@ class _Link:
 
 class _AlreadyLinked(Refusal):
     """This member keeps the link that it dialled itself. This is normal, so no warning is logged."""
+
+
+class _Failure(NamedTuple):
+    """Reason why a look-up or a dial has failed."""
+
+    problem: str
+    level: int = logging.INFO
+    longest_pause: float = MAX_PAUSE
+    detail: str = ""
+    """Text for the log in place of `problem`. It may have details that are not shown to clients."""
 
 
 @dataclass(slots=True)
@@ -321,37 +335,47 @@ class Links:
 
     async def _attempt(self, peer: MemberId, address: str, attempts: _Attempts) -> None:
         """Make one link and wait until it is lost, or log why the link failed. Then pause."""
-        level, limit, problem, detail = logging.INFO, MAX_PAUSE, "", ""
-        try:
-            if await self._dial_once(peer, address) >= LASTING_SECONDS:
-                attempts.pause = FIRST_PAUSE
-        except Unproven as refusal:
-            level, problem, detail = logging.WARNING, refusal.obstacle.value, str(refusal)
-        except Refusal as refusal:
-            level, problem = logging.WARNING, str(refusal)
-        except (LocalProtocolError, ValueError) as error:  # ValueError: the name has characters that DNS does not allow
-            level, problem = logging.WARNING, f"{error}; correct it with `coord member move {peer} HOST:PORT`"
-        except trio.TooSlowError:
-            problem = "no answer in time; check that it runs and that this is its peer address"
-        except (OSError, trio.BrokenResourceError) as error:
-            problem = reason(error)
-            if all(isinstance(cause, ConnectionRefusedError) for cause in causes(error)):
-                limit = MAX_PAUSE_REFUSED
-                problem = "Connection refused; check that it runs and that this is its peer address"
+        failures = await self._dial_each_ip(peer, address, attempts)
+        problem = " | ".join(f"{where}{failure.problem}" for where, failure in failures.items())
         is_linked = bool(self._links) if peer == ANY_MEMBER else peer in self._links
         if problem and problem != attempts.problems.get(address) and not is_linked:
-            log.log(level, "no link to %s at %s: %s", attempts.target, address, detail or problem)
+            level = max(failure.level for failure in failures.values())
+            text = " | ".join(f"{where}{failure.detail or failure.problem}" for where, failure in failures.items())
+            log.log(level, "no link to %s at %s: %s", attempts.target, address, text)
         attempts.problems[address] = problem
         attempts.failures = attempts.failures + 1 if problem else 0
-        attempts.pause = min(attempts.pause, limit)
+        attempts.pause = min(attempts.pause, MAX_PAUSE, *(failure.longest_pause for failure in failures.values()))
         await trio.sleep(attempts.pause)
         attempts.pause *= 2
 
-    async def _dial_once(self, member: MemberId, address: str) -> float:
-        """Make a link to `member`. Return when it is lost, with the number of seconds that it lasted."""
-        target = Address.parse(address)
-        with trio.fail_after(CONNECT_SECONDS):
-            stream = await trio.open_tcp_stream(*target)  # resolves the name each time: its address may have changed
+    async def _dial_each_ip(self, peer: MemberId, address: str, attempts: _Attempts) -> dict[str, _Failure]:
+        """Make a link at any IP address of `address`, and wait until it is lost. If no link is made, return the
+        failures, each with a prefix that names its IP address."""
+        try:
+            host, port = Address.parse(address)
+        except LocalProtocolError as error:
+            return {"": _Failure(f"{error}; correct it with `coord member move {peer} HOST:PORT`", logging.WARNING)}
+        ips, problem = await look_up(host).resolve(trio.sleep)
+        remedy = "using its last known address" if ips else "check DNS and /etc/hosts"
+        failures = {"": _Failure(f"{problem}; {remedy}")} if problem else {}
+        timeout = max(SHORTEST_CONNECT, CONNECT_SECONDS / max(1, len(ips)))
+        for ip in ips:
+            try:
+                if await self._dial_once(peer, Address(ip, port), timeout) >= LASTING_SECONDS:
+                    attempts.pause = FIRST_PAUSE
+                return {}
+            except (Refusal, trio.TooSlowError, OSError, trio.BrokenResourceError) as error:
+                failures["" if ip == host else f"{ip}: "] = _failure_of(error)
+        return failures
+
+    async def _dial_once(self, member: MemberId, target: Address, timeout: float) -> float:
+        """Make a link to `member` at an IP address, which has `timeout` seconds to accept the connection. Return when
+        the link is lost, with the number of seconds that it lasted."""
+        try:
+            with trio.fail_after(timeout):
+                stream = await trio.open_tcp_stream(*target)
+        except trio.TooSlowError:
+            raise TimeoutError("the connection timed out; check that its machine runs, and the firewalls") from None
         with stream.socket:
             me = self._handshake_state()
             with trio.fail_after(HANDSHAKE_SECONDS):
@@ -397,6 +421,21 @@ class Links:
         if self._links.get(member) is link:
             del self._links[member]
         log.info("lost the link to member %d (its incarnation %d)", member, hello.incarnation)
+
+
+def _failure_of(error: Exception) -> _Failure:
+    match error:
+        case Unproven():
+            return _Failure(error.obstacle.value, logging.WARNING, detail=str(error))
+        case Refusal():
+            return _Failure(str(error), logging.WARNING)
+        case trio.TooSlowError():
+            return _Failure("no answer in time to the handshake; check that it runs and that this is its peer address")
+        case _ if all(isinstance(cause, ConnectionRefusedError) for cause in causes(error)):
+            problem = "Connection refused; check that it runs and that this is its peer address"
+            return _Failure(problem, longest_pause=MAX_PAUSE_REFUSED)
+        case _:
+            return _Failure(reason(error))
 
 
 async def _linger(stream: trio.SocketStream) -> None:

@@ -10,11 +10,9 @@ each for servers that the other signs miss:
 An idle standalone server in another container shows no sign, and neither does a standalone server on another machine.
 """
 
-import socket
-import threading
-import time
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from itertools import dropwhile
 from pathlib import Path
 from typing import Final
@@ -25,9 +23,11 @@ from coord.server.configuration.zookeeper.entries import parse_properties
 from coord.zookeeper_import.ensemble import Ensemble
 from coord.zookeeper_import.files import VERSION_DIRECTORY, ServerFiles
 from coord_protocol.address import Address
+from coord_protocol.names import ONE_DEAD_SERVER, connect_blocking, in_daemon_thread
 
 PROBE_SECONDS: Final = 0.25
-"""Time for resolving and connecting to all election ports. It adds to the pause if a host does not answer at all."""
+"""Time for connecting to an election port. It adds to the pause if a host does not answer at all. So does a slow
+look-up, but without its answer the import would overlook a server that runs."""
 
 _MAIN_CLASSES: Final = (".QuorumPeerMain", ".ZooKeeperServerMain")
 
@@ -70,17 +70,11 @@ def _data_directory_of(program: Program) -> Path | None:
 
 def _listening(addresses: Sequence[Address]) -> list[Address]:
     """Return the addresses that accept a connection within `PROBE_SECONDS`."""
-    found: list[Address] = []
 
-    def probe(address: Address) -> None:
-        with suppress(OSError, UnicodeError, OverflowError), socket.create_connection(address, PROBE_SECONDS):
-            found.append(address)
+    def accepts(address: Address) -> bool:
+        with suppress(OSError, OverflowError), connect_blocking(address, PROBE_SECONDS, ONE_DEAD_SERVER):
+            return True
+        return False
 
-    # Daemon threads, because resolving the name of a stopped container can take seconds, and has no timeout.
-    threads = [threading.Thread(target=probe, args=(address,), daemon=True) for address in addresses]
-    deadline = time.monotonic() + PROBE_SECONDS
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join(max(0.0, deadline - time.monotonic()))
-    return sorted(found)
+    probes = {address: in_daemon_thread(partial(accepts, address)) for address in addresses}
+    return sorted(address for address, probe in probes.items() if probe.result())

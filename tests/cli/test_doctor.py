@@ -72,7 +72,7 @@ def test_good_configuration_has_no_findings(tmp_path: Path) -> None:
         ("id = 1", "id = ", "configuration", Verdict.BAD, "not TOML"),
         ('3 = "127.0.0.1:2283"', "", "voters", Verdict.WARN, "survive the loss of 0"),
         ("127.0.0.1:2283", "127.0.0.1:2282", "addresses", Verdict.BAD, "several members"),
-        ("127.0.0.1:2283", "no.such.host.invalid:2283", "addresses", Verdict.BAD, "cannot be resolved"),
+        ("127.0.0.1:2283", "no.such.host.invalid:2283", "addresses", Verdict.BAD, "cannot resolve no.such.host"),
         ('peer = "127.0.0.1:2281"', 'peer = "127.0.0.1:2299"', "addresses", Verdict.WARN, "listens on 127.0.0.1:2299"),
         ("[limits]", "[timing]\nelection = 0.2\n[limits]", "timing", Verdict.WARN, "busy machine"),
         ("[limits]", "[timing]\nelection = 2.0\n[limits]", "timing", Verdict.WARN, "in every election"),

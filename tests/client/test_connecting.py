@@ -7,7 +7,6 @@ from typing import Any
 
 import anyio
 import pytest
-import trio
 
 from coord_client import connect
 from coord_client.dialing import ByteStream
@@ -33,7 +32,6 @@ async def test_each_address_of_a_name_is_tried_within_connect_timeout() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(socket, "getaddrinfo", resolve)
         patch.setattr(threading.Thread, "start", refuse)
-        patch.setattr(trio.to_thread, "run_sync", refuse)
         patch.setattr(anyio, "connect_tcp", lambda host, port: server.dialler(host)(Address(host, port)))
         for seed in range(5):
             async with connect("name", connect_timeout=2, rng=random.Random(seed)) as client:

@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -17,7 +18,7 @@ from kazoo.security import CREATOR_ALL_ACL
 from coord.local.ports import free_ports
 from coord.server.configuration.settings import ConfigError, KerberosSettings
 from coord.server.security.kerberos import check_keytab
-from coord_client import AuthFailed, Client, connect
+from coord_client import AuthFailed, Client, connect, sasl
 from coord_client.connection import Request
 from coord_protocol.requests import GetSASLRequest, OpCode
 from tests.e2e.clusters import TEST_TIMEOUT
@@ -96,6 +97,21 @@ def test_command_logs_in_as_a_superuser(server: Server) -> None:
     environment = os.environ | {"COORD_SERVERS": by_name(server), "COORD_AUTH": "kerberos:zookeeper"}
     for arguments in ("create", "/closed", "--acl", "sasl:bob:r"), ("get", "/closed"):
         subprocess.run([sys.executable, "-m", "coord", *arguments], env=environment, check=True, timeout=TEST_TIMEOUT)
+
+
+async def test_sdk_logs_in_if_kerberos_is_slower_than_an_attempt(
+    server: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Kerberos looks up the server's name for each login, which takes seconds if the first name server is down."""
+    begin = sasl._begin
+
+    def begin_slowly(service: str, host: str) -> tuple[Any, bytes]:
+        time.sleep(2)
+        return begin(service, host)
+
+    monkeypatch.setattr(sasl, "_begin", begin_slowly)
+    async with connect(server.address, auth=TICKET, session_timeout=2, connect_timeout=TEST_TIMEOUT):
+        assert "Kerberos has no ticket yet" in caplog.text
 
 
 async def test_sdk_keeps_its_session_until_it_has_a_ticket_again(

@@ -30,7 +30,7 @@ ON_WINDOWS = {
         urandom waitpid waitstatus_to_exitcode write""",
     "signal": "SIGINT SIGTERM SIG_DFL SIG_IGN Signals default_int_handler set_wakeup_fd signal strsignal",
     "socket": """AF_INET AF_INET6 SOCK_DGRAM SOCK_STREAM SOL_SOCKET SO_ERROR create_connection create_server getaddrinfo
-        gethostname socket socketpair""",
+        EAI_NONAME gaierror gethostname socket socketpair""",
     "sys": """__stderr__ _getframe argv exc_info excepthook executable exit getsizeof is_finalizing maxsize modules
         stderr stdin stdout version_info""",
     "time": """gmtime monotonic perf_counter perf_counter_ns process_time sleep strftime thread_time thread_time_ns time

@@ -214,6 +214,7 @@ def connect(
     auth: Iterable[tuple[str, str | bytes]] = (),
     default_acl: Iterable[ACL] | None = None,
     connect_timeout: float | None = None,
+    look_up_timeout: float | None = None,
     retry_timeout: float | None = None,
     drift: float = ...,
     tls: SSLContext | bool | None = None,

@@ -27,6 +27,7 @@ import ssl
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum
 from itertools import islice
@@ -39,6 +40,7 @@ from coord.platform.sockets import send_without_delay
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError
 from coord_protocol.frames import AUTH_XID, LENGTH, REQUEST_HEADER, frame
+from coord_protocol.names import connect_blocking, look_up
 from coord_protocol.requests import AuthPacket, ConnectRequest, ConnectResponse, OpCode
 
 REPLY = Struct(">iiqi")  # length, xid, zxid, error code
@@ -83,10 +85,15 @@ ANONYMOUS = Access()
 
 
 def _resolve(address: Address) -> Address:
+    """Return the first IP address of a server that accepts connections; its first address if the server is down."""
     try:
-        return address._replace(host=str(socket.getaddrinfo(*address, type=socket.SOCK_STREAM)[0][4][0]))
-    except (OSError, UnicodeError) as error:
-        raise LoadError(f"cannot resolve {address}: {error}. See --servers") from None
+        ips = look_up(address.host).resolve_blocking()
+    except OSError as error:
+        raise LoadError(f"{error}. See --servers") from None
+    if len(ips) > 1:
+        with suppress(OSError), connect_blocking(address, CONNECT_TIMEOUT_NS / 1e9) as probe:
+            return address._replace(host=probe.getpeername()[0])
+    return address._replace(host=ips[0])
 
 
 class SessionState(Enum):

@@ -37,6 +37,7 @@ from coord_client.profiles.values import check_servers, parse_credentials
 from coord_client.sasl import SASL_SCHEMES
 from coord_protocol.address import Address
 from coord_protocol.errors import AuthFailed, CoordError, LocalProtocolError, NoNode, OperationTimeout
+from coord_protocol.names import LOOK_UP_TIMEOUT
 
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
@@ -146,6 +147,8 @@ class ClusterOptions:
     async def connect(self, **options: Any) -> AsyncIterator[Client]:
         """Open a new session. `options` are passed to `coord_client.connect`."""
         options.setdefault("default_acl", self.default_acl)
+        if self.list_timeout is None:  # the user's --timeout includes the look-ups
+            options.setdefault("look_up_timeout", LOOK_UP_TIMEOUT)
         is_learned = bool(self.named) and not set(self.addresses) <= set(self.named)
         # A SASL login sends no password, and a server may require the login before it reports its cluster id.
         auth = self.logins if is_learned else self.auth

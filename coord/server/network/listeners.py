@@ -6,6 +6,7 @@ import os
 import socket
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from typing import Final
 
 import trio
 
@@ -14,9 +15,16 @@ from coord.platform.sockets import open_listener
 from coord.server.configuration.settings import BACKLOG, Settings
 from coord.server.network.operator_socket import OperatorSocket, open_operator_socket
 from coord_protocol.address import Address
+from coord_protocol.names import describe, is_loopback_alias, look_up
 from coord_protocol.pickling import PicklableError
 
 log = logging.getLogger("coord.server")
+
+NAME_TIMEOUT: Final = 60.0
+"""Seconds that a starting server waits until the name of a listening address resolves. Kubernetes publishes the name of
+a pod some seconds after its start, and its name server caches a denial for 30 s."""
+
+NAME_RETRY: Final = 0.5  # seconds between two look-ups of that name
 
 _FLAGS = {
     "clients": "client",
@@ -32,9 +40,10 @@ class CannotListen(PicklableError):
     """An address cannot be used for listening. The message names the address and says what to do."""
 
     def __init__(self, what: str, address: Address, error: OSError) -> None:
+        remedy = "stop what listens there" if error.errno == errno.EADDRINUSE else "check the host and the port"
         super().__init__(
-            f"cannot listen for {what} on {address}: {error.strerror}; stop what listens there, or choose another"
-            f" address with --{_FLAGS[what]}"
+            f"cannot listen for {what} on {address}: {describe(error)}; {remedy}, or choose another address with"
+            f" --{_FLAGS[what]}"
         )
 
 
@@ -70,18 +79,18 @@ class SparingListener(trio.abc.Listener[trio.SocketStream]):
         await trio.lowlevel.checkpoint()
 
 
-def listen(settings: Settings, resources: ExitStack) -> Listeners:
+async def listen(settings: Settings, resources: ExitStack) -> Listeners:
     """Open the listening sockets, which `resources` closes. Raises `CannotListen`."""
 
-    def on(what: str, address: Address | None) -> socket.socket | None:
-        return None if address is None else resources.enter_context(_listen(what, address))
+    async def on(what: str, address: Address | None) -> socket.socket | None:
+        return None if address is None else resources.enter_context(await _listen(what, address))
 
-    clients = resources.enter_context(_listen("clients", settings.client))
-    tls_clients = on("clients under TLS", settings.tls.client)
-    members = on("members", settings.listens_to_members)
-    metrics = on("metrics", settings.metrics)
+    clients = resources.enter_context(await _listen("clients", settings.client))
+    tls_clients = await on("clients under TLS", settings.tls.client)
+    members = await on("members", settings.listens_to_members)
+    metrics = await on("metrics", settings.metrics)
     try:
-        admin = on("HTTP", settings.admin)
+        admin = await on("HTTP", settings.admin)
     except CannotListen as error:
         if settings.admin_required:
             raise
@@ -96,9 +105,9 @@ def listen(settings: Settings, resources: ExitStack) -> Listeners:
     )
 
 
-def with_members(listeners: Listeners, address: Address, resources: ExitStack) -> Listeners:
+async def with_members(listeners: Listeners, address: Address, resources: ExitStack) -> Listeners:
     """Return `listeners` with a socket for other members, which `resources` closes. Raises `CannotListen`."""
-    return replace(listeners, members=resources.enter_context(_listen("members", address)))
+    return replace(listeners, members=resources.enter_context(await _listen("members", address)))
 
 
 def address_of(listener: socket.socket) -> Address:
@@ -106,10 +115,29 @@ def address_of(listener: socket.socket) -> Address:
     return Address(*listener.getsockname()[:2])
 
 
-def _listen(what: str, address: Address) -> socket.socket:
+async def _listen(what: str, address: Address) -> socket.socket:
+    await _wait_for_name(what, address)
     try:
         listener = open_listener(*address, BACKLOG)
     except OSError as error:
         raise CannotListen(what, address, error) from error
     listener.setblocking(False)
+    if is_loopback_alias(address.host, ip := address_of(listener).host):
+        log.warning(
+            "%s resolves to the loopback address %s, so other machines cannot connect to %s: give --%s 0.0.0.0:%d, or"
+            " correct /etc/hosts",
+            *(address.host, ip, address, _FLAGS[what], address.port),
+        )
     return listener
+
+
+async def _wait_for_name(what: str, address: Address) -> None:
+    """Wait until the host has an IP address. Raises `CannotListen` after `NAME_TIMEOUT`."""
+    deadline, logged = trio.current_time() + NAME_TIMEOUT, ""
+    while not (answer := await look_up(address.host).resolve(trio.sleep)).ips:
+        if trio.current_time() > deadline:
+            raise CannotListen(what, address, socket.gaierror(answer.problem))
+        if answer.problem != logged:
+            log.warning("waits up to %g s to listen for %s on %s: %s", NAME_TIMEOUT, what, address, answer.problem)
+            logged = answer.problem
+        await trio.sleep(NAME_RETRY)

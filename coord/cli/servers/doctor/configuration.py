@@ -1,7 +1,6 @@
 """Checks of a server's configuration file by `coord doctor`."""
 
 import os
-import socket
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
@@ -12,6 +11,7 @@ from coord.platform.descriptors import RESERVED, max_file_descriptors, room_for_
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.configuration.zookeeper.translation import is_zoo_cfg, translate_file
+from coord_protocol.names import is_loopback_alias, look_up
 
 BUSY_STALL: Final = 0.3  # seconds for which a busy machine or a garbage collection can stop a healthy leader
 
@@ -29,7 +29,12 @@ def check_configuration(path: Path) -> tuple[list[Finding], Settings | None]:
     findings = [ok("configuration", f"{path}: all keys are known, and fit together")]
     if settings.join is None:
         findings += [check_voters(len(settings.voters))]
-    findings += [*_check_timing(settings), *_check_addresses(settings), *_check_limits(settings)]
+    findings += [
+        *_check_timing(settings),
+        *_check_addresses(settings),
+        *_check_names(settings),
+        *_check_limits(settings),
+    ]
     findings += [*check_certificates(settings.tls, "tls"), *check_certificates(settings.peer_tls, "peer_tls")]
     return findings, settings
 
@@ -91,12 +96,30 @@ def _check_addresses(settings: Settings) -> Iterator[Finding]:
             f"other members connect to {own}, but this one listens on {settings.peer}",
             "the same port in `peer` and [members], unless something forwards it",
         )
-    hosts = {address.host for address in settings.members.values()}
-    for host in sorted(hosts):
+
+
+def _check_names(settings: Settings) -> Iterator[Finding]:
+    listeners = {
+        "peer": settings.listens_to_members,
+        "client": settings.client,
+        "tls.client": settings.tls.client,
+        "admin": settings.admin,
+        "metrics": settings.metrics,
+    }
+    addresses = filter(None, [*settings.members.values(), settings.join, *listeners.values()])
+    for host, name in {address.host: look_up(address.host) for address in addresses}.items():
         try:
-            socket.getaddrinfo(host, None)
+            ips = name.resolve_blocking()
         except OSError as error:
-            yield bad("addresses", f"{host} cannot be resolved: {error.strerror}", "see DNS or /etc/hosts")
+            yield bad("addresses", str(error), "correct the name, DNS or /etc/hosts")
+            continue
+        for key, address in listeners.items():
+            if address is not None and address.host == host and all(is_loopback_alias(host, ip) for ip in ips):
+                yield warn(
+                    "addresses",
+                    f"{host} resolves to the loopback address {ips[0]}, so other machines cannot connect to {address}",
+                    f'set {key} = "0.0.0.0:{address.port}", or give {host} its real address in /etc/hosts',
+                )
 
 
 def _check_limits(settings: Settings) -> Iterator[Finding]:
