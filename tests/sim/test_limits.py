@@ -54,6 +54,7 @@ NOT_DRAWN = {
         "tree.merging._BYTES_PER_WORK_UNIT",
         "frontend.connection.SLOT_BYTES",
         "frontend.handlers.listings._PATH_BYTES",
+        "frontend.handlers.reads._MAX_ACL_READS",
         "frontend.handlers.reads._NAME_BYTES",
         "readers.link.MESSAGE_BYTES",
         "tree.acl.ENTRY_BYTES",

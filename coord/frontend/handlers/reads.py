@@ -6,6 +6,7 @@ them; a client that needs all these writes sends `sync` first. A watch is set on
 `exists` of a missing znode.
 """
 
+from collections import Counter
 from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 from itertools import count
@@ -73,7 +74,13 @@ MAX_COMPARED: Final = 10_000
 """Number of ephemeral znodes that one turn compares with a request: one or two milliseconds."""
 
 MAX_RESTARTS: Final = 3
-"""Number of times a multiRead is restarted before it continues without pauses."""
+"""Number of times a multiRead is restarted before it continues in long steps."""
+
+LONG_STEP_READS: Final = 25_000
+"""Number of small reads in a long step: 0.1 s, which is well below an election timeout."""
+
+MAX_LONG_STEPS: Final = 10
+"""Number of long steps after which a multiRead is refused, because its znodes change faster than they can be read."""
 
 MAX_READS: Final = 500
 """Number of reads of a multiRead that one turn answers: two milliseconds, if they are small."""
@@ -86,6 +93,9 @@ _NO_NODE: Final = encode_error_result(Code.NO_NODE)
 
 _NAMES_LIKE_A_READ: Final = 10
 """Number of names in a listing that take as long as one small read."""
+
+_MAX_ACL_READS: Final = 16
+"""Number of small reads that take as long as the check of the most expensive ACL. A short ACL counts one per entry."""
 
 MAX_QUEUED_CHILDREN: Final = 1000
 """Number of children above which a listing after a write waits until everything before it is answered: encoding it
@@ -102,7 +112,7 @@ _MIN_NAME_BYTES: Final = LENGTH.size + 1
 
 
 class ReplyTooLarge(Exception):
-    """A read is refused, because its reply would be longer than clients accept."""
+    """A read is refused, because its reply would be longer than clients accept, or would take too long."""
 
     def __init__(self, what: str, limit: str) -> None:
         """`what` describes the request, and `limit` has the name and the value of the limit."""
@@ -291,34 +301,39 @@ class Reads:
 
     def _multi_read(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
         """Answer all reads from the same state, as ZooKeeper does. If the state changes during a pause, the reads of
-        the znodes that have changed are repeated."""
-        reads = []
-        for read in iterate_multi_read_request(frame, BODY):
-            reads.append(read)
+        the znodes that have changed are repeated. The last repetition must not pause, so its work is limited."""
+        reads: list[tuple[OpCode, str]] = []
+        for opcode, request in iterate_multi_read_request(frame, BODY):
+            reads.append((opcode, request.path or "/"))  # type: ignore[attr-defined]  # both kinds of reads have a path
             if len(reads) % MAX_READS == 0:
                 yield
-        znodes: list[Znode | None] = [None] * len(reads)
-        results = [_NO_NODE] * len(reads)
-        size = len(reads) * (len(_NO_NODE) - _RESULT_BYTES)
+        distinct = Counter(reads)
+        znodes: list[Znode | None] = [None] * len(distinct)
+        results = dict.fromkeys(distinct, _NO_NODE)
+        size, long_steps = len(reads) * (len(_NO_NODE) - _RESULT_BYTES), 0
         for attempt in count():
-            index, work = self._machine.applied_index, 0
-            for number, (opcode, request) in enumerate(reads):
-                path = request.path or "/"  # type: ignore[attr-defined]  # both kinds of reads have a path
+            index, work, is_late = self._machine.applied_index, 0, attempt >= MAX_RESTARTS
+            for number, (read, times) in enumerate(distinct.items()):
+                opcode, path = read
                 znode = self._view.find(path)
                 if znode is not znodes[number]:  # a change replaces a znode's object
-                    size -= len(results[number])
-                    if opcode is OpCode.GET_CHILDREN and znode is not None:
-                        work += znode.child_count // _NAMES_LIKE_A_READ
+                    size -= times * len(results[read])
                     znodes[number] = znode
-                    results[number] = yield from self._read_one(caller, opcode, path, size)
-                    size += len(results[number])
+                    results[read] = yield from self._read_one(caller, opcode, path, size)
+                    size += times * len(results[read])
                     self._check_length(size, "multiRead")
-                work += 1
-                if work >= MAX_READS and attempt < MAX_RESTARTS:
-                    work = 0
+                    work += _work_of(opcode, znode)
+                elif not is_late:
+                    work += 1
+                if work >= (LONG_STEP_READS if is_late else MAX_READS):
+                    work, long_steps = 0, long_steps + is_late
+                    if long_steps > MAX_LONG_STEPS:
+                        what = "a multiRead of too many znodes that keep changing"
+                        raise ReplyTooLarge(what, f"LONG_STEP_READS = {LONG_STEP_READS}")
                     yield
             if self._machine.applied_index == index:
-                return self._maybe_long(caller, "/", reply_encoding.ok(xid, index, b"".join(results), END))
+                body = b"".join(map(results.__getitem__, reads))
+                return self._maybe_long(caller, "/", reply_encoding.ok(xid, index, body, END))
         raise AssertionError("unreachable")
 
     def _read_one(self, caller: Caller, opcode: OpCode, path: str, size: int) -> Generator[None, None, bytes]:
@@ -444,3 +459,11 @@ def _watcher_type(request: CheckWatchesRequest | RemoveWatchesRequest) -> Watche
         return WatcherType(request.type)
     except ValueError:
         raise MarshallingError(request.path, f"no watch is of type {request.type}") from None
+
+
+def _work_of(opcode: OpCode, znode: Znode | None) -> int:
+    """Return the number of small reads that take as long as one read of a multiRead."""
+    if znode is None:
+        return 1
+    names = znode.child_count if opcode is OpCode.GET_CHILDREN else 0
+    return min(len(znode.acl) or 1, _MAX_ACL_READS) + names // _NAMES_LIKE_A_READ

@@ -157,6 +157,8 @@ SMALLEST: Final = {
     "audit.MAX_UNDECIDED_BYTES": 1,
     "replica.operations.proofs.MAX_WAITING": 1,
     "frontend.handlers.reads.MAX_READS": 2,
+    "frontend.handlers.reads.LONG_STEP_READS": 100,
+    "frontend.handlers.reads.MAX_LONG_STEPS": 2,
     "tree.leases.MAX_IDENTITIES": 1,
     "tree.leases.SMALL_BYTES": 1,
     "tree.members.MAX_MEMBERS": 12,
