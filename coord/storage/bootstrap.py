@@ -14,11 +14,21 @@ from coord.storage.recovery import Recovered
 from coord.storage.snapshot_files import SNAPSHOTS_NAME, SnapshotFiles
 from coord.storage.wal import SEGMENT_BYTES, Wal
 
+RESERVED_NAME = "unfinished-import"
+"""Empty file that keeps servers out of a directory until `bootstrap_directory` has finished."""
 
-def require_empty(files: Files) -> None:
+
+def reserve_directory(files: Files) -> None:
+    """Create a directory for a later `bootstrap_directory`. Raises `DirectoryNotEmpty` and `OSError`."""
+    _require_empty(files)
+    files.create(RESERVED_NAME, 0)
+    files.sync_directory()
+
+
+def _require_empty(files: Files) -> None:
     """Create and lock the directory. Raises `DirectoryNotEmpty` if it contains files, and `OSError`."""
     files.lock()
-    if set(files.names()) - {LOCK_NAME}:
+    if set(files.names()) - {LOCK_NAME, RESERVED_NAME}:
         raise DirectoryNotEmpty(files.directory)
 
 
@@ -38,7 +48,7 @@ def bootstrap_directory(
     directory of a new member.
     """
     try:
-        require_empty(files)
+        _require_empty(files)
         write_identity(files, identity)
         snapshots = SnapshotFiles(files.subdirectory(SNAPSHOTS_NAME), identity.cluster)
         snapshots.begin(log_id, identity.cluster, LogSummary(log_hash))
@@ -48,6 +58,9 @@ def bootstrap_directory(
         snapshots.close()
         wal = Wal(files, identity.member, Recovered(), segment_bytes, snapshots.summary_at)
         wal.write([Persist(NO_TOKEN, HardState(log_id.term, None), None, [], restart_at=log_id)])
+        if RESERVED_NAME in files.names():
+            files.remove(RESERVED_NAME)
+            files.sync_directory()
     except OSError as error:
         raise DiskFailed(files.directory, "writing a new data directory", error) from error
     finally:

@@ -20,6 +20,7 @@ from coord.raft.ready import NO_TOKEN, Persist
 from coord.raft.stored import Stored
 from coord.raft.types import BEGINNING, Index, Integrity, LogId, MemberId
 from coord.replica.snapshots.disk_work import BeginSnapshot, ReadProof, SnapshotAnswer, SnapshotWork
+from coord.storage.bootstrap import RESERVED_NAME
 from coord.storage.errors import (
     CorruptIdentity,
     CorruptLog,
@@ -27,6 +28,7 @@ from coord.storage.errors import (
     DamagedDirectory,
     DiskFailed,
     ForeignDirectory,
+    UnfinishedImport,
     foreign_member,
 )
 from coord.storage.files import Files
@@ -106,6 +108,8 @@ class Store:
         """
         try:
             lock = files.lock()
+            if RESERVED_NAME in files.names():
+                raise UnfinishedImport(files.directory)
             try:
                 return cls._open_locked(files, lock, member, segment_bytes, draw_id, clock)
             except DamagedDirectory as damage:

@@ -159,3 +159,18 @@ def test_applications_keep_sessions_writes_and_locks(network: str, tmp_path: Pat
         acknowledged = [path for paths in applications.acknowledged() for path in paths]
         assert len({path[-10:] for path in acknowledged}) == len(acknowledged), "no sequence number is used twice"
         assert set(acknowledged) <= {f"{WRITTEN}/{name}" for name in waiter.get_children(WRITTEN)}
+
+
+def test_failed_import_starts_no_member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The import's output goes through `tee`, which must not hide its exit code."""
+    failing = '[ "$1" = serve ] && touch served; echo prepared; until [ -e stopped ]; do sleep 0.02; done; exit 1'
+    for name, script in {"coord": failing, "systemctl": "true", "rsync": "true"}.items():
+        monkeypatch.setitem(PROGRAMS, name, script)
+    for number in MACHINES:
+        (tmp_path / f"machine.{number}").mkdir()
+
+    with pytest.raises(AssertionError, match="Switch"), operator("machine", tmp_path) as run:  # noqa: PT012
+        for title in ("Define", "Prepare", "Switch"):
+            run(title)
+
+    assert not list(tmp_path.glob("*/coord.log"))

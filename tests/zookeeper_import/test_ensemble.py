@@ -7,6 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from coord.raft.types import MemberId
+from coord.storage.errors import UnfinishedImport
+from coord.storage.files import RealFiles
+from coord.storage.store import Store
 from coord.zookeeper_import.conversion import cache_results
 from coord.zookeeper_import.ensemble import Ensemble
 from tests.cli.commands import Ended, Shell, until
@@ -195,6 +199,33 @@ def test_directory_that_holds_the_source_is_refused_untouched(tmp_path: Path) ->
         assert "holds ZooKeeper's files: name a new directory" in refused.stderr
 
     assert sorted(tmp_path.rglob("*")) == before
+
+
+def test_no_server_starts_in_a_prepared_directory_until_an_import_has_succeeded(tmp_path: Path) -> None:
+    """An empty server would tell the clients that their sessions have expired, and grant their locks again."""
+    directories = [server(tmp_path, number, last=1) for number in (1, 2)]
+    data, stopped = tmp_path / "new", tmp_path / "stopped"
+    with ThreadPoolExecutor() as pool:
+        prepared = pool.submit(run_import, data, *directories, "--prepare-until", stopped)
+        try:
+            until(data.exists)
+            (directories[1] / "myid").unlink()
+        finally:
+            stopped.touch()
+    assert "other servers" in error_of(prepared.result())
+
+    with pytest.raises(UnfinishedImport):
+        Store.open(RealFiles(str(data)), MemberId(1), repairs=True)
+
+    assert run_import(data, directories[0], server(tmp_path, 3, last=1)).code == 0
+    Store.open(RealFiles(str(data)), MemberId(1)).close()
+
+
+def test_myid_of_a_standalone_server_is_ignored(tmp_path: Path) -> None:
+    directory = written(tmp_path, {"snapshot.0": snapshot().finished(), "log.100000001": log_up_to(1)})
+    (directory / "myid").write_text("replace this text with the cluster-unique zookeeper's instance id (1-255)\n")
+
+    assert "/1" in following(directory).newest.found.tree.znodes
 
 
 def test_preparation_reports_problems_before_the_stop(tmp_path: Path) -> None:

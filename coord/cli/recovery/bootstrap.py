@@ -25,7 +25,7 @@ from coord.config import MAX_FRAME_BYTES
 from coord.raft.types import MemberId
 from coord.server.configuration.loading import parse_members
 from coord.server.configuration.settings import ConfigError
-from coord.storage.bootstrap import require_empty
+from coord.storage.bootstrap import reserve_directory
 from coord.storage.files import RealFiles, StoppedFiles
 from coord.tree.machine import Machine
 from coord.tree.znode import MAX_INT32
@@ -76,10 +76,10 @@ class Plan:
 
     def rehearse(self, machine: Machine) -> None:
         """Raise the errors that `carry_out` would raise for invalid znodes or for an unusable directory. Changes
-        `machine`, and writes no data."""
+        `machine`. No server starts in the directory until `carry_out` has succeeded."""
         self._check_losses([one for one in validate(machine) if one.is_user_data])
         with closing(RealFiles(str(self.data))) as files:
-            require_empty(files)
+            reserve_directory(files)
 
     def carry_out(self, machine: Machine, saved: LogEnd, command_line: Sequence[str], *, verifies: bool = True) -> None:
         """Write the data directory, and print what to do next. Raises `StorageError` and `BootstrapError`.
