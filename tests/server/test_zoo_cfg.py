@@ -173,6 +173,25 @@ def test_entry_that_demands_what_coord_lacks_is_refused(tmp_path: Path, text: st
         settings_from(tmp_path, text)
 
 
+def test_files_of_debians_package_are_understood(tmp_path: Path) -> None:
+    (tmp_path / "myid").write_text("replace this text with the cluster-unique zookeeper's instance id (1-255)\n")
+    (tmp_path / "environment").write_text('JAVA_OPTS="-Dzookeeper.ensembleAuthName=blue"\n')
+
+    settings = settings_from(tmp_path, "")
+
+    assert (settings.id, settings.ensemble_names) == (1, ["blue"])
+    with pytest.raises(ConfigError, match=r"^myid"):
+        settings_from(tmp_path, "server.1=a:1:2\nserver.2=b:1:2")
+
+
+def test_harmless_flags_that_the_manual_lacks_are_ignored(tmp_path: Path) -> None:
+    names = ["closeSessionTxn.enabled", "leaderConnectDelayDuringRetryMs", "server.principal", "kinit"]
+
+    settings = settings_from(tmp_path, "", JVMFLAGS=" ".join(f"-Dzookeeper.{name}=1" for name in names))
+
+    assert settings == settings_from(tmp_path, "")
+
+
 def test_member_of_a_cluster_needs_its_id(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="myid is missing"):
         settings_from(tmp_path, "server.1=a:1:2\nserver.2=b:1:2")

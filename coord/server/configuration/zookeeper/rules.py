@@ -90,12 +90,13 @@ RULES: Final[dict[str, Rule]] = {
     # Tuning of the log and of snapshots
     "preAllocSize snapCount commitLogCount snapSizeLimitInKb txnLogSizeLimitInKb autopurge.* snapshot.*": IGNORED,
     "fsync.warningthresholdms flushDelay maxWriteQueuePollTime maxBatchSize serializeLastProcessedZxid.*": IGNORED,
+    "closeSessionTxn.enabled forceSnapshotSync intBufferStartingSizeBytes": IGNORED,
     # Tuning of elections and of replication
     "initLimit syncLimit electionAlg electionPortBindRetry cnxTimeout quorumCnxnTimeoutMs fastleader.*": IGNORED,
     "maxTimeToWaitForEpoch maxConcurrent*Syncs leader.max* leader.closeSocketAsync leader.ackLogging*": IGNORED,
     "learner.closeSocketAsync learner.asyncSending follower.* forward_learner_requests_* quorum.cnxn.*": IGNORED,
     "connectToLearnerMasterLimit observerMasterPort observer.reconnectDelayMs observer.election.DelayMs": IGNORED,
-    "leader.nodelay tcpKeepAlive multiAddress.* version": IGNORED,
+    "leader.nodelay tcpKeepAlive multiAddress.* version leaderConnectDelayDuringRetryMs observerMaster.*": IGNORED,
     # Tuning of connections and of requests
     "serverCnxn* clientCnxnSocket clientPortListenBacklog clientTcpKeepAlive nio.* netty.*": IGNORED,
     "connection_throttle_* connectionMaxTokens connectionToken* connectionFreezeTime connectionDrop*": IGNORED,
@@ -107,9 +108,11 @@ RULES: Final[dict[str, Rule]] = {
     "log.dir log.file log.level log.threshold log.max* log4j* root.logger console.threshold trace*": IGNORED,
     "audit.impl.class messageTracker.* jvm.pause.* jmx.* metricsProvider.* pathStats.*": IGNORED,
     "admin.idleTimeout admin.rateLimiterIntervalInMS admin.snapshot.enabled admin.restore.enabled": IGNORED,
+    "admin.httpVersion": IGNORED,
     # Entries for Java's clients, and details of logins that coord does not make
     "sasl.client* jaasLoginRenew kerberos.canonicalizeHostNames quorum.auth.*LoginContext": IGNORED,
     "quorum.auth.kerberos.servicePrincipal request.timeout disableAutoWatchReset": IGNORED,
+    "server.principal server.realm kinit kerberos.minReLoginTimeMs": IGNORED,
 }
 """Rule for each group of names, in which * stands for any text. The first match applies."""
 

@@ -188,7 +188,7 @@ def _member(entries: Entries, file: Path, *, is_cluster: bool) -> int:
         entry = Entry("myid", read_text(file, "dataDir").strip(), str(file))
     if entry is None and is_cluster:
         raise ConfigError(f"{file} is missing: write the number of this server to it, or give --id")
-    if entry is None:
+    if entry is None or (not is_cluster and entry.text.startswith("replace this text")):  # as Debian installs the file
         return 1
     return entry.number() if is_cluster else entry.number(lowest=0) or 1
 
