@@ -60,6 +60,13 @@ def test_all_members_get_the_longest_log_in_any_order(tmp_path: Path) -> None:
     assert first.document["cluster"] == second.document["cluster"]
 
 
+def test_import_of_an_ensemble_without_members_warns(tmp_path: Path) -> None:
+    directories = [server(tmp_path, number, last=1) for number in (1, 2)]
+
+    assert "makes a single server" in run_import(tmp_path / "a", *directories).stderr
+    assert "Warning" not in run_import(tmp_path / "b", *directories, "--members", "1=a:1,2=b:1").stderr
+
+
 def test_higher_epoch_wins_over_longer_log(tmp_path: Path) -> None:
     """The second leader has discarded the last transaction of the first, and clients have seen that."""
     ensemble = following(server(tmp_path, 1, last=3), server(tmp_path, 2, last=2, epoch=2))

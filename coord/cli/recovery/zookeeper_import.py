@@ -92,6 +92,12 @@ def import_(
     with errors_as_exit_codes(*DATA_ERRORS):
         with progress_bar("loading"):
             _read_running(ensemble)
+        if len(ensemble.peers) > 1 and len(plan.new.members) == 1:
+            click.echo(
+                f"Warning: ZooKeeper has {len(ensemble.peers)} servers, and this import makes a single server. Several"
+                " such servers would each grant the same locks: for a cluster, give --members",
+                err=True,
+            )
         if prepare_until is not None:
             _refuse(ensemble.missing_majority(), force=force)
             _prepare(plan, ensemble, prepare_until)
