@@ -72,6 +72,7 @@ def test_new_leader_does_not_mix_the_comparison_with_its_last_one(
     for leader, other in ((first, second), (second, first)):
         for replica in world.replicas.values():
             comparison_of(replica, StateComparison)._compare_at = world.now
+        world.settle()  # the comparison begins, and waits for the next entry
         client.request(OpCode.SET_DATA, SetDataRequest("/a", b"z", -1))
         world.pass_time(0.2 if leader == first else 0.004)
         assert comparison_of(world.replicas[leader], StateComparison)._digests or leader == second

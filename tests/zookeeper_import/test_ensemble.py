@@ -244,3 +244,12 @@ def test_preparation_reports_problems_before_the_stop(tmp_path: Path) -> None:
     written(directories[1], {"log.100000001": log_up_to(1, entry(EPOCH + 2, CREATE, create("/a\0", b"", 2)))})
 
     assert "--drop-invalid" in error_of(run_import(tmp_path / "new", *directories, *option))
+
+
+def test_preparation_of_several_members_needs_their_common_time(tmp_path: Path) -> None:
+    """Otherwise the members would get different cluster ids, and the operator would learn that only after the stop."""
+    options = ("--prepare-until", str(tmp_path / "stopped"), "--members", "1=a:2281,2=b:2281,3=c:2281")
+
+    refused = run_import(tmp_path / "new", server(tmp_path, 1, last=1), *options)
+
+    assert "the same --bootstrap-time" in refused.stderr

@@ -88,6 +88,9 @@ def import_(
             raise click.UsageError(
                 f"--data {plan.data} holds ZooKeeper's files: name a new directory, such as {plan.data / 'coord'}"
             )
+    has_time = click.get_current_context().params["bootstrap_time"] is not None
+    if prepare_until is not None and len(plan.new.members) > 1 and not has_time:
+        raise click.UsageError("give all members the same --bootstrap-time, or they will refuse each other")
     ensemble = Ensemble(list(zip_longest(data_dirs, log_dirs)))
     with errors_as_exit_codes(*DATA_ERRORS):
         with progress_bar("loading"):

@@ -307,7 +307,8 @@ PROBES: Final[dict[str, Probe]] = {
     "readSnapshot": _read_snapshot,
     "readLog": _read_log,
     "snapshot": lambda scene: scene.ask([(OpCode.SNAPSHOT, b"")], scene.operator, times=1),
-    "reconfig": _operator_asks((OpCode.RECONFIG, requests.ReconfigRequest("", "9", "", -1))),
+    # An accepted reconfig refuses the next ones until it is done, so this probe has an old version.
+    "reconfig": _operator_asks((OpCode.RECONFIG, requests.ReconfigRequest("", "9", "", 0)), code=Code.BAD_VERSION),
     "changeMembers": _operator_asks(
         (OpCode.CHANGE_MEMBERS, extensions.ChangeMembersRequest([], [9], -1, None)), code=Code.CHANGE_REFUSED
     ),
