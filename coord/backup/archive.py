@@ -20,7 +20,7 @@ from coord.backup.log_files import LogFile, encode_head
 from coord.backup.manifest import MANIFEST_NAME, Manifest, Part, read_manifest, write_manifest
 from coord.raft.types import EntryBatch, LogId
 from coord.storage.errors import DamagedFile
-from coord.storage.files import LOCK_NAME, ReadableFiles, RealFiles
+from coord.storage.files import LOCK_NAME, ReadableFiles, RealFiles, list_directory
 from coord.storage.records import encode_batch
 from coord.storage.snapshot_format import SnapshotReader
 
@@ -118,7 +118,7 @@ class Archive:
     def __init__(self, directory: str) -> None:
         """Open and lock the directory. Raises `NoBackup` if it holds other files, `DirectoryInUse`, `DamagedFile`,
         `NewerFormat`."""
-        names = os.listdir(directory) if os.path.isdir(directory) else []
+        names = list_directory(directory) if os.path.isdir(directory) else []
         others = [
             name for name in names if not BACKUP_FILE_NAME.fullmatch(name) and name not in (MANIFEST_NAME, LOCK_NAME)
         ]

@@ -6,6 +6,7 @@ import fcntl
 import logging
 import os
 import signal
+import struct
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -25,6 +26,12 @@ _UNSUPPORTED: Final = {
 _sync_file_range: Final = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
 _WHOLE_FILE: Final = ctypes.c_int64(0)
 _SYNC_FILE_RANGE_WRITE: Final = 2
+
+# Linux's statx(2), which `os` lacks. Of its result, only the mask and the time of birth are unpacked.
+_statx: Final = getattr(ctypes.CDLL(None, use_errno=True), "statx", None)
+_STATX_RESULT: Final = struct.Struct("=I76xqI164x")
+_STATX_BTIME: Final = 0x800
+_AT_FDCWD: Final = -100
 
 
 def sync_data(file: int) -> None:
@@ -90,6 +97,24 @@ def reserve(file: int, size: int) -> None:
     zeros, written = bytes(ZEROS_BYTES), 0
     while written < size:
         written += os.pwrite(file, zeros[: size - written], written)
+
+
+def birth_of(path: str) -> int:
+    """Return a number that a file or directory keeps for its whole life, and that its copies lack. Raises `OSError`.
+
+    On Linux this is the time of its creation in ns, which no program can set. The fallback is the inode number. That
+    is weaker, because some file systems give a new file the number of a deleted file. The ctime does not fit, because
+    `chown`, `chmod` and `link` change it. The device number does not fit, because it can change with each mount.
+    """
+    if _statx is not None:
+        result = ctypes.create_string_buffer(_STATX_RESULT.size)
+        if _statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_BTIME, result) == 0:
+            mask, seconds, nanoseconds = _STATX_RESULT.unpack(result.raw)
+            if mask & _STATX_BTIME and seconds:
+                return int(seconds * 10**9 + nanoseconds)
+        elif (code := ctypes.get_errno()) not in _UNSUPPORTED:
+            raise OSError(code, os.strerror(code), path)
+    return os.stat(path).st_ino
 
 
 def lock_holder(file: int) -> int | None:

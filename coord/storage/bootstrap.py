@@ -49,7 +49,7 @@ def bootstrap_directory(
     """
     try:
         _require_empty(files)
-        write_identity(files, identity)
+        write_identity(files, identity, is_unused=True)
         snapshots = SnapshotFiles(files.subdirectory(SNAPSHOTS_NAME), identity.cluster)
         snapshots.begin(log_id, identity.cluster, LogSummary(log_hash))
         for piece in pieces:

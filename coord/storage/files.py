@@ -25,10 +25,17 @@ import os
 import time
 from typing import NamedTuple, Protocol
 
-from coord.platform.files import lock_holder, reserve, start_sync, sync_data, sync_directory
+from coord.platform.files import birth_of, lock_holder, reserve, start_sync, sync_data, sync_directory
 from coord.storage.errors import DirectoryInUse
 
 LOCK_NAME = "lock"
+
+VOLUME_ENTRIES = frozenset({
+    "lost+found", "aquota.user", "aquota.group",  # ext4
+    "~snapshot", "#snapshot", "#recycle", "@eaDir", "@Recycle", "@Recently-Snapshot",  # network storage
+    "System Volume Information", "$RECYCLE.BIN",  # Windows
+})  # fmt: skip
+"""Entries that a new volume can have, besides hidden entries such as `.snapshot` and `.zfs`."""
 
 FULL_PAUSE = 0.5  # seconds between attempts to write to a full disk
 
@@ -39,15 +46,12 @@ class ReadableFiles(Protocol):
     directory: str
     """Path of the directory, for messages."""
 
-    def lock(self) -> int:
-        """Lock the directory for exclusive use until `close`. Must be the first call. Raises `DirectoryInUse`.
-
-        Returns a number that identifies the lock file. A copy of the directory has another number.
-        """
+    def lock(self) -> None:
+        """Lock the directory for exclusive use until `close`. Must be the first call. Raises `DirectoryInUse`."""
         ...
 
     def names(self) -> list[str]:
-        """Return the names of all files in alphabetical order, including the lock file."""
+        """Return the names of all files in alphabetical order, including the lock file (`list_directory`)."""
         ...
 
     def size(self, name: str) -> int: ...
@@ -107,6 +111,11 @@ class Files(ReadableFiles, Protocol):
         """Return the free space of the disk."""
         ...
 
+    def birth_of(self, name: str) -> int:
+        """Return a number that a file or subdirectory keeps for its whole life, also when it is renamed or its metadata
+        changes. A copy has another number."""
+        ...
+
 
 class _OpenFile(NamedTuple):
     name: str
@@ -125,16 +134,15 @@ class RealFiles:
         self._open: _OpenFile | None = None
         """The file that was written last, usually the last segment of the log. Only this file is kept open."""
 
-    def lock(self) -> int:
+    def lock(self) -> None:
         _make_directory(os.path.abspath(self.directory))
         # flock, not just the existence of a file: the kernel releases it when the process ends, for whatever reason.
         lock = os.open(self._path(LOCK_NAME), os.O_RDWR | os.O_CREAT, 0o640)
         _take_lock(lock, self.directory)
         self._lock = lock
-        return _number_of(lock)
 
     def names(self) -> list[str]:
-        return sorted(os.listdir(self.directory))
+        return list_directory(self.directory)
 
     def size(self, name: str) -> int:
         return os.stat(self._path(name)).st_size
@@ -197,6 +205,9 @@ class RealFiles:
         disk = os.statvfs(self.directory)
         return disk.f_bavail * disk.f_frsize
 
+    def birth_of(self, name: str) -> int:
+        return birth_of(self._path(name))
+
     def _wait_for_room(self, error: OSError) -> None:
         """If the disk is full and `waits_for_room` is set, pause so that the caller can try again. Otherwise raise
         `error`."""
@@ -238,21 +249,20 @@ class StoppedFiles:
         self.directory = directory
         self._lock: int | None = None
 
-    def lock(self) -> int:
+    def lock(self) -> None:
         try:
             lock = os.open(self._path(LOCK_NAME), os.O_RDONLY)
         except FileNotFoundError:
-            return 0  # a copy without the lock file
+            return  # a copy without the lock file
         _take_lock(lock, self.directory)
         self._lock = lock
-        return _number_of(lock)
 
     def subdirectory(self, name: str) -> "StoppedFiles":
         return StoppedFiles(self._path(name))
 
     def names(self) -> list[str]:
         """Return the names of all files; an empty list if the directory does not exist."""
-        return sorted(os.listdir(self.directory)) if os.path.isdir(self.directory) else []
+        return list_directory(self.directory) if os.path.isdir(self.directory) else []
 
     def size(self, name: str) -> int:
         return os.stat(self._path(name)).st_size
@@ -270,10 +280,28 @@ class StoppedFiles:
         return os.path.join(self.directory, name)
 
 
+def list_directory(path: str) -> list[str]:
+    """Return the names in a directory in alphabetical order, without hidden entries and `VOLUME_ENTRIES`.
+
+    So a new volume counts as empty. Those entries are never opened or changed: they may be unreadable, or mount points.
+    """
+    return sorted(name for name in os.listdir(path) if not name.startswith(".") and name not in VOLUME_ENTRIES)
+
+
 def replace_file(files: Files, name: str, data: bytes) -> None:
     """Replace a small file atomically and durably: after a crash it has either the old or the new content."""
+    finish_draft(files, begin_draft(files, name, len(data)), name, data)
+
+
+def begin_draft(files: Files, name: str, size: int) -> str:
+    """Create the file that is to replace the file `name`, and return the new file's name."""
     draft = f"{name}.tmp"
-    files.create(draft, len(data))
+    files.create(draft, size)
+    return draft
+
+
+def finish_draft(files: Files, draft: str, name: str, data: bytes) -> None:
+    """Fill the result of `begin_draft`, and rename it to `name` durably."""
     files.write(draft, 0, data)
     files.sync(draft)
     files.rename(draft, name)
@@ -288,17 +316,6 @@ def _take_lock(lock: int, directory: str) -> None:
         holder = lock_holder(lock)
         os.close(lock)
         raise DirectoryInUse(directory, holder) from None
-
-
-def _number_of(lock: int) -> int:
-    """Return a number that no copy of the lock file has.
-
-    The inode number is not enough, because file systems reuse the numbers of deleted files. So the result includes the
-    file's ctime, which cannot be copied. Nothing may be written to the lock file, because a write would change its
-    ctime.
-    """
-    status = os.fstat(lock)
-    return (status.st_ino << 64) + status.st_ctime_ns
 
 
 def _make_directory(path: str) -> None:

@@ -1,16 +1,35 @@
-"""The data directory's identity file, `identity.json`: a line of JSON. Do not edit it."""
+"""The data directory's identity file, `identity.json`: a line of JSON. Do not edit it.
+
+The file also shows whether the directory is a copy. A copy may be older than the original, and a member that votes with
+an old log can elect a leader that lacks acknowledged writes (`coord.raft.recovery`). The other members notice an old
+directory only if they have seen a later start of the member, and the only member that has seen it may be down.
+
+Each version of the file is a new file that records its own birth (`Files.birth_of`). A change of metadata keeps that
+birth. These operations make the record wrong:
+
+    a copy, also over the original   The copy is a new file.
+    old content in the present file  The content records an earlier file. Each start writes a new file, and so does each
+                                     clean stop after a write to the log.
+    hard links to the old files      The record includes the birth of the directory `snapshots`, which cannot be linked.
+
+Two rollbacks keep the record right. One is the rollback of a whole volume or file system to its snapshot. The other
+needs a copy from the last run of a server that then crashed, and a tool that keeps the present identity file or writes
+into it, such as `rsync` or `cp` into the existing directory.
+"""
 
 import json
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from hashlib import sha256
 
 from coord.raft.types import Integrity, MemberId
 from coord.storage.errors import CorruptIdentity, NewerFormat
-from coord.storage.files import Files, ReadableFiles, replace_file
+from coord.storage.files import Files, ReadableFiles, begin_draft, finish_draft
 from coord.storage.records import FORMAT
+from coord.storage.snapshot_files import SNAPSHOTS_NAME
 
 IDENTITY_NAME = "identity.json"
-MAX_IDENTITY_BYTES = 4096  # an identity file has about 150 bytes; a file above this limit is invalid
+MAX_IDENTITY_BYTES = 4096  # an identity file has about 200 bytes; a file above this limit is invalid
+BIRTH_DIGITS = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,9 +47,9 @@ class Identity:
     member that returns with another directory has lost data that it acknowledged."""
     integrity: int = Integrity.INTACT
     """Whether the member has lost data: a value of `Integrity` (`coord.raft.recovery`)."""
-    lock: int = 0
-    """Number that `Files.lock` returned at the latest start. If it differs, the directory is a copy. 0 before the first
-    start."""
+    birth: str = ""
+    """Digest of the births of the identity file and of the directory `snapshots`. `write_identity` sets it. It is empty
+    in a directory that no server has used, which may be copied freely."""
     format: int = FORMAT
 
 
@@ -52,10 +71,26 @@ def read_identity(files: ReadableFiles) -> Identity | None:
     return identity
 
 
-def write_identity(files: Files, identity: Identity) -> None:
-    """Write the identity. It is durable on return."""
-    text = json.dumps(asdict(identity) | {"check": _check(identity)}).encode() + b"\n"
-    replace_file(files, IDENTITY_NAME, text)
+def write_identity(files: Files, identity: Identity, *, is_unused: bool = False) -> None:
+    """Write the identity. It is durable on return. `is_unused`: no server has used the directory yet."""
+    sized = replace(identity, birth="" if is_unused else "0" * BIRTH_DIGITS)
+    draft = begin_draft(files, IDENTITY_NAME, len(_encode(sized)))
+    final = sized if is_unused else replace(identity, birth=_birth(files, draft))
+    finish_draft(files, draft, IDENTITY_NAME, _encode(final))
+
+
+def is_copy(files: Files, identity: Identity) -> bool:
+    """Return whether the directory is a copy of the directory in which a server wrote `identity`."""
+    return bool(identity.birth) and identity.birth != _birth(files, IDENTITY_NAME)
+
+
+def _birth(files: Files, name: str) -> str:
+    births = files.birth_of(name), files.birth_of(SNAPSHOTS_NAME)
+    return sha256(repr(births).encode()).hexdigest()[:BIRTH_DIGITS]
+
+
+def _encode(identity: Identity) -> bytes:
+    return json.dumps(asdict(identity) | {"check": _check(identity)}).encode() + b"\n"
 
 
 def _check(identity: Identity) -> str:

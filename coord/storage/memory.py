@@ -23,11 +23,13 @@ class MemoryFiles:
         self._subdirectories: dict[str, MemoryFiles] = {}
         self._is_locked = False
 
-    def lock(self) -> int:
+    def lock(self) -> None:
         if self._is_locked:
             raise DirectoryInUse(self.directory, None)
         self._is_locked = True
         self._files.setdefault(LOCK_NAME, _File(0))
+
+    def birth_of(self, name: str) -> int:
         return 1  # such a directory cannot be copied
 
     def names(self) -> list[str]:

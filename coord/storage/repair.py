@@ -37,6 +37,7 @@ def repair(files: Files, new: Identity, *, keeps: bool = True) -> LogId:
     except CorruptIdentity:
         identity = new
     identity = replace(identity, integrity=Integrity.LOST)
+    below = files.subdirectory(SNAPSHOTS_NAME)
     write_identity(files, identity)
     suffix = f"{DAMAGED}{identity.incarnation}"
     last = max([int(name[:10]) for name in files.names() if SEGMENT_NAME.fullmatch(name)], default=0)
@@ -45,7 +46,6 @@ def repair(files: Files, new: Identity, *, keeps: bool = True) -> LogId:
     values = found.values
     if not keeps:
         found = Recovered()
-    below = files.subdirectory(SNAPSHOTS_NAME)
     if not keeps:
         _rename(below, SNAPSHOT_NAME, suffix)
     snapshots = SnapshotFiles(below, identity.cluster)

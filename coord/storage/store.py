@@ -13,6 +13,7 @@ nothing in the log was ever acknowledged, or the directory is damaged.
 import secrets
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -33,7 +34,7 @@ from coord.storage.errors import (
 )
 from coord.storage.files import Files
 from coord.storage.history import HashChain, LogSummary
-from coord.storage.identity import IDENTITY_NAME, Identity, read_identity, write_identity
+from coord.storage.identity import IDENTITY_NAME, Identity, is_copy, read_identity, write_identity
 from coord.storage.records import segment_name
 from coord.storage.recovery import Recovered, Torn, recover
 from coord.storage.repair import remove_damaged, repair, undo_repair
@@ -107,16 +108,16 @@ class Store:
         use this only in a cluster of several members.
         """
         try:
-            lock = files.lock()
+            files.lock()
             if RESERVED_NAME in files.names():
                 raise UnfinishedImport(files.directory)
             try:
-                return cls._open_locked(files, lock, member, segment_bytes, draw_id, clock)
+                return cls._open_locked(files, member, segment_bytes, draw_id, clock)
             except DamagedDirectory as damage:
                 if not repairs:
                     raise
                 kept = repair(files, Identity(member, 0, clock(), draw_id()))
-                store = cls._open_locked(files, lock, member, segment_bytes, draw_id, clock)
+                store = cls._open_locked(files, member, segment_bytes, draw_id, clock)
                 store.damage = f"{damage.what}; what was before it is kept, up to index {kept.index}"
                 return store
         except OSError as error:
@@ -130,7 +131,6 @@ class Store:
     def _open_locked(
         cls,
         files: Files,
-        lock: int,
         member: MemberId,
         segment_bytes: int,
         draw_id: Callable[[], int],
@@ -158,9 +158,9 @@ class Store:
         _number_batches(wal.history, snapshots.kept)
         before = identity.incarnation
         integrity = Integrity(identity.integrity)
-        if identity.lock not in (0, lock):
+        if is_copy(files, identity):
             integrity = max(integrity, Integrity.UNSURE)
-        identity = replace(identity, incarnation=max(before + 1, clock()), integrity=integrity, lock=lock)
+        identity = replace(identity, incarnation=max(before + 1, clock()), integrity=integrity)
         write_identity(files, identity)
         if integrity is Integrity.INTACT:
             remove_damaged(files)
@@ -308,6 +308,9 @@ class Store:
             elif self._is_consistent and not self._is_marked:
                 self._begin_change()
                 self._wal.mark()
+                # A new identity file exposes copies that were made during this run. A full disk must not fail the stop.
+                with suppress(OSError):
+                    write_identity(self._files, self._identity)
         except OSError as error:
             raise self._fail("marking the log", error) from error
         finally:

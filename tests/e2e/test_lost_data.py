@@ -204,6 +204,25 @@ async def test_old_copy_does_not_help_to_elect_leader_without_acknowledged_write
             assert (await client.get("/paid")).data == b"order 4711"
 
 
+async def test_two_members_of_three_elect_a_leader_after_chown(tmp_path: Path) -> None:
+    """An init container sets the owner of all files before each start, on volumes that have `lost+found`."""
+    for member in (1, 2, 3):
+        (tmp_path / f"member-{member}/lost+found").mkdir(mode=0o700, parents=True)
+    async with running(tmp_path) as cluster:
+        async with connect(cluster.servers) as client:
+            await client.create("/a", b"kept")
+        for member in cluster.members:
+            await cluster.kill(member)
+
+        await trio.run_process(["sh", "-ec", "chown -R $(id -u) member-?; chmod -R g+rwX member-?"], cwd=tmp_path)
+        await cluster.start_soon(1)
+        await cluster.start_soon(2)
+
+        async with connect(cluster.servers, connect_timeout=20) as client:
+            await client.sync()
+            assert (await client.get("/a")).data == b"kept"
+
+
 async def test_cluster_starts_from_copies_of_all_directories(tmp_path: Path) -> None:
     """An operator has moved the data of all members to new disks."""
     async with running(tmp_path) as cluster:

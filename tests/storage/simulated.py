@@ -28,9 +28,12 @@ class SimulatedFiles:
         self._image = image or DiskImage(_UNUSED_RNG)
         self._root = root or self
 
-    def lock(self) -> int:
+    def lock(self) -> None:
         assert self._root is self, "only the top directory is locked"
-        return self._step("lock").id
+        self._step("lock")
+
+    def birth_of(self, name: str) -> int:
+        return self._image.id
 
     def names(self) -> list[str]:
         return sorted(self._step("names").names)

@@ -1,8 +1,6 @@
 """Real, in-memory and simulated directories behave as `Files` describes, apart from crashes."""
 
 import os
-import shutil
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -168,23 +166,3 @@ def test_lock_error_names_process(tmp_path: Path) -> None:
     first.close()
     second.lock()
     second.close()
-
-
-def test_copy_of_directory_has_another_lock(tmp_path: Path) -> None:
-    """The file system may give the copy the inode numbers of the deleted original."""
-
-    def lock() -> int:
-        files = RealFiles(str(tmp_path / "data"))
-        number = files.lock()
-        files.close()
-        return number
-
-    numbers = [lock()]
-    assert lock() == numbers[0]
-    shutil.copytree(tmp_path / "data", tmp_path / "copy")
-    for _ in range(20):
-        shutil.rmtree(tmp_path / "data")
-        shutil.copytree(tmp_path / "copy", tmp_path / "data")
-        time.sleep(0.005)  # the clock of file systems has steps of up to 4 ms
-        numbers.append(lock())
-    assert len(set(numbers)) == len(numbers)

@@ -149,7 +149,7 @@ def test_copied_directory_is_noticed() -> None:
     """The copy may be older than the original."""
     files = three_segments()
     assert open_store(files).stored.integrity is Integrity.INTACT
-    files.lock = lambda: 2  # type: ignore[method-assign]
+    files.birth_of = lambda name: 2  # type: ignore[method-assign]
 
     store = open_store(files)
     assert store.stored.integrity is Integrity.UNSURE

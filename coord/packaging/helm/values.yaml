@@ -75,7 +75,7 @@ podSecurityContext:
   runAsUser: 1000
   runAsGroup: 1000
   fsGroup: 1000
-  # Otherwise each start changes all files, and the server takes its data directory for a copy.
+  # Otherwise each start of a pod changes the group of all files again.
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:
     type: RuntimeDefault

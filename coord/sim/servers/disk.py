@@ -73,7 +73,7 @@ class DiskImage:
     def __init__(self, rng: Random) -> None:
         self.rng = rng
         self.id = 1
-        """Identity of the directory, which `Files.lock` returns. A copy of the directory needs a different number."""
+        """Result of `Files.birth_of` for all files. A copy of the directory needs a different number."""
         self.names: dict[str, Inode] = {}
         """Directory entries as the running machine sees them."""
         self.is_locked = False
@@ -235,13 +235,15 @@ class VirtualFiles:
 
     # Implementation of `Files`.
 
-    def lock(self) -> int:
+    def lock(self) -> None:
         if self._image.is_locked:
             raise DirectoryInUse(self.directory, None)
         self._image.is_locked = True
         if LOCK_NAME not in self._contents:
             self._buffer(self._image.create, LOCK_NAME, 0)
             self._contents[LOCK_NAME] = bytearray()
+
+    def birth_of(self, name: str) -> int:
         return self._image.id
 
     def names(self) -> list[str]:

@@ -1,0 +1,95 @@
+"""Data directories on a real file system: changes of metadata, copies, and the entries of a new volume."""
+
+import os
+import subprocess
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from coord.backup.archive import Archive
+from coord.platform import files as platform_files
+from coord.raft.ready import Persist
+from coord.raft.types import HardState, Integrity, MemberId, Term
+from coord.storage.bootstrap import require_empty
+from coord.storage.files import RealFiles
+from coord.storage.store import Store
+
+CLOCK_STEP = 0.011  # seconds; the clock of file systems has steps of up to 10 ms
+
+
+def start(data: Path) -> Store:
+    time.sleep(CLOCK_STEP)
+    return Store.open(RealFiles(str(data)), MemberId(1), segment_bytes=1 << 16)
+
+
+def integrity_of(data: Path) -> Integrity:
+    with closing(start(data)) as store:
+        return store.stored.integrity
+
+
+def shell(script: str, directory: Path) -> None:
+    time.sleep(CLOCK_STEP)
+    subprocess.run(["sh", "-ec", script], cwd=directory, check=True)
+
+
+@pytest.mark.parametrize("has_birth_times", [True, False])
+@pytest.mark.parametrize(
+    "change",
+    [
+        "chown -R $(id -u):$(id -g) data; chmod -R g+rwX data; chmod g+s data",
+        "find data -exec touch {} +; touch -t 200001010000 data/*",
+        "mkdir backup; ln data/lock data/*.json data/*.wal backup",
+        "mkdir elsewhere; mv data elsewhere/moved; ln -s elsewhere/moved data",
+        "mv data old; mkdir data; mv old/* data",
+    ],
+)
+def test_change_of_metadata_costs_no_vote(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str, has_birth_times: bool
+) -> None:
+    if not has_birth_times:
+        monkeypatch.setattr(platform_files, "_statx", None)
+    start(tmp_path / "data").close()
+
+    shell(change, tmp_path)
+
+    assert integrity_of(tmp_path / "data") is Integrity.INTACT
+
+
+@pytest.mark.parametrize("is_restarted", [True, False])
+@pytest.mark.parametrize(
+    ("save", "put_back"),
+    [
+        ("cp -Rp data copy", "rm -r data; cp -Rp copy data"),
+        ("cp -Rp data copy", "rm -r data; mv copy data"),
+        ("cp -Rp data copy", "cp -Rp copy/. data"),
+        ("tar cf copy.tar data", "tar xf copy.tar"),
+        ("mkdir -p copy/snapshots; ln data/lock data/*.json data/*.wal copy", "rm -r data/*; mv copy/* data"),
+    ],
+)
+def test_old_copy_is_noticed(tmp_path: Path, save: str, put_back: str, is_restarted: bool) -> None:
+    store = start(tmp_path / "data")
+    shell(save, tmp_path)
+    if is_restarted:
+        store.close()
+        store = start(tmp_path / "data")
+    store.write([Persist(1, HardState(Term(1), MemberId(2)), None, [])])
+    store.close()
+
+    shell(put_back, tmp_path)
+
+    assert integrity_of(tmp_path / "data") is Integrity.UNSURE
+
+
+def test_new_volume_counts_as_empty(tmp_path: Path) -> None:
+    entries = {"lost+found", ".snapshot", ".zfs"}
+    for name in entries:
+        (tmp_path / name).mkdir(mode=0)
+
+    with closing(RealFiles(str(tmp_path))) as files:
+        require_empty(files)
+    Archive(str(tmp_path)).close()
+
+    assert integrity_of(tmp_path) is Integrity.INTACT
+    assert entries <= set(os.listdir(tmp_path))
