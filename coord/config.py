@@ -1,7 +1,7 @@
 """Configuration of a replica. All durations are in seconds."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from coord.raft.config import Config as RaftConfig
 from coord.raft.types import MemberId
@@ -9,7 +9,7 @@ from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
-from coord_protocol.status import OperatorSocketAddress
+from coord_protocol.status import CertificateStatus, OperatorSocketAddress
 
 MAX_FRAME_BYTES = 1_048_575  # ZooKeeper's jute.maxbuffer default (0xfffff), as clients expect
 
@@ -99,15 +99,15 @@ class ReplicaConfig:
     max_state_bytes: int = MAX_STATE_BYTES
     """Memory limit for znodes and plain leases while this member leads (`leadership.state_limit`)."""
 
-    super_digest: str = ""
-    """`NAME:base64(sha1("NAME:PASSWORD"))`. A client that proves to know the password passes every ACL and is an
-    operator (`coord.frontend.request.Caller.is_operator`). Empty: there is no such password."""
+    super_digest: Callable[[], str] = lambda: ""
+    """Function that returns the current `NAME:base64(sha1("NAME:PASSWORD"))`, or "" if there is no such password. A
+    client that proves to know the password passes every ACL and is an operator (`Caller.is_operator`)."""
 
     closed_root: bool = False
     """Whether a new cluster begins with a closed root, if this member is its first leader (`Tree.close_root`)."""
 
-    sasl_users: Mapping[str, str] = field(default_factory=dict)
-    """Passwords of the users that may log in with SASL DIGEST-MD5, by user name. Empty: that mechanism is off."""
+    sasl_users: Callable[[], Mapping[str, str]] = dict
+    """Function that returns the current passwords for SASL DIGEST-MD5, by user name. Empty: that mechanism is off."""
 
     sasl_superusers: frozenset[str] = frozenset()
     """SASL users that pass every ACL and are operators."""
@@ -133,6 +133,9 @@ class ReplicaConfig:
 
     link_problem: Callable[[MemberId], str] = lambda member: ""
     """Function that returns why there is no link to a member, or "". Only for messages: no decision depends on it."""
+
+    certificates: Callable[[], tuple[CertificateStatus, ...]] = tuple
+    """Function that returns the validity of the server's certificates. Only for the status."""
 
     compare_interval: float = 300.0
     """Seconds between two comparisons of the members' states (`coord.replica.integrity.state_comparison`)."""

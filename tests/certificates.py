@@ -28,14 +28,17 @@ class Authority:
         self.pem = directory / "ca.pem"
         self._ca.cert_pem.write_to_path(str(self.pem))
 
-    def issue(self, name: str, common_name: str | None = None, *, days: int = 365) -> Papers:
+    def issue(self, name: str, common_name: str | None = None, *, days: float = 365, starts_in: float = 0) -> Papers:
         """Issue a certificate. `name`: the host or person, and the name of the files. `days`: until it expires;
-        negative if it has expired."""
+        negative if it has expired. `starts_in`: seconds until it is valid; 0 if it is valid already."""
         leaf = self._ca.issue_cert(
             name,
             common_name=common_name,
             organization_name="Example",
             organization_unit_name="ops",
+            not_before=datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=starts_in)
+            if starts_in
+            else None,
             not_after=datetime.datetime.now(datetime.UTC) + datetime.timedelta(days),
         )
         cert = b"".join(pem.bytes() for pem in leaf.cert_chain_pems)

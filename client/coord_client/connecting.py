@@ -16,7 +16,8 @@ from coord_client.dialing import Dial, dial_tcp
 from coord_client.host_provider import HostProvider, parse_hosts
 from coord_client.misuse import scope_function
 from coord_client.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, SessionOptions
-from coord_client.sasl import SASL_SCHEMES, check_login
+from coord_client.renewal import Renewable, Tls
+from coord_client.sasl import SASL_SCHEMES, check_login, credentials_of
 from coord_client.session import Session
 from coord_client.timeouts import seconds_of
 from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type, wrong_type
@@ -38,13 +39,13 @@ async def connect(
     profile: str | None = None,
     session_timeout: float = DEFAULT_SESSION_TIMEOUT,
     name: str | None = None,
-    auth: Iterable[tuple[str, str | bytes]] = (),
+    auth: Iterable[tuple[str, str | bytes]] | Renewable[Iterable[tuple[str, str | bytes]]] = (),
     default_acl: Iterable[ACL] | None = None,
     connect_timeout: float | None = None,
     look_up_timeout: float | None = None,
     retry_timeout: float | None = None,
     drift: float = DEFAULT_DRIFT,
-    tls: SSLContext | bool | None = None,
+    tls: SSLContext | Renewable[SSLContext] | bool | None = None,
     read_only: bool = False,
     max_request_bytes: int = MAX_FRAME_BYTES,
     dial: Dial = dial_tcp,
@@ -62,10 +63,10 @@ async def connect(
     - `name`: shown to other clients as the holder of this session's locks and znodes. Without a name, locks and
       other recipes show `host:pid`.
     - `auth`: identities such as ("digest", "user:password"). ("sasl", "user:password") logs in with SASL DIGEST-MD5.
-      ("kerberos", "zookeeper") logs in with a Kerberos ticket for the principal zookeeper/HOST.
-    - `default_acl`: ACL of each znode that the client or one of its recipes creates without an explicit ACL. With
-      `CREATOR_ALL_ACL`, only clients with the same identities can use or delete these znodes. By default, all
-      clients can.
+      ("kerberos", "zookeeper") logs in with a Kerberos ticket for the principal zookeeper/HOST. For passwords that
+      change, see `coord_client.renewal`.
+    - `default_acl`: ACL of each znode that the client or one of its recipes creates without an explicit ACL. By
+      default, all clients can use these znodes; with `CREATOR_ALL_ACL`, only clients with the same identities can.
     - `connect_timeout`: seconds to wait for the first connection before `OperationTimeout` is raised. The default is
       `session_timeout`. With 0, the servers get one second.
     - `look_up_timeout`: seconds by which a slow name server may delay the start of `connect_timeout`. The default is
@@ -73,9 +74,8 @@ async def connect(
     - `retry_timeout`: seconds for which an operation waits for a connection. The default is `session_timeout`.
     - `drift`: safety margin for clocks of different speed. The client relies on the session for only (1 - drift) of
       the timeout that the server has granted.
-    - `tls`: True for TLS with the system's CAs, or with the TLS files of the variables or the profile. Otherwise a
-      context, such as `ssl.create_default_context(cafile=…)`. Call its `load_cert_chain` if the servers ask for a
-      certificate.
+    - `tls`: True for TLS with the system's CAs, or with the TLS files of the variables or the profile.
+      Otherwise `coord_client.renewal.tls_files(…)`, or an `ssl.SSLContext`. New connections use renewed files.
     - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
       to CRDT subtrees. Other writes raise `NotReadOnly`.
     - `max_request_bytes`: the setting `jute.maxbuffer` of ZooKeeper servers; coord announces its own limit. Larger
@@ -88,11 +88,18 @@ async def connect(
     - `rng`: source of all randomness of the client and its recipes. Unique znode names come from it, so each client
       needs a different seed.
     """
-    target = _choose_target(hosts, profile, tuple(auth), default_acl, tls)
+    target = _choose_target(hosts, profile, auth, default_acl, tls)
     addresses, chroot = parse_hosts(target.hosts)
     times = _options_with_times(session_timeout, drift, connect_timeout, look_up_timeout, retry_timeout)
     rng = rng or SystemRandom()  # unlike `Random`, it has no state that forked processes would share
-    options = replace(times, max_request_bytes=max_request_bytes, name=name, dial=dial, tls=target.tls)
+    options = replace(
+        times,
+        max_request_bytes=max_request_bytes,
+        name=name,
+        dial=dial,
+        tls=target.tls,
+        renewable_auth=target.renewable_auth,
+    )
     _check_options(options)
     session = Session(
         host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),
@@ -113,21 +120,24 @@ class _Target(NamedTuple):
     hosts: str
     credentials: list[tuple[str, bytes]]
     acl: tuple[ACL, ...]
-    tls: SSLContext | None
+    tls: Tls | None
+    renewable_auth: Renewable[Iterable[tuple[str, str | bytes]]] | None
 
 
 def _choose_target(
     hosts: str | None,
     profile: str | None,
-    auth: tuple[object, ...],
+    auth: Iterable[tuple[str, str | bytes]] | Renewable[Iterable[tuple[str, str | bytes]]],
     default_acl: Iterable[ACL] | None,
-    tls: SSLContext | bool | None,
+    tls: Tls | bool | None,
 ) -> _Target:
     require_type("profile", profile, str, optional=True)
     if profile == "":  # it must not select the servers of the variables
         raise LocalProtocolError("profile is empty; pass the name of a profile, or None")
     acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
     context = None
+    renewable = auth if isinstance(auth, Renewable) else None
+    auth = tuple(auth.value if isinstance(auth, Renewable) else auth)
     if hosts is None or profile is not None:
         from coord_client.profiles.settings import choose_settings  # noqa: PLC0415  (it loads `ssl`)
 
@@ -142,36 +152,28 @@ def _choose_target(
             has_tls=bool(tls),
         )
         hosts, auth, acl, context = settings.servers, settings.auth, settings.default_acl, settings.tls
+        renewable = renewable or settings.renewable_auth
     acl = acl if default_acl is None else tuple(default_acl)
     if not acl or not all(isinstance(entry, ACL) for entry in acl):
         raise LocalProtocolError(
             f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}"
         )
-    credentials = [*map(_credentials_of, auth)]
+    credentials = [*map(credentials_of, auth)]
     for scheme, data in credentials:
         if scheme in SASL_SCHEMES:
             check_login(scheme, data)
-    return _Target(hosts, credentials, acl, context if tls is None else _context_of(tls, context))
+    return _Target(hosts, credentials, acl, context if tls is None else _context_of(tls, context), renewable)
 
 
-def _context_of(tls: object, from_files: SSLContext | None) -> SSLContext | None:
+def _context_of(tls: object, from_files: Tls | None) -> Tls | None:
     """Return the context for the argument `tls`. `from_files`: the context of the variables or the profile, if any."""
     import ssl  # noqa: PLC0415  (programs without TLS start faster)
 
-    if isinstance(tls, ssl.SSLContext):
+    if isinstance(tls, ssl.SSLContext | Renewable):
         return tls
     if not isinstance(tls, bool):
         raise wrong_type("tls", tls, "True or an SSLContext, such as ssl.create_default_context(cafile=…)")
     return (from_files or ssl.create_default_context()) if tls else None
-
-
-def _credentials_of(identity: object) -> tuple[str, bytes]:
-    match identity:
-        case (str(scheme), str(text)):
-            return scheme, text.encode()
-        case (str(scheme), bytes(data)):
-            return scheme, data
-    raise wrong_type("each item of auth", identity, 'a pair such as ("digest", "user:password")')
 
 
 def _check_options(options: SessionOptions) -> None:

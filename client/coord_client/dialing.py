@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import anyio
 
+from coord_client.renewal import Renewable, Tls, renewed
 from coord_protocol.address import Address
-
-if TYPE_CHECKING:
-    from ssl import SSLContext
 
 
 class ByteStream(Protocol):
@@ -48,12 +46,13 @@ async def close_now(stream: ByteStream) -> None:
         await stream.aclose()
 
 
-async def start_tls(stream: ByteStream, context: SSLContext, host: str) -> ByteStream:
+async def start_tls(stream: ByteStream, tls: Tls, host: str) -> ByteStream:
     """Carry out the TLS handshake on a stream of `dial_tcp`. The server's certificate must be valid for `host`."""
     from anyio.abc import SocketStream  # noqa: PLC0415  (few programs need it)
     from anyio.streams.tls import TLSStream  # noqa: PLC0415  (it loads `ssl`)
 
     assert isinstance(stream, SocketStream), "`connect` refuses TLS with a custom `dial`"
+    context = await renewed(tls) if isinstance(tls, Renewable) else tls
     # With `standard_compatible`, closing would wait for the server's closing message. That message protects against
     # truncated data, which the length of each frame reveals anyway.
     return await TLSStream.wrap(stream, hostname=host, ssl_context=context, standard_compatible=False)

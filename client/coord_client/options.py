@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from coord_client.dialing import Dial, dial_tcp
+from coord_client.renewal import Renewable, Tls
 from coord_protocol.frames import MAX_FRAME_BYTES
-
-if TYPE_CHECKING:
-    from ssl import SSLContext
 
 DEFAULT_SESSION_TIMEOUT: Final = 10.0  # seconds
 DEFAULT_DRIFT: Final = 0.05  # real clocks differ far less
@@ -43,4 +42,7 @@ class SessionOptions:
     dial: Dial = dial_tcp
     """Function that opens a connection. `connect` refuses a custom function together with `tls`."""
 
-    tls: SSLContext | None = None
+    tls: Tls | None = None
+
+    renewable_auth: Renewable[Iterable[tuple[str, str | bytes]]] | None = None
+    """Source of renewed credentials, which is read before each connection."""

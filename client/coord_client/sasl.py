@@ -18,6 +18,7 @@ from typing import Any, Final, TypeVar
 
 import anyio
 
+from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import AuthFailed, LocalProtocolError
 from coord_protocol.names import POLL, in_daemon_thread
 
@@ -40,6 +41,16 @@ time. That step asks name servers and the KDC. The next attempt continues with i
 
 class NoTicket(Exception):
     """Kerberos has no ticket for the server. This can change, because a KDC may return, and `kinit` may run."""
+
+
+def credentials_of(identity: object) -> tuple[str, bytes]:
+    """Return the scheme and the encoded credentials of an item of `auth`. Raises `LocalProtocolError`."""
+    match identity:
+        case (str(scheme), str(text)):
+            return scheme, text.encode()
+        case (str(scheme), bytes(data)):
+            return scheme, data
+    raise wrong_type("each item of auth", identity, 'a pair such as ("digest", "user:password")')
 
 
 def check_login(scheme: str, data: bytes) -> None:

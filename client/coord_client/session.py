@@ -52,7 +52,8 @@ from coord_client.host_provider import HostProvider
 from coord_client.lifetime import SessionLifetime
 from coord_client.logs import log
 from coord_client.options import SessionOptions
-from coord_client.sasl import SASL_SCHEMES, NoTicket, log_in
+from coord_client.renewal import renewed
+from coord_client.sasl import SASL_SCHEMES, NoTicket, credentials_of, log_in
 from coord_client.session_state import SessionState, StateBroadcast
 from coord_client.signals import event_class, loop_getter
 from coord_client.suspects import Suspects
@@ -441,6 +442,12 @@ class Session:
 
     async def _log_in(self, transport: Transport) -> None:
         """Carry out the SASL logins on a connection that callers cannot use yet."""
+        if self.options.renewable_auth is not None:
+            # A new SASL password replaces the old one. A new password of the scheme digest is another identity, and the
+            # session still needs the old identity for the znodes that it has created.
+            kept = [each for each in self.credentials if each[0] not in SASL_SCHEMES]
+            latest = map(credentials_of, await renewed(self.options.renewable_auth))
+            self.credentials = [*kept, *(each for each in latest if each not in kept)]
         try:
             for scheme, data in self.credentials:
                 if scheme in SASL_SCHEMES:

@@ -309,6 +309,23 @@ class OperatorSocketAddress:
 
 
 @dataclass(frozen=True, kw_only=True)
+class CertificateStatus:
+    """The period in which all certificates of one PEM file are valid."""
+
+    setting: str
+    """Setting that names the file, such as `tls.cert` or `peer_tls.ca`."""
+
+    subject: str
+    """Subject of the certificate that expires first. It may be an intermediate CA in the file of a server."""
+
+    not_before_s: int
+    """Start of the period, in seconds since 1970."""
+
+    not_after_s: int
+    """End of the period, in seconds since 1970."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class ServerStatus:
     """Status of a server and its cluster."""
 
@@ -396,6 +413,9 @@ class ServerStatus:
 
     readers: tuple[ReaderStatus, ...] = ()
     """All configured readers, by number."""
+
+    certificates: tuple[CertificateStatus, ...] = ()
+    """The certificates that the server uses for new connections, with one item for each file."""
 
     is_filtered: bool = False
     """Whether ACLs hide events, paths in events, or subtrees from the client. Operators see everything."""

@@ -17,7 +17,7 @@ AdminServer, this server is off by default, because port 8080 is often used by o
 import base64
 import logging
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple, NoReturn
 
 import h11
@@ -68,8 +68,8 @@ class _Answer(NamedTuple):
 class HttpServer:
     """Answers the requests at the `admin` address, in tasks beside the server's main loop."""
 
-    def __init__(self, source: StatisticsSource, super_digest: str) -> None:
-        """`super_digest` is the digest of the superuser's password. If it is "", only `OPEN_PATHS` are served."""
+    def __init__(self, source: StatisticsSource, super_digest: Callable[[], str]) -> None:
+        """`super_digest` returns the digest of the superuser's password. Without one, only `OPEN_PATHS` are served."""
         self._source = source
         self._super_digest = super_digest
         self._commands = Commands(source)
@@ -146,7 +146,9 @@ class HttpServer:
         path = request.target.partition(b"?")[0].decode("ascii").rstrip("/")
         if path not in OPEN_PATHS and not self._is_operator(request):
             if b"authorization" in dict(request.headers):
-                reason = "wrong name or password for the superuser" if self._super_digest else "no super digest is set"
+                reason = (
+                    "wrong name or password for the superuser" if self._super_digest() else "no super digest is set"
+                )
                 log.warning("login failed for the client at %s (HTTP): %s", host, reason)
             return _text(401, _ONLY_OPERATORS, ("WWW-Authenticate", 'Basic realm="coord"'))
         await self._source.refresh("mntr" if path == "/metrics" else word_of(path.removeprefix(f"{_ROOT}/")))
@@ -155,7 +157,7 @@ class HttpServer:
 
     def _is_operator(self, request: h11.Request) -> bool:
         credentials = _credentials_of(dict(request.headers).get(b"authorization", b""))
-        return is_digest_of(self._super_digest, credentials)
+        return is_digest_of(self._super_digest(), credentials)
 
     def _answer(self, method: bytes, path: str) -> _Answer:
         if method not in {b"GET", b"HEAD"}:

@@ -66,7 +66,8 @@ _SUMMARIES: Final = {
 
 def exposition(stats: Statistics) -> bytes:
     """Return all metrics. Unlike `mntr`, they are also available without a leader."""
-    return "".join([*_zookeeper(stats), *_own(stats), *_peers(stats), *_readers(stats), *_process(stats)]).encode()
+    parts = _zookeeper, _own, _certificates, _peers, _readers, _process
+    return "".join(family for part in parts for family in part(stats)).encode()
 
 
 def _zookeeper(stats: Statistics) -> Iterator[str]:
@@ -114,6 +115,16 @@ def _own(stats: Statistics) -> Iterator[str]:
     )
     yield _gauge("coord_audit_failing", "1 if the audit log cannot be written.", int(stats.health.is_audit_failing))
     yield _counter("coord_audit_lost_total", "Records that the audit log has dropped.", stats.totals.lost_audit_records)
+
+
+def _certificates(stats: Statistics) -> Iterator[str]:
+    files = {f'{{setting="{each.setting}"}}': each for each in stats.status.certificates}
+    ends = {label: each.not_after_s for label, each in files.items()}
+    starts = {label: each.not_before_s for label, each in files.items()}
+    text = "Time at which the first certificate of a file expires, in seconds since 1970."
+    yield _family("coord_certificate_expiry_timestamp_seconds", "gauge", text, ends)
+    text = "Time from which all certificates of a file are valid, in seconds since 1970."
+    yield _family("coord_certificate_start_timestamp_seconds", "gauge", text, starts)
 
 
 def _peers(stats: Statistics) -> Iterator[str]:

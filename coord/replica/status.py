@@ -83,6 +83,7 @@ class StatusCollector:
             requests=RequestCounts(received=received, sent=sent, outstanding=len(core.command_queue.receivers)),
             latency=core.write_latency.statistics(),
             disk=core.log_writes.statistics(),
+            certificates=core.config.certificates(),
             version=__version__,
             feature_level=FeatureLevelStatus(
                 in_force=levels.in_force,

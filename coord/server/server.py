@@ -13,11 +13,11 @@ import contextlib
 import logging
 import math
 import random
-import secrets
 import time
-from collections.abc import AsyncIterable, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterable, Awaitable, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from secrets import token_bytes
 from typing import TYPE_CHECKING
 
 import trio
@@ -50,14 +50,12 @@ from coord.server.network.clients import SingleProcess
 from coord.server.network.doorkeeper import Doorkeeper
 from coord.server.network.hub import SocketHub
 from coord.server.network.listeners import Listeners, SparingListener, address_of, listen, with_members
-from coord.server.security.certificates import Certificates, Reloadable, load_certificates
 from coord.server.security.kerberos import check_keytab, kerberos_logins
-from coord.server.security.peer_credentials import credentials_of, warn_if_open
-from coord.server.security.users import read_users
+from coord.server.security.peer_credentials import warn_if_open
+from coord.server.security.secrets import Secrets
 from coord.storage.disk import Disk
 from coord.storage.files import Files, RealFiles
 from coord.storage.store import Store
-from coord.transport.credentials import Credentials
 from coord.transport.handshake import HandshakeState
 from coord.transport.links import Links
 from coord.tree.leases import EndedLease
@@ -101,17 +99,15 @@ async def serve(
     """Run one member until the function `until` returns.
 
     The member's data is in `files`, by default in the directory `settings.data`. For each SIGHUP that `hangups` yields,
-    the server reads its certificates and peer secrets again. If a port in the settings is 0, the kernel chooses a port.
+    the server reads its certificates and secrets again. If a port in the settings is 0, the kernel chooses a port.
 
     If the replica raises `RestartNeeded`, the member starts again from its files, with the same listening sockets.
 
     Raises `ConfigError`, `StorageError`, `CannotListen`, and the errors of the main loop.
     """
     member = MemberId(settings.id)
-    users = read_users(settings.sasl_users, settings.sasl_passwords)
     check_keytab(settings.kerberos)
-    certificates = None if settings.tls.cert is None else load_certificates(settings.tls)
-    credentials = credentials_of(settings)
+    secrets = Secrets(settings)
     with contextlib.ExitStack() as resources:
         listeners = await listen(settings, resources)
         ports = [port for port in (listeners.clients, listeners.tls_clients) if port is not None]
@@ -134,7 +130,7 @@ async def serve(
                         settings = replace(settings, peer=peer)
                         listeners = await with_members(listeners, peer, resources)
                     on_error.pop_all()
-            server = _Server(settings, listeners, store, users, certificates, credentials, directory, audit)
+            server = _Server(settings, listeners, store, secrets, directory, audit)
             try:
                 await server.run(until, hangups, doorkeeper)
                 is_over = True
@@ -155,17 +151,14 @@ class _Server:
         settings: Settings,
         listeners: Listeners,
         store: Store,
-        users: Mapping[str, str],
-        certificates: Certificates | None,
-        credentials: Reloadable[Credentials],
+        secrets: Secrets,
         directory: Path | None,
         audit: AuditLog | None,
     ) -> None:
         """`directory` is the data directory, or None if the server's files are in memory."""
         self._settings = settings
         self._listeners = listeners
-        self._certificates = certificates
-        self._credentials = credentials
+        self._secrets = secrets
         self._store = store
         self._audit = audit
         self._failed = trio.Event()
@@ -174,24 +167,22 @@ class _Server:
         clock = MonotonicClock()
         operators = None if listeners.operators is None else listeners.operators.address
         self._stored_starts = StoredStarts(store.stored.batches)
-        config = settings.replica_config(store.incarnation, store.directory_id, users, operators)
+        config = secrets.add_to(settings.replica_config(store.incarnation, store.directory_id, operators))
         kerberos = kerberos_logins(settings.kerberos, lambda result: self._hub.post(result))  # noqa: PLW0108 - set below
         self._parts = build_server(
             replace(config, link_problem=lambda member: self._links.problem_with(member)),  # noqa: PLW0108 - set below
             store.stored,
             store.incarnation,
             clock.now(),
-            Surroundings(
-                random.random, secrets.token_bytes, time.perf_counter, self._on_event, self._on_ended, kerberos
-            ),
+            Surroundings(random.random, token_bytes, time.perf_counter, self._on_event, self._on_ended, kerberos),
             store.read_state(),
             readers=ReaderHooks(self._publish, self._add_readers_to_status) if settings.readers else None,
         )
         self._replica = self._parts.replica
-        self._readers: Supervisor | None = _supervisor_of(settings, self._parts, certificates, self._answer_word)
+        self._readers: Supervisor | None = _supervisor_of(settings, self._parts, secrets, self._answer_word)
         readers = self._readers
         process = SingleProcess(self._answer_word) if readers is None else readers.main_process
-        self._hub = SocketHub(settings.limits, process, certificates)
+        self._hub = SocketHub(settings.limits, process, secrets.certificates)
         totals = None if readers is None else readers.totals
         self._monitor = Monitor(settings, directory, self._parts, self._hub, audit, totals)
         self._words = FourLetterWords(self._monitor, settings.answered_words)
@@ -201,7 +192,7 @@ class _Server:
             self._handshake_state,
             self._hub.peers,
             join,
-            lambda: credentials.value,
+            lambda: secrets.credentials.value,
             lambda: self._hub.post(DataLost()),
             {MemberId(member): str(address) for member, address in settings.members.items()},
         )
@@ -236,12 +227,10 @@ class _Server:
                 nursery.start_soon(self._reload_on, hangups)
             if self._parts.auditor is not None:
                 nursery.start_soon(self._audit_undecided, self._parts.auditor)
-            if self._certificates is not None:
-                nursery.start_soon(self._certificates.watch_files)
+            nursery.start_soon(self._secrets.watch)
             if listeners.members is not None:
                 log.info("listens for members on %s", address_of(listeners.members))
-                warn_if_open(address_of(listeners.members), self._credentials.value)
-                nursery.start_soon(self._credentials.watch_files)
+                warn_if_open(address_of(listeners.members), self._secrets.credentials.value)
                 nursery.start_soon(self._links.run, SparingListener(listeners.members))
             if listeners.http:
                 from coord.admin.http import HttpServer  # noqa: PLC0415 - takes 0.3 MB
@@ -280,12 +269,10 @@ class _Server:
 
     async def _reload_on(self, hangups: AsyncIterable[int]) -> None:
         async for _ in hangups:
-            log.info("SIGHUP: reloading certificates and peer secrets; other settings need a restart")
-            self._credentials.reload()
-            if self._certificates is not None:
-                self._certificates.reload()
+            log.info("SIGHUP: reloading certificates and secrets; other settings need a restart")
+            self._secrets.reload()
             if self._readers is not None:
-                self._readers.main_process.reload_certificates()
+                self._readers.main_process.reload_secrets()
 
     async def _audit_undecided(self, auditor: Auditor) -> None:
         """Write audit records for the requests whose outcome is still unknown after `AUDIT_TIMEOUT`, or at the stop."""
@@ -368,14 +355,14 @@ class _Server:
 
 
 def _supervisor_of(
-    settings: Settings, parts: MainProcessParts, certificates: Certificates | None, answer: Callable[[bytes], bytes]
+    settings: Settings, parts: MainProcessParts, secrets: Secrets, answer: Callable[[bytes], bytes]
 ) -> "Supervisor | None":
     """Return the supervisor of the server's readers; None for a server without readers."""
     if parts.feed is None:
         return None
     from coord.server.readers.supervisor import Supervisor  # noqa: PLC0415 - other servers save the memory of this code
 
-    return Supervisor(settings, parts.replica, parts.feed, certificates, answer)
+    return Supervisor(settings, parts.replica, parts.feed, secrets, answer)
 
 
 def _log_damage(store: Store) -> None:

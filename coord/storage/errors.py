@@ -45,8 +45,8 @@ class DirectoryNotEmpty(StorageError):
 
     def __init__(self, directory: str) -> None:
         super().__init__(
-            f"{directory} is not empty, and nothing in it is overwritten: name a new directory. Remove this directory"
-            " only if an interrupted run of the same command has created it"
+            f"{directory} is not empty, and nothing in it is overwritten: name a new directory. Empty this directory"
+            " only if an interrupted run of the same command has filled it"
         )
 
 

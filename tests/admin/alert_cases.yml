@@ -177,3 +177,22 @@ tests:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 15m
         exp_samples: [{labels: '{alertname="CoordReaderRestarts", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_certificate_expiry_timestamp_seconds{instance="bad"}', values: 1200000x20}
+      - {series: 'coord_certificate_expiry_timestamp_seconds{instance="good"}', values: 1220000x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordCertificateExpiresSoon", instance="bad"}', value: 1}]
+
+  - interval: 1m
+    input_series:
+      - {series: 'coord_certificate_expiry_timestamp_seconds{instance="bad", setting="tls.ca"}', values: 600x20}
+      - {series: 'coord_certificate_start_timestamp_seconds{instance="bad", setting="tls.cert"}', values: 1200x20}
+      - {series: 'coord_certificate_start_timestamp_seconds{instance="good", setting="tls.cert"}', values: 600x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="CoordCertificateInvalid", instance="bad"}', value: 2}]

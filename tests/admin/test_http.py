@@ -29,7 +29,7 @@ async def serving(super_digest: str = SUPER_DIGEST) -> AsyncIterator[int]:
     """Run an HTTP server and yield its port."""
     async with trio.open_nursery() as nursery:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-        nursery.start_soon(HttpServer(FixedSource(), super_digest).run, listener)
+        nursery.start_soon(HttpServer(FixedSource(), lambda: super_digest).run, listener)
         yield listener.socket.getsockname()[1]
         nursery.cancel_scope.cancel()
 

@@ -20,6 +20,7 @@ from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.requests import DeleteRequest, OpCode
+from coord_protocol.status import CertificateStatus
 from tests import statuses
 from tests.admin.example import LEADER
 from tests.admin.test_http import get
@@ -103,8 +104,10 @@ def promtool(*arguments: str | Path, text: str = "") -> tuple[int, str]:
     return made.returncode, made.stdout + made.stderr
 
 
-def with_reader() -> str:
-    return exposition(replace(LEADER, status=replace(LEADER.status, readers=(statuses.READER,)))).decode()
+def with_reader_and_tls() -> str:
+    certificate = CertificateStatus(setting="tls.cert", subject="CN=a", not_before_s=1, not_after_s=2)
+    status = replace(LEADER.status, readers=(statuses.READER,), certificates=(certificate,))
+    return exposition(replace(LEADER, status=status)).decode()
 
 
 def queries_of_dashboard() -> list[str]:
@@ -161,16 +164,16 @@ def test_server_whose_disk_hangs_is_not_ready() -> None:
 
 def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
     queries = " ".join([*re.findall(r"expr: (.*)", ALERTS.read_text()), *queries_of_dashboard()])
-    without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\bon \(.*?\)|\band\b|\w+\(", " ", queries)
+    without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\bon \(.*?\)|\b(and|or)\b|\w+\(", " ", queries)
     used = set(re.findall(r"[a-z]\w+", without_syntax)) | OF_ZOOKEEPERS_ALERTS
-    exported = {name.partition("{")[0] for name in samples(seen.healthy + with_reader())}
+    exported = {name.partition("{")[0] for name in samples(seen.healthy + with_reader_and_tls())}
 
     assert used - exported == {"up"}  # from Prometheus itself
 
 
 @pytest.mark.needs("prometheus")
 def test_promtool_objects_only_to_the_names_of_zookeeper(seen: Seen) -> None:
-    for text in seen.healthy, seen.alone, with_reader():
+    for text in seen.healthy, seen.alone, with_reader_and_tls():
         _, output = promtool("check", "metrics", text=text)
 
         assert output

@@ -100,7 +100,7 @@ def test_certificate_for_clients_is_checked(tmp_path: Path, days: int, verdict: 
 
     *_, found = configuration(tmp_path, f"[tls]\ncert = '{papers.cert}'\nkey = '{papers.key}'")
 
-    assert (found.check, found.verdict) == ("tls", verdict)
+    assert (found.check, found.verdict) == ("tls.cert", verdict)
     assert words in found.message
 
 
@@ -108,12 +108,13 @@ def test_certificate_for_members_is_checked(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     papers = authority.issue("127.0.0.1", days=-1)
 
-    *_, found = configuration(
+    *_, found, of_ca = configuration(
         tmp_path, f"[peer_tls]\nca = '{authority.pem}'\ncert = '{papers.cert}'\nkey = '{papers.key}'"
     )
 
-    assert (found.check, found.verdict) == ("peer_tls", Verdict.BAD)
-    assert "other members refuse it" in found.message
+    assert (found.check, found.verdict) == ("peer_tls.cert", Verdict.BAD)
+    assert (of_ca.check, of_ca.verdict) == ("peer_tls.ca", Verdict.OK)
+    assert "has expired" in found.message
 
 
 @pytest.mark.needs("openssl")
@@ -129,13 +130,13 @@ def test_certificate_for_members_must_work_in_both_directions(
     tmp_path: Path, usage: str, is_trusted: bool, verdict: Verdict, words: str
 ) -> None:
     cert, key = tmp_path / "cert", tmp_path / "key"
-    request = f"openssl req -x509 -newkey ed25519 -nodes -subj /CN=member -addext extendedKeyUsage={usage}"
+    request = f"openssl req -x509 -days 30 -newkey ed25519 -nodes -subj /CN=member -addext extendedKeyUsage={usage}"
     subprocess.run([*request.split(), "-out", cert, "-keyout", key], check=True)
     ca = cert if is_trusted else Authority(tmp_path).pem
 
     *_, found = configuration(tmp_path, f"[peer_tls]\nca = '{ca}'\ncert = '{cert}'\nkey = '{key}'")
 
-    assert (found.check, found.verdict) == ("peer_tls", verdict)
+    assert (found.check.partition(".")[0], found.verdict) == ("peer_tls", verdict)
     assert words in found.message
 
 

@@ -60,7 +60,7 @@ def test_each_readable_file_with_a_secret_is_named(
 
 @pytest.mark.e2e
 @pytest.mark.ci
-def test_passwords_are_read_only_at_the_start(tmp_path: Path) -> None:
+def test_new_passwords_need_no_restart(tmp_path: Path) -> None:
     def write(password: str) -> None:
         (tmp_path / "super").write_text(digest_of(f"super:{password}".encode()))
         (tmp_path / "users").write_text(json.dumps({"bob": password}))
@@ -68,13 +68,14 @@ def test_passwords_are_read_only_at_the_start(tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
     files = f"--data={tmp_path}/data", f"--super-digest-file={tmp_path}/super", f"--sasl-users={tmp_path}/users"
     write("old")
-    with serving([sys.executable, "-m", "coord", "serve", f"--client={address}", *files], address, tmp_path) as server:
+    command = [sys.executable, "-m", "coord", "serve", f"--client={address}", "--readers=1", *files]
+    with serving(command, address, tmp_path) as server:
         write("new")
         server.send_signal(signal.SIGHUP)
-        until(lambda: "other settings need a restart" in (tmp_path / "log").read_text())
+        until(lambda: (tmp_path / "log").read_text().count("in use for new connections") >= 4)  # in both processes
 
-        bob = KazooClient(address, sasl_options={"mechanism": "DIGEST-MD5", "username": "bob", "password": "old"})
-        admin = KazooClient(address, auth_data=[("digest", "super:old")])
+        bob = KazooClient(address, sasl_options={"mechanism": "DIGEST-MD5", "username": "bob", "password": "new"})
+        admin = KazooClient(address, auth_data=[("digest", "super:new")])
         try:
             for client in bob, admin:
                 client.start(timeout=TEST_TIMEOUT)

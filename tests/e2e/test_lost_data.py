@@ -214,7 +214,8 @@ async def test_two_members_of_three_elect_a_leader_after_chown(tmp_path: Path) -
         for member in cluster.members:
             await cluster.kill(member)
 
-        await trio.run_process(["sh", "-ec", "chown -R $(id -u) member-?; chmod -R g+rwX member-?"], cwd=tmp_path)
+        for path in tmp_path.rglob("*"):
+            shutil.chown(path, path.stat().st_uid, path.stat().st_gid)
         await cluster.start_soon(1)
         await cluster.start_soon(2)
 

@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Any, TypeVar
 
 from coord.assembly import MainProcessParts, NewBackend, ReaderHooks, build_server
-from coord.config import MAX_WAITING_BYTES, ReplicaConfig
+from coord.config import ReplicaConfig
 from coord.frontend.connection import Connection
 from coord.frontend.events import RequestFailed
 from coord.frontend.inputs import Closed, ConnectionId, Drained, NewKerberosExchange, Opened, Received, Replies
@@ -24,7 +24,6 @@ from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
 from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
-from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
 from coord_protocol.jute import Record
@@ -150,12 +149,11 @@ class World:
         lease_reads: bool = False,
         reconfig: bool = True,
         publishing: Container[int] = (),
+        sasl_users: Mapping[str, str] = MappingProxyType({}),
         levels: Mapping[int, int] = MappingProxyType({}),
         stopwatch: Callable[[], float] = lambda: 0.0,
         max_watch_bytes: int = MAX_WATCH_BYTES,
         watch_history_bytes: int = WATCH_HISTORY_BYTES,
-        max_waiting_bytes: int = MAX_WAITING_BYTES,
-        max_state_bytes: int = MAX_STATE_BYTES,
         mounts: Mapping[str, NewBackend] = MappingProxyType({}),
         kerberos: NewKerberosExchange | None = None,
         **settings: Any,
@@ -202,9 +200,8 @@ class World:
             max_outstanding_bytes=max_outstanding_bytes,
             max_watch_bytes=max_watch_bytes,
             watch_history_bytes=watch_history_bytes,
-            max_waiting_bytes=max_waiting_bytes,
-            max_state_bytes=max_state_bytes,
-            super_digest=super_digest,
+            super_digest=lambda: super_digest,
+            sasl_users=lambda: sasl_users,
             member_change_timeout=MEMBER_CHANGE_TIMEOUT,
             reconfig=reconfig,
             snapshot_log_bytes=snapshot_log_bytes,

@@ -62,7 +62,7 @@ def test_file_sets_all_keys(tmp_path: Path) -> None:
     assert settings.tls == TlsSettings(
         Address("0.0.0.0", 2182), Path("clients.pem"), Path("server.pem"), Path("server.key")
     )
-    replica = settings.replica_config(incarnation=3, directory_id=77, sasl_users={})
+    replica = settings.replica_config(incarnation=3, directory_id=77)
     assert (replica.client_address, replica.publishes_client_address) == ("db2.example:2181", True)
     assert replica.peer_address == "db2.example:2281"
     assert replica.raft.infos == (
@@ -185,7 +185,7 @@ def test_missing_configuration_file_is_refused() -> None:
 
 def test_joining_member_has_no_initial_configuration(tmp_path: Path) -> None:
     settings = load(tmp_path, "id = 4\npeer = 'db4.example:2281'\njoin = 'db1.example:2281'")
-    replica = settings.replica_config(incarnation=1, directory_id=77, sasl_users={})
+    replica = settings.replica_config(incarnation=1, directory_id=77)
     assert settings.join == Address("db1.example", 2281)
     assert replica.raft.first == NO_MEMBERS
     assert replica.peer_address == "db4.example:2281"

@@ -12,7 +12,7 @@ from coord.backup.archive import Archive
 from coord.platform import files as platform_files
 from coord.raft.ready import Persist
 from coord.raft.types import HardState, Integrity, MemberId, Term
-from coord.storage.bootstrap import require_empty
+from coord.storage.bootstrap import RESERVED_NAME, reserve_directory
 from coord.storage.files import RealFiles
 from coord.storage.store import Store
 
@@ -31,7 +31,7 @@ def integrity_of(data: Path) -> Integrity:
 
 def shell(script: str, directory: Path) -> None:
     time.sleep(CLOCK_STEP)
-    subprocess.run(["sh", "-ec", script], cwd=directory, check=True)
+    subprocess.run(["sh", "-ec", script], cwd=directory, env={"PATH": os.defpath}, check=True)
 
 
 @pytest.mark.parametrize("has_birth_times", [True, False])
@@ -88,7 +88,8 @@ def test_new_volume_counts_as_empty(tmp_path: Path) -> None:
         (tmp_path / name).mkdir(mode=0)
 
     with closing(RealFiles(str(tmp_path))) as files:
-        require_empty(files)
+        reserve_directory(files)
+        files.remove(RESERVED_NAME)
     Archive(str(tmp_path)).close()
 
     assert integrity_of(tmp_path) is Integrity.INTACT

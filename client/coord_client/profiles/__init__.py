@@ -3,7 +3,6 @@
     settings   chooses between the caller's arguments, the variables and the profile
     file       reads `~/.config/coord.toml`
     values     parses the text of each option
-    tls        builds a TLS context from files
 
 coord/CLI.md describes the variables, the file and the rules for users.
 """

@@ -9,12 +9,13 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from coord_client.host_provider import parse_hosts
 from coord_client.profiles.file import read_profile
-from coord_client.profiles.tls import client_context
 from coord_client.profiles.values import FILE_KEYS, KEYS, LIST_KEYS, parse_option
+from coord_client.renewal import Renewable, tls_files
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 
@@ -33,10 +34,12 @@ class Settings:
     servers: str
     auth: tuple[tuple[str, str], ...] = field(repr=False)
     default_acl: tuple[ACL, ...]
-    tls: SSLContext | None
+    tls: Renewable[SSLContext] | None
     """Context for the chosen TLS files; None without such files."""
     environment: Mapping[str, str]
     """Environment variables that direct a child process to the same cluster. They contain no password."""
+    renewable_auth: Renewable[tuple[tuple[str, str], ...]] | None = None
+    """The current version of `auth` if it comes from a profile; otherwise None."""
 
 
 def choose_settings(
@@ -75,13 +78,25 @@ def choose_settings(
     }
     # A child process gets our servers, so it must not inherit credentials that are meant for other servers.
     withheld = [_variable(name) for name in stray]
+    files = values.get("tls_ca"), values.get("tls_cert"), values.get("tls_key")
+    has_auth_of_profile = values.get("auth") and "auth" not in given
+    read_auth = partial(_read_auth, given.get("profile"), profile.get("servers"))
     return Settings(
         values["servers"],
         values.get("auth", ()),
         values.get("default_acl") or OPEN_ACL_UNSAFE,
-        client_context(values.get("tls_ca"), values.get("tls_cert"), values.get("tls_key"), spell=spell),
+        tls_files(*files, spell=spell, warn=warn) if any(files) else None,
         dict.fromkeys(ignored, "") | passed_on | dict.fromkeys(withheld, ""),
+        Renewable("the profile's credentials", read_auth, warn=warn) if has_auth_of_profile else None,
     )
+
+
+def _read_auth(name: str | None, servers: str | None) -> tuple[tuple[str, str], ...]:
+    """Return the current credentials of a profile that had `servers`. Raises `LocalProtocolError`."""
+    profile = read_profile(name, lambda warning: None)  # `choose_settings` has shown the warnings
+    if not profile.get("auth") or profile.get("servers") != servers:
+        raise LocalProtocolError("the profile now has other servers, or no credentials; restart this program to use it")
+    return tuple(profile["auth"])
 
 
 def _read_variable(name: str) -> Any:

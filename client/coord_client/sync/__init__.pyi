@@ -101,6 +101,7 @@ from coord_client.host_provider import HostProvider
 from coord_client.reads import Answer, ReadConsistency
 from coord_client.recipes.codec import Codec
 from coord_client.recipes.queueing import Layout
+from coord_client.renewal import Renewable
 from coord_client.signals import T
 from coord_client.sync.portal import ScopeEnded
 from coord_client.sync.recipes import Election, Held, Lock, Replicated
@@ -211,13 +212,13 @@ def connect(
     profile: str | None = None,
     session_timeout: float = ...,
     name: str | None = None,
-    auth: Iterable[tuple[str, str | bytes]] = (),
+    auth: Iterable[tuple[str, str | bytes]] | Renewable[Iterable[tuple[str, str | bytes]]] = (),
     default_acl: Iterable[ACL] | None = None,
     connect_timeout: float | None = None,
     look_up_timeout: float | None = None,
     retry_timeout: float | None = None,
     drift: float = ...,
-    tls: SSLContext | bool | None = None,
+    tls: SSLContext | Renewable[SSLContext] | bool | None = None,
     read_only: bool = False,
     max_request_bytes: int = ...,
     dial: Dial = ...,

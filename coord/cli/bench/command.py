@@ -90,7 +90,8 @@ def bench(
         raise click.UsageError("bench does not log in with SASL: use the scheme digest, or a client certificate")
     scenario = Scenario(mix, sessions, outstanding, size, keys, policy)
     hosts = cluster.addresses
-    access = Access(cluster.tls, [(scheme, text.encode()) for scheme, text in cluster.auth], cluster.chroot)
+    tls = None if cluster.tls is None else cluster.tls.value
+    access = Access(tls, [(scheme, text.encode()) for scheme, text in cluster.auth], cluster.chroot)
     try:
         measured = run_scenario(
             hosts, scenario, warmup=warmup, duration=duration, survives_loss=survives_loss, access=access

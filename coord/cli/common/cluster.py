@@ -34,6 +34,7 @@ from coord_client.operators import as_operator
 from coord_client.policies import crdt_type
 from coord_client.profiles.settings import DEFAULT_SERVERS, OPTIONS, choose_settings
 from coord_client.profiles.values import check_servers, parse_credentials
+from coord_client.renewal import Renewable
 from coord_client.sasl import SASL_SCHEMES
 from coord_protocol.address import Address
 from coord_protocol.errors import AuthFailed, CoordError, LocalProtocolError, NoNode, OperationTimeout
@@ -101,6 +102,9 @@ class ClusterOptions:
     auth: tuple[tuple[str, str], ...] = field(default=(), repr=False)
     """The user's credentials, each as (scheme, credentials)."""
 
+    renewable_auth: Renewable[tuple[tuple[str, str], ...]] | None = field(default=None, kw_only=True)
+    """The current version of `auth` if it comes from a profile; otherwise None."""
+
     timeout: float = DEFAULT_TIMEOUT
     """Timeout in seconds. It applies once to finding a server, and once more to getting the answers."""
 
@@ -109,7 +113,7 @@ class ClusterOptions:
     because other clients decide how long a list is."""
 
     default_acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
-    tls: SSLContext | None = None
+    tls: Renewable[SSLContext] | None = None
     environment: Mapping[str, str] = field(default_factory=dict)
     """Environment variables that direct a `coord` command in a child process to the same cluster. They contain no
     password."""
@@ -136,7 +140,11 @@ class ClusterOptions:
     @property
     def logins(self) -> tuple[tuple[str, str], ...]:
         """The items of `auth` that are SASL logins."""
-        return tuple(each for each in self.auth if each[0] in SASL_SCHEMES)
+        return tuple(each for each in self._current_auth if each[0] in SASL_SCHEMES)
+
+    @property
+    def _current_auth(self) -> tuple[tuple[str, str], ...]:
+        return self.auth if self.renewable_auth is None else self.renewable_auth.value
 
     def at(self, *addresses: Address) -> "ClusterOptions":
         """Return the options for a separate session with one of these servers, without a chroot."""
@@ -151,7 +159,7 @@ class ClusterOptions:
             options.setdefault("look_up_timeout", LOOK_UP_TIMEOUT)
         is_learned = bool(self.named) and not set(self.addresses) <= set(self.named)
         # A SASL login sends no password, and a server may require the login before it reports its cluster id.
-        auth = self.logins if is_learned else self.auth
+        auth = self.logins if is_learned else self.renewable_auth or self.auth
         async with connect(self.servers, auth=auth, tls=self.tls, **options) as client:
             if is_learned:
                 await self._trust_if_same_cluster(client)
@@ -175,7 +183,7 @@ class ClusterOptions:
         members = {member.client for member in status.members.values()}
         client.may_use_operator_socket = not members.isdisjoint(map(str, self.named))
         if status.cluster_id in self.cluster_ids:
-            for scheme, credentials in self.auth:
+            for scheme, credentials in self._current_auth:
                 if scheme not in SASL_SCHEMES:
                     await client.add_auth(scheme, credentials)
         elif self.logins and self.cluster_ids:
@@ -280,6 +288,7 @@ def cluster_of(context: click.Context) -> ClusterOptions:
     return ClusterOptions(
         settings.servers,
         settings.auth,
+        renewable_auth=settings.renewable_auth,
         default_acl=settings.default_acl,
         tls=settings.tls,
         environment=settings.environment,

@@ -135,7 +135,7 @@ def serve(config: Path | None, **flags: Any) -> None:
     becomes a new member of a running cluster, after `coord member add` has announced it.
 
     Each key of the configuration file is also a variable: timing.election is COORD_TIMING_ELECTION. Options override
-    variables, which override the file. SIGHUP reloads certificates and peer secrets.
+    variables, which override the file. SIGHUP reloads certificates and secrets.
     """
     run_server(config, flags, translate_file)
 

@@ -111,7 +111,7 @@ class Authentication:
     def _identities_of_password(self, connection: Connection, credentials: bytes) -> list[Identity]:
         """Return the identities of `USER:PASSWORD`. The scheme `digest` accepts any name and password: it only proves
         that the client knows them."""
-        digest, super_digest = digest_of(credentials), self._config.super_digest
+        digest, super_digest = digest_of(credentials), self._config.super_digest()
         if is_digest_of(super_digest, credentials):
             return [SUPER, ("digest", digest)]
         if super_digest and digest.partition(":")[0] == super_digest.partition(":")[0]:
@@ -134,7 +134,8 @@ class Authentication:
     def _sasl(self, connection: Connection, xid: int, frame: bytes) -> None:
         """Serve one token of a SASL exchange. ZooKeeper's protocol does not name the mechanism: DIGEST-MD5 begins with
         an empty token, and Kerberos with a ticket."""
-        token, login, users = GetSASLRequest.decode(frame, BODY).token or b"", connection.login, self._config.sasl_users
+        token, login = GetSASLRequest.decode(frame, BODY).token or b"", connection.login
+        users = self._config.sasl_users()
         if not users and self._kerberos is None:
             self._report(
                 connection, "sasl", "neither sasl_users nor kerberos.keytab is set; the client stays anonymous"
@@ -153,7 +154,7 @@ class Authentication:
     def _check_password(self, connection: Connection, xid: int, token: bytes) -> None:
         nonce, connection.login.nonce = connection.login.nonce, ""
         try:
-            user, proof = digest_md5.check(token, nonce, self._config.sasl_users)
+            user, proof = digest_md5.check(token, nonce, self._config.sasl_users())
         except digest_md5.InvalidProof as error:
             self._refuse_sasl(connection, xid, "DIGEST-MD5", str(error))
         else:

@@ -123,3 +123,17 @@ groups:
         annotations:
           summary: "Reader {{ $labels.reader }} of {{ $labels.instance }} keeps restarting"
           description: The log names the reason. Check memory and processor time, or set fewer readers.
+
+      - alert: CoordCertificateExpiresSoon
+        expr: coord_certificate_expiry_timestamp_seconds - time() < 14 * 86400 >= 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate in {{ $labels.setting }} of {{ $labels.instance }} expires within 14 days"
+          description: Renew it; coord doctor names it. The server reloads the file without a restart.
+
+      - alert: CoordCertificateInvalid
+        expr: coord_certificate_expiry_timestamp_seconds < time() or coord_certificate_start_timestamp_seconds > time()
+        labels: {severity: critical}
+        annotations:
+          summary: "A certificate in {{ $labels.setting }} of {{ $labels.instance }} has expired, or is not valid yet"
+          description: New connections fail, so restart no member. Renew the certificate, or correct the clock.

@@ -14,7 +14,7 @@ from typing import Any
 import cattrs
 from cattrs.errors import ForbiddenExtraKeysError
 
-from coord.server.configuration.settings import ConfigError, Settings, check
+from coord.server.configuration.settings import ConfigError, Settings, check, read_super_digest
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
 
@@ -84,13 +84,7 @@ def _read_digest(path: Path, other: str) -> str:
             f"super_digest_file = {str(path)!r}: the digest is also given as super_digest or COORD_SUPER_DIGEST: remove"
             " one of them"
         )
-    try:
-        digest = path.read_text(encoding="utf-8", errors="replace").strip()
-    except OSError as error:
-        raise ConfigError(f"super_digest_file = {str(path)!r}: {error.strerror}; give a readable file") from error
-    if not digest:
-        raise ConfigError(f"super_digest_file = {str(path)!r}: the file is empty; write NAME:BASE64 to it")
-    return digest
+    return read_super_digest(path)
 
 
 EXPECTED_VALUES = {

@@ -313,13 +313,12 @@ class Settings:
         self,
         incarnation: int,
         directory_id: int,
-        sasl_users: Mapping[str, str],
         operator_socket: OperatorSocketAddress | None = None,
     ) -> ReplicaConfig:
         """Return the part of the settings that the replica needs.
 
         `incarnation` identifies this start of the member, and `directory_id` identifies its data directory.
-        `sasl_users` has the passwords by user name.
+        The caller adds the passwords and certificates, which can change (`coord.server.security.secrets`).
         """
         return ReplicaConfig(
             raft=RaftConfig(
@@ -346,9 +345,7 @@ class Settings:
             max_watch_bytes=self.limits.max_watch_bytes,
             watch_history_bytes=self.limits.watch_history_bytes,
             max_state_bytes=self.limits.max_state_bytes,
-            super_digest=self.super_digest,
             closed_root=self.closed_root,
-            sasl_users=sasl_users,
             sasl_superusers=frozenset(self.sasl_superusers),
             sasl_allow_failed=self.sasl_allow_failed,
             required_auth=tuple(self.required_auth),
@@ -371,6 +368,20 @@ def _check_published_addresses(settings: Settings) -> None:
             f"member_clients: lists the members {sorted(settings.member_clients)}, but [members] lists"
             f" {sorted(settings.members)}; give an address for each member, or remove the table"
         )
+
+
+def read_super_digest(path: Path) -> str:
+    """Return the digest in `super_digest_file`. Raises `ConfigError`, which never contains the digest."""
+    setting = f"super_digest_file = {str(path)!r}"
+    try:
+        digest = path.read_text(encoding="utf-8", errors="replace").strip()
+    except OSError as error:
+        raise ConfigError(f"{setting}: {error.strerror}; give a readable file") from error
+    if not digest:
+        raise ConfigError(f"{setting}: the file is empty; write NAME:BASE64 to it")
+    if not _is_digest(digest):
+        raise ConfigError(f"{setting}: expected NAME:BASE64, as `coord digest NAME` prints it")
+    return digest
 
 
 def check(settings: Settings) -> None:

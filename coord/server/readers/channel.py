@@ -51,7 +51,7 @@ class Word(Message, frozen=True):
 
 
 class Reload(Message, frozen=True):
-    """Tells the reader to read the certificates again."""
+    """Tells the reader to read the certificates and passwords again."""
 
 
 class End(NamedTuple):

@@ -47,8 +47,8 @@ class MainProcess:
         self.readers: list[RunningReader] = []
         """The readers whose channels are open. A `RunningReader` adds and removes itself."""
 
-    def reload_certificates(self) -> None:
-        """Make all readers read their certificates again."""
+    def reload_secrets(self) -> None:
+        """Make all readers read their certificates and passwords again."""
         for reader in list(self.readers):
             reader.messages.send(Reload().encode())
 

@@ -23,8 +23,8 @@ from coord.server.network.hub import SocketHub
 from coord.server.network.sockets import ClientSocket
 from coord.server.readers.channel import MAX_PACKET_BYTES, Drop, End, FirstRequest, MessageSocket, Passed, Reload, Word
 from coord.server.readers.reporter import Reporter, ToReporter
-from coord.server.security.certificates import Certificates
 from coord.server.security.kerberos import kerberos_logins
+from coord.server.security.secrets import Secrets
 from coord.tree.machine import Machine
 
 log = logging.getLogger("coord.server")
@@ -41,7 +41,7 @@ class MainProcessLost(Exception):
 
 async def serve_clients(
     settings: Settings,
-    certificates: Certificates | None,
+    secrets: Secrets,
     start: Start,
     machine: Machine,
     end: End,
@@ -54,12 +54,12 @@ async def serve_clients(
     kerberos = kerberos_logins(settings.kerberos, lambda result: hub.post(result))  # noqa: PLW0108 - set below
     reporter = Reporter(start, machine, published, kerberos)
     reader, outbox = reporter.reader, reporter.reader.uplink.outbox
-    process = ReaderProcess(settings.limits, certificates, end, reporter.receive)
+    process = ReaderProcess(settings.limits, secrets, end, reporter.receive)
     hub: SocketHub = process.hub
     messages = process.messages
     async with trio.open_nursery() as nursery:
-        if certificates is not None:
-            nursery.start_soon(certificates.watch_files)
+        for each in secrets.for_clients:
+            nursery.start_soon(each.watch_files)
         while True:
             take_clients = not reader.is_congested and messages.output.size <= MAX_UNSENT_BYTES
             inputs = await hub.gather(reader.next_deadline(), take_clients)
@@ -78,16 +78,14 @@ class ReaderProcess:
     Each method, and each method of the hub, may raise `MainProcessLost`.
     """
 
-    def __init__(
-        self, limits: Limits, certificates: Certificates | None, end: End, on_message: Callable[[ToReporter], None]
-    ) -> None:
+    def __init__(self, limits: Limits, secrets: Secrets, end: End, on_message: Callable[[ToReporter], None]) -> None:
         """`on_message` receives the main process's messages that do not concern the sockets."""
-        self._certificates = certificates
+        self._secrets = secrets
         self._packets = end.packets
         self._to_reporter = on_message
         self._unanswered: dict[ConnectionId, Callable[[bytes], None]] = {}
         """For each connection that waits for the answer to a four-letter word, the function that sends the answer."""
-        self.hub = SocketHub(limits, self, certificates)
+        self.hub = SocketHub(limits, self, secrets.certificates)
         self.messages = MessageSocket(end.stream, self.hub.poll, _FromMain, self._on_message, _raise_lost)
         self.hub.clients.poll.add(end.packets, self)  # packets contain requests, so back-pressure applies to them
 
@@ -145,8 +143,8 @@ class ReaderProcess:
                 if connection in self._unanswered:
                     self._unanswered.pop(connection)(answer)
             case Reload():
-                if self._certificates is not None:
-                    self._certificates.reload()
+                for each in self._secrets.for_clients:
+                    each.reload()
             case _:
                 self._to_reporter(message)
 

@@ -24,7 +24,7 @@ from coord.server.readers.main_process import MainProcess, RunningReader
 from coord.server.readers.reader_process import serve_clients
 from coord.server.readers.survey import ReaderRecord, Survey
 from coord.server.readers.totals import ReaderTotals
-from coord.server.security.certificates import Certificates
+from coord.server.security.secrets import Secrets
 from coord.server.tuning import tune_process
 
 log = logging.getLogger("coord.server")
@@ -46,14 +46,14 @@ class Supervisor:
         settings: Settings,
         replica: Replica,
         feed: Feed,
-        certificates: Certificates | None,
+        secrets: Secrets,
         answer: Callable[[bytes], bytes],
     ) -> None:
         """`answer` returns the answer to a four-letter word."""
         self._settings = settings
         self._replica = replica
         self._feed = feed
-        self._certificates = certificates
+        self._secrets = secrets
         self._survey = Survey()
         self.main_process = MainProcess(answer, settings.answered_words, self._survey)
         """The collaborator for the server's hub."""
@@ -119,9 +119,7 @@ class Supervisor:
         try:
             with closing(theirs):
                 start = self._feed.attach(link)
-                main = partial(
-                    serve_clients, settings, self._certificates, start, replica.machine, theirs, self._published
-                )
+                main = partial(serve_clients, settings, self._secrets, start, replica.machine, theirs, self._published)
                 pid = record.pid = fork(settings, number, theirs, main)
             log.info("reader %d runs as process %d, from index %d", number, pid, replica.machine.applied_index)
             reason = await reasons.receive()

@@ -9,11 +9,12 @@ reads both as UTF-8, and so does this module. Java 17.0.21 reads them as UTF-16 
 
 The hex value consists of the value's encoded bytes. Neither `SSLObject.getpeercert` nor common certificate libraries
 return these bytes, so this module has a small DER parser. The parser is used only for certificates that OpenSSL has
-parsed and verified.
+parsed. It also reads their period of validity, which `ssl` returns only after a successful handshake.
 """
 
 import re
 from collections.abc import Iterator
+from datetime import datetime
 from typing import Final
 
 _NAMES: Final = {
@@ -30,6 +31,7 @@ _NAMES: Final = {
 
 # DER tags (X.690, section 8).
 _EXPLICIT_VERSION: Final = 0xA0
+_UTC_TIME: Final = 0x17
 _TEXTS: Final = frozenset({0x0C, 0x13, 0x14, 0x16, 0x1B, 0x1E})
 """UTF8String, PrintableString, T61String, IA5String, GeneralString, BMPString: the types that Java converts to text."""
 
@@ -40,11 +42,34 @@ _BLANKS: Final = " \r"
 def subject_of(certificate: bytes) -> str:
     """Return the subject of a certificate in DER format; "" if the subject is empty. Raises `ValueError` if the
     certificate is not in DER."""
+    _serial, _algorithm, _issuer, _validity, subject, *_ = _fields(certificate)
+    return name_of(subject)
+
+
+def period_of(certificate: bytes) -> tuple[int, int]:
+    """Return the start and the end of a certificate's validity, in seconds since 1970. Raises `ValueError` if the
+    certificate is not in DER."""
+    _serial, _algorithm, _issuer, validity, *_ = _fields(certificate)
+    start, end = (_seconds(tag, content.decode()) for tag, content, _ in _parts(validity))
+    return start, end
+
+
+def _fields(certificate: bytes) -> list[bytes]:
+    """Return the fields of a TBSCertificate (RFC 5280, section 4.1), without the version."""
     (_, whole, _), *_ = _parts(certificate)
     (_, signed, _), *_ = _parts(whole)
-    fields = [content for tag, content, _ in _parts(signed) if tag != _EXPLICIT_VERSION]
-    _serial, _algorithm, _issuer, _validity, subject, *_ = fields
-    return name_of(subject)
+    return [content for tag, content, _ in _parts(signed) if tag != _EXPLICIT_VERSION]
+
+
+def _seconds(tag: int, text: str) -> int:
+    """Decode a time (RFC 5280, section 4.1.2.5).
+
+    >>> _seconds(_UTC_TIME, "700102000000Z"), _seconds(0x18, "20500101000000Z")
+    (86400, 2524608000)
+    """
+    if tag == _UTC_TIME:
+        text = ("19" if text >= "50" else "20") + text
+    return int(datetime.fromisoformat(f"{text[:8]}T{text[8:]}").timestamp())
 
 
 def name_of(subject: bytes) -> str:

@@ -9,6 +9,7 @@ from typing import Final
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.security.certificates import Reloadable, context_of
 from coord.server.security.tls import TlsConnection
+from coord.server.security.validity import read_validities
 from coord.transport.authentication import key_of
 from coord.transport.credentials import Credentials, StartTls
 from coord_protocol.address import Address
@@ -24,7 +25,8 @@ def credentials_of(settings: Settings) -> Reloadable[Credentials]:
     """Read the credentials. Raises `ConfigError`, which names the unusable file."""
     tls = settings.peer_tls
     files = settings.peer_secret_file, tls.ca, tls.cert, tls.key
-    return Reloadable("the credentials for other members", files, partial(_read, settings))
+    validities = partial(read_validities, tls, "peer_tls")
+    return Reloadable("the credentials for other members", files, partial(_read, settings), validities)
 
 
 def warn_if_open(address: Address, credentials: Credentials) -> None:

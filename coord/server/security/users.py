@@ -2,8 +2,7 @@
 
   {"alice": "her password", "bob": "his password"}
 
-DIGEST-MD5 needs the passwords in clear text, so only the server should be able to read the file. The server reads the
-file only at its start.
+DIGEST-MD5 needs the passwords in clear text, so only the server should be able to read the file.
 """
 
 import json

@@ -2,36 +2,48 @@
 
 import ssl
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import Final
 
-from coord.cli.servers.doctor.findings import Finding, bad, ok, warn
+from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, warn
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
 from coord.server.security.certificates import context_of
-
-DAYS_TO_RENEW: Final = 14  # automatic renewal happens weeks before expiry, so with 14 days left it has failed
-DAY: Final = 86_400
+from coord.server.security.validity import describe, is_valid, needs_attention, read_validities, remedy_for
+from coord_protocol.status import CertificateStatus, ServerStatus
 
 
 def check_certificates(settings: TlsSettings | PeerTls, table: str) -> Iterator[Finding]:
-    """Check the certificate in one table of the configuration file. `table` is "tls" or "peer_tls".
-
-    The check makes a TLS handshake in memory with a client that trusts only this certificate.
-    """
+    """Check the certificates in one table of the configuration file. `table` is "tls" or "peer_tls"."""
     if settings.cert is None:
         return
-    users = "clients" if table == "tls" else "other members"
     try:
         server = context_of(settings, table)
+        validities = read_validities(settings, table)
     except ConfigError as error:
         yield bad(table, str(error), "correct it: the server would not start")
         return
-    try:
-        days = (_expiry_of(settings, server) - time.time()) / DAY
-    except ssl.SSLError as error:
-        yield bad(table, f"{settings.cert}: {users} refuse it: {error}", "renew it; a running server reloads it")
-        return
+    findings = [_judge_validity(each.setting, each, time.time()) for each in validities]
+    yield from findings
+    if all(finding.verdict is not Verdict.BAD for finding in findings):
+        yield from _check_handshakes(settings, table, server)
+
+
+def check_served_certificates(statuses: Iterable[ServerStatus]) -> Iterator[Finding]:
+    """Check the certificates that running servers use, by the clock of each server."""
+    for status in statuses:
+        for each in status.certificates:
+            yield _judge_validity(f"{each.setting} of member {status.member}", each, status.wall_ms / 1000)
+
+
+def _judge_validity(check: str, validity: CertificateStatus, now: float) -> Finding:
+    """Judge the certificates of one file at the time `now`, in seconds since 1970."""
+    if not needs_attention(validity, now):
+        return ok(check, describe(validity, now))
+    return (warn if is_valid(validity, now) else bad)(check, describe(validity, now), remedy_for(validity, now))
+
+
+def _check_handshakes(settings: TlsSettings | PeerTls, table: str, server: ssl.SSLContext) -> Iterator[Finding]:
+    """Make a TLS handshake in memory: with another member, or with a client that trusts only the server's file."""
     if isinstance(settings, PeerTls):
         try:
             _, accepted = _shake_hands(context_of(settings, table, ssl.PROTOCOL_TLS_CLIENT), server)
@@ -39,26 +51,16 @@ def check_certificates(settings: TlsSettings | PeerTls, table: str) -> Iterator[
         except ssl.SSLError as error:
             remedy = "use a certificate of that CA, with both serverAuth and clientAuth if it has an extendedKeyUsage"
             yield bad(table, f"{settings.cert}: members that trust {settings.ca} refuse it: {error}", remedy)
-            return
-    if days < DAYS_TO_RENEW:
-        yield warn(table, f"{settings.cert} expires in {days:.0f} days", "renew it; a running server reloads it")
-    else:
-        yield ok(table, f"{settings.cert} and its key are good for {days:.0f} days")
-
-
-def _expiry_of(settings: TlsSettings | PeerTls, server: ssl.SSLContext) -> int:
-    """Return the time at which the certificate expires, in seconds since 1970.
-
-    Raises `ssl.SSLError` if the certificate has expired, or is not valid for a server.
-    """
+        return
     client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     client.check_hostname = False  # only clients know under which name they reach the server
     client.load_verify_locations(settings.cert)
     client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    client_end, _ = _shake_hands(client, server)
-    certificate = client_end.getpeercert()
-    assert certificate is not None, "the client has the server's certificate after a successful handshake"
-    return ssl.cert_time_to_seconds(str(certificate["notAfter"]))
+    try:
+        _shake_hands(client, server)
+    except ssl.SSLError as error:
+        remedy = "use a certificate with serverAuth, if it has an extendedKeyUsage"
+        yield bad(table, f"{settings.cert}: clients refuse it: {error}", remedy)
 
 
 def _shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> tuple[ssl.SSLObject, ssl.SSLObject]:

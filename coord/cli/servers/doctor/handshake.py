@@ -5,6 +5,7 @@ from typing import Final
 
 from coord.cli.servers.doctor.findings import Finding, bad
 from coord_client.four_letter_words import ask, open_socket
+from coord_client.renewal import Tls
 from coord_protocol.address import Address
 
 # OpenSSL's X509_V_ERR_… codes.
@@ -13,7 +14,7 @@ WRONG_PURPOSE: Final = 26
 WRONG_NAME: Final = (62, 64)
 
 
-def check_handshake(address: Address, tls: ssl.SSLContext | None, timeout: float) -> Finding | None:
+def check_handshake(address: Address, tls: "Tls | None", timeout: float) -> Finding | None:
     """Find out whether a TLS setting is the reason why a server does not answer.
 
     Returns a finding that names the setting, or None if TLS is not the cause. The call blocks, so run it in a thread.
@@ -53,7 +54,7 @@ def _remedy(address: Address, error: ssl.SSLCertVerificationError) -> str:
     return "give the CA that signed it with --tls-ca"
 
 
-def _handshake_error(address: Address, tls: ssl.SSLContext, timeout: float) -> OSError | None:
+def _handshake_error(address: Address, tls: Tls, timeout: float) -> OSError | None:
     try:
         with open_socket(address, timeout, tls) as connection:
             # In TLS 1.3, a server refuses a client's certificate only after the client's handshake has ended, so the

@@ -11,6 +11,7 @@ from typing import Final
 import trio
 
 from coord.cli.common.cluster import ClusterOptions
+from coord.cli.servers.doctor.certificates import check_served_certificates
 from coord.cli.servers.doctor.configuration import check_voters
 from coord.cli.servers.doctor.findings import Finding, bad, ok, unknown, warn
 from coord.cli.servers.doctor.handshake import check_handshake
@@ -137,6 +138,7 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
         yield check_voters(sum(known.part is Part.VOTER for known in statuses[0].members.values()))
         yield from _check_members(statuses)
         yield _check_lag(statuses)
+        yield from check_served_certificates(statuses)
         yield _check_state(max(statuses, key=lambda status: status.applied_index))
     elif any(probe.round_trip is not None for probe in probes):
         yield unknown(

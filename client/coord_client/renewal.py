@@ -1,0 +1,156 @@
+"""Certificates and passwords that are renewed while a client runs.
+
+    from coord_client.renewal import Renewable, tls_files
+
+    tls = tls_files(ca="ca.pem", cert="client.pem", key="client.key")
+    auth = Renewable("the password", lambda: [("sasl", Path("login").read_text().strip())])
+    async with connect(hosts, tls=tls, auth=auth) as client: ...
+
+The client reads such values again before each connection. `connect` does that by itself for the TLS files of the
+environment variables, and for the TLS files and credentials of a profile.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Final, Generic, TypeAlias, TypeVar
+
+import anyio
+
+from coord_client.logs import log
+from coord_protocol.errors import LocalProtocolError
+from coord_protocol.names import POLL, in_daemon_thread
+
+if TYPE_CHECKING:
+    from ssl import SSLContext
+
+RENEWAL_TIMEOUT: Final = 0.1  # seconds that a connection attempt waits for renewed files; reading them takes a few ms
+
+T_co = TypeVar("T_co", covariant=True)
+
+File: TypeAlias = "str | os.PathLike[str]"
+
+
+class Renewable(Generic[T_co]):
+    """A value that is read again before each connection. Clients and threads can share it."""
+
+    def __init__(
+        self,
+        what: str,
+        read: Callable[[], T_co],
+        files: Sequence[File] = (),
+        *,
+        warn: Callable[[str], None] = log.warning,
+    ) -> None:
+        """`what` names the value in log messages. `read` returns the value, and may block. It is called at once, and
+        later in threads of the client. With `files`, it is called again only if one of them has changed.
+        `warn` is called with the text of each warning."""
+        self._what = what
+        self._read = read
+        self._files = files
+        self._warn = warn
+        self._seen = [*map(_state_of, files)]
+        self._last_error = ""
+        self._reading = threading.Lock()
+        self.value = read()
+        """The latest value that could be read."""
+
+    def renew(self) -> T_co:
+        """Read the value again, and return `value`. Blocks, unless another thread is reading already.
+
+        If `read` raises `OSError`, `ValueError` or `LocalProtocolError`, the earlier value stays in use, with a
+        warning. For example, a certificate may have been replaced, and its key not yet.
+        """
+        if not self._reading.acquire(blocking=False):
+            return self.value
+        try:
+            state = [*map(_state_of, self._files)]  # taken first, so that a change during the read is not missed
+            if not state or state != self._seen:
+                self.value = self._read()
+                self._seen, self._last_error = state, ""
+        except (OSError, ValueError, LocalProtocolError) as error:
+            if str(error) != self._last_error:
+                self._warn(f"cannot renew {self._what}; the earlier version stays in use: {error}")
+            self._last_error = str(error)
+        finally:
+            self._reading.release()
+        return self.value
+
+
+Tls: TypeAlias = "SSLContext | Renewable[SSLContext]"
+
+
+async def renewed(renewable: Renewable[T_co]) -> T_co:
+    """Return the newest value. If its disk is slow, return the earlier value; a later call gets the new one."""
+    outcome = in_daemon_thread(renewable.renew)
+    with anyio.move_on_after(RENEWAL_TIMEOUT):
+        while not outcome.done():
+            await anyio.sleep(POLL)
+    return outcome.result() if outcome.done() else renewable.value
+
+
+def _state_of(file: File) -> tuple[int, ...]:
+    """Return a value that changes whenever the file, or the target of a symbolic link, changes."""
+    try:
+        status = os.stat(file)
+    except OSError:
+        return ()  # reading the file will report the reason
+    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+
+
+def tls_files(
+    ca: File | None = None,
+    cert: File | None = None,
+    key: File | None = None,
+    *,
+    spell: Callable[[str], str] = str,
+    warn: Callable[[str], None] = log.warning,
+) -> Renewable[SSLContext]:
+    """Return the argument `tls` of `connect` for PEM files. It verifies the servers' certificates and names.
+
+    `ca` has the trusted CAs; the default is the system's CAs. `cert` is the client's certificate, and `key` its private
+    key if `cert` does not contain it. `spell` converts the key of an option, such as `tls_ca`, to its name in messages.
+    `warn` gets the warnings about unusable new files. Raises `LocalProtocolError` if a file cannot be used now.
+    """
+    if cert is None and key is not None:
+        raise LocalProtocolError(f"{spell('tls_key')} {key}: its certificate is missing; give {spell('tls_cert')}")
+    paths = {file: os.path.abspath(file) for file in (ca, cert, key) if file}  # the program may change its directory
+    return Renewable("the TLS files", partial(_context_of, ca, cert, key, paths, spell), [*paths.values()], warn=warn)
+
+
+def _context_of(
+    ca: File | None, cert: File | None, key: File | None, paths: Mapping[File, str], spell: Callable[[str], str]
+) -> SSLContext:
+    """Read the files from their absolute `paths`. Errors name the files as the caller did."""
+    import ssl  # noqa: PLC0415  (programs without TLS start faster)
+
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # trust each certificate in the file, as the server does
+    if not ca:
+        context.load_default_certs()
+    else:
+        with _reading(spell("tls_ca"), ca, "certificates in PEM"):
+            context.load_verify_locations(paths[ca])
+    if cert:
+        # Loaded without its key, so that an error names the right file.
+        with _reading(spell("tls_cert"), cert, "a certificate in PEM"):
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(paths[cert])
+        with _reading(spell("tls_key"), key, f"the private key of {cert} in PEM, without a password"):
+            context.load_cert_chain(paths[cert], paths[key] if key else None, password="")
+    return context
+
+
+@contextmanager
+def _reading(option: str, file: File | None, expected: str) -> Iterator[None]:
+    """Turn an error in reading the file of `option` into an error that says what the file should contain."""
+    import ssl  # noqa: PLC0415  (programs without TLS start faster)
+
+    try:
+        yield
+    except OSError as error:
+        cause = "" if isinstance(error, ssl.SSLError) else f"{error.strerror}; "
+        raise LocalProtocolError(f"{option} {file or 'is missing'}: {cause}expected {expected}") from None

@@ -1,0 +1,81 @@
+"""The period in which the certificates of a PEM file are valid, and its description for the log and for `coord doctor`.
+
+An expired certificate breaks no open connection. So without a warning, the operator learns of it at the next restart.
+"""
+
+import base64
+import re
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Final
+
+from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
+from coord.server.security.distinguished_names import period_of, subject_of
+from coord_protocol.status import CertificateStatus
+
+DAY: Final = 86_400
+TIME_TO_RENEW: Final = 14 * DAY  # automatic renewal happens weeks before expiry, so with 14 days left it has failed
+
+_PEM_CERTIFICATE: Final = re.compile(rb"^-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END", re.MULTILINE)
+
+
+def read_validities(settings: TlsSettings | PeerTls, table: str) -> tuple[CertificateStatus, ...]:
+    """Return the validity of the files `cert` and `ca` of `table`, which is "tls" or "peer_tls". Raises
+    `ConfigError`."""
+    files = {f"{table}.cert": settings.cert, f"{table}.ca": settings.ca}
+    found = [_read_validity(setting, path) for setting, path in files.items() if path is not None]
+    return tuple(validity for validity in found if validity is not None)
+
+
+def _read_validity(setting: str, path: Path) -> CertificateStatus | None:
+    try:
+        text = path.read_bytes()
+    except OSError as error:
+        raise ConfigError(f"{setting} = {str(path)!r}: {error.strerror}; give a readable file") from error
+    certificates = []
+    for block in _PEM_CERTIFICATE.findall(text):
+        with suppress(ValueError):  # OpenSSL decides whether the file is usable, and accepts more than DER
+            encoded = base64.b64decode(block)
+            start, end = period_of(encoded)
+            certificates.append((end, start, subject_of(encoded)))
+    if not certificates:
+        return None
+    end, _, subject = min(certificates)
+    latest_start = max(start for _, start, _ in certificates)
+    return CertificateStatus(setting=setting, subject=subject, not_before_s=latest_start, not_after_s=end)
+
+
+def is_valid(validity: CertificateStatus, now: float) -> bool:
+    """Return whether all certificates of a file are valid at `now`, in seconds since 1970."""
+    return validity.not_before_s <= now <= validity.not_after_s
+
+
+def needs_attention(validity: CertificateStatus, now: float) -> bool:
+    """Return whether a certificate of a file is invalid, or expires soon."""
+    return not is_valid(validity, now) or validity.not_after_s - now < TIME_TO_RENEW
+
+
+def describe(validity: CertificateStatus, now: float) -> str:
+    """Say when a file's certificates expire, or why they are invalid."""
+    if now < validity.not_before_s:
+        return f"a certificate is not valid before {_date(validity.not_before_s)}"
+    name, end = f"the certificate {validity.subject!r}", _date(validity.not_after_s)
+    days = (validity.not_after_s - now) / DAY
+    if days < 0:
+        return f"{name} has expired at {end}"
+    verb = "expires in" if needs_attention(validity, now) else "is good for"
+    return f"{name} {verb} {days:.{0 if days >= 2 else 1}f} days ({end})"
+
+
+def remedy_for(validity: CertificateStatus, now: float) -> str:
+    """Say what to do about a file that `needs_attention`."""
+    if now < validity.not_before_s:
+        return "check the clocks of the server and of the CA"
+    if validity.setting.endswith(".ca"):
+        return "renew that CA, or remove it from the file if it is no longer used; a running server reloads the file"
+    return "renew it; a running server reloads the file"
+
+
+def _date(seconds: int) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"
