@@ -36,6 +36,7 @@ ARGUMENTS = {
     "backup": "saved",
     "set": "/a value",
     "put": "/a value",
+    "load": "subtree.json",
     "acl set": "/a world:anyone:cdrwa",
     "policy set": "/a reads=any",
     "quota set": "/a --max-znodes 9",
@@ -98,6 +99,7 @@ def test_every_command_opens_its_sessions_with_tls(
 ) -> None:
     """A new command is tested, too, unless it is added to `WITHOUT_CLUSTER`."""
     monkeypatch.chdir(tmp_path)
+    Path("subtree.json").write_text('{"path": "/a", "znodes": {"/": {"data": ""}}}')
     with (
         serving(tmp_path) as secured,
         connect(

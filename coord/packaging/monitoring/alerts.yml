@@ -1,5 +1,6 @@
 # Alert rules for Prometheus. They work with any name of the job.
 # `and on (job, instance) coord_info` excludes ZooKeeper and other programs that export the same names.
+# Each `runbook_url` is a path in coord's repository. Put the address of your copy of the repository before it.
 groups:
   - name: coord
     rules:
@@ -10,6 +11,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
           description: Start the server, or replace the member.
+          runbook_url: coord/docs/guides/troubleshooting.md#a-server-is-down
 
       - alert: CoordNoLeader
         expr: coord_has_leader == 0
@@ -18,6 +20,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no leader"
           description: Check that a majority of the members run and reach each other.
+          runbook_url: coord/docs/guides/troubleshooting.md#the-quorum-is-lost
 
       - alert: CoordNotReady
         expr: coord_ready == 0 and coord_has_leader == 1
@@ -26,6 +29,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a leader, but is not ready"
           description: GET /health/ready tells the reason.
+          runbook_url: coord/docs/guides/troubleshooting.md#a-member-is-not-ready
 
       - alert: CoordMemberSilent
         expr: coord_peer_silence_seconds > 10
@@ -34,6 +38,7 @@ groups:
         annotations:
           summary: "Member {{ $labels.peer }} does not answer the leader {{ $labels.instance }}"
           description: Check the member and its peer address.
+          runbook_url: coord/docs/guides/troubleshooting.md#members-do-not-reach-each-other
 
       - alert: CoordMemberLags
         expr: coord_peer_lag_entries > 10000 and coord_peer_silence_seconds <= 10
@@ -42,6 +47,7 @@ groups:
         annotations:
           summary: "Member {{ $labels.peer }} lags behind the leader {{ $labels.instance }}"
           description: Check its disk and its network.
+          runbook_url: coord/docs/guides/troubleshooting.md#a-member-lags
 
       - alert: CoordFrequentElections
         expr: increase(election_time_count[15m]) > 5 and on (job, instance) coord_info
@@ -49,6 +55,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} loses its leader often"
           description: Check disks and network, or raise timing.election.
+          runbook_url: coord/docs/guides/troubleshooting.md#the-leader-changes-often
 
       - alert: CoordSlowDisk
         expr: rate(fsynctime_sum[5m]) / rate(fsynctime_count[5m]) > 100 and on (job, instance) coord_info
@@ -57,6 +64,7 @@ groups:
         annotations:
           summary: "A write to the disk of {{ $labels.instance }} takes more than 100 ms"
           description: Give the data directory a disk of its own.
+          runbook_url: coord/docs/guides/troubleshooting.md#writes-are-slow
 
       - alert: CoordSlowWrites
         expr: rate(updatelatency_sum[5m]) / rate(updatelatency_count[5m]) > 500 and on (job, instance) coord_info
@@ -65,6 +73,7 @@ groups:
         annotations:
           summary: "A write at {{ $labels.instance }} takes more than 500 ms"
           description: Check the load, and the disks of all members.
+          runbook_url: coord/docs/guides/troubleshooting.md#writes-are-slow
 
       - alert: CoordDiskFull
         expr: coord_disk_full == 1
@@ -72,6 +81,7 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full"
           description: Make room. Writes are refused unless a majority has room.
+          runbook_url: coord/docs/guides/troubleshooting.md#the-disk-is-full
 
       - alert: CoordStateNearlyFull
         expr: coord_state_bytes / coord_state_limit_bytes > 0.8
@@ -79,6 +89,7 @@ groups:
         annotations:
           summary: "The state of {{ $labels.instance }} has reached 80 % of its limit"
           description: At the limit, new znodes and locks are refused. Delete znodes, or raise limits.max_state_bytes.
+          runbook_url: coord/docs/guides/troubleshooting.md#the-state-is-full
 
       - alert: CoordFewDescriptors
         expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) coord_info
@@ -87,6 +98,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} nears its limit of open files"
           description: Raise the limit, or find the client that leaks connections.
+          runbook_url: coord/docs/guides/troubleshooting.md#the-server-refuses-connections
 
       - alert: CoordConnectionsRefused
         expr: increase(connection_rejected[5m]) > 0 and on (job, instance) coord_info
@@ -94,6 +106,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses clients"
           description: Its log names the limit.
+          runbook_url: coord/docs/guides/troubleshooting.md#the-server-refuses-connections
 
       - alert: CoordNumbersRunningOut
         expr: coord_znodes_running_out_of_numbers > 0
@@ -101,6 +114,7 @@ groups:
         annotations:
           summary: "A znode at {{ $labels.instance }} has used half of its numbers"
           description: The log names it. Move its clients to another znode.
+          runbook_url: coord/docs/guides/troubleshooting.md#a-znode-runs-out-of-numbers
 
       - alert: CoordAuditFailing
         expr: coord_audit_failing == 1
@@ -109,6 +123,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot write its audit log"
           description: Check the disk and the permissions of the file.
+          runbook_url: coord/docs/guides/troubleshooting.md#the-audit-log-has-a-gap
 
       - alert: CoordAuditRecordsLost
         expr: increase(coord_audit_lost_total[15m]) > 0
@@ -116,6 +131,7 @@ groups:
         annotations:
           summary: "The audit log of {{ $labels.instance }} has a gap"
           description: Its disk was full or too slow.
+          runbook_url: coord/docs/guides/troubleshooting.md#the-audit-log-has-a-gap
 
       - alert: CoordReaderRestarts
         expr: increase(coord_reader_restarts_total[15m]) > 3
@@ -123,6 +139,7 @@ groups:
         annotations:
           summary: "Reader {{ $labels.reader }} of {{ $labels.instance }} keeps restarting"
           description: The log names the reason. Check memory and processor time, or set fewer readers.
+          runbook_url: coord/docs/guides/troubleshooting.md#a-reader-process-restarts
 
       - alert: CoordCertificateExpiresSoon
         expr: coord_certificate_expiry_timestamp_seconds - time() < 14 * 86400 >= 0
@@ -130,6 +147,7 @@ groups:
         annotations:
           summary: "A certificate in {{ $labels.setting }} of {{ $labels.instance }} expires within 14 days"
           description: Renew it; coord doctor names it. The server reloads the file without a restart.
+          runbook_url: coord/docs/guides/troubleshooting.md#a-certificate-expires
 
       - alert: CoordCertificateInvalid
         expr: coord_certificate_expiry_timestamp_seconds < time() or coord_certificate_start_timestamp_seconds > time()
@@ -137,3 +155,4 @@ groups:
         annotations:
           summary: "A certificate in {{ $labels.setting }} of {{ $labels.instance }} has expired, or is not valid yet"
           description: New connections fail, so restart no member. Renew the certificate, or correct the clock.
+          runbook_url: coord/docs/guides/troubleshooting.md#a-certificate-expires
