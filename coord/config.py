@@ -9,7 +9,7 @@ from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
-from coord_protocol.status import CertificateStatus, OperatorSocketAddress
+from coord_protocol.status import CertificateStatus, OperatorSocketAddress, SettingWarning
 
 MAX_FRAME_BYTES = 1_048_575  # ZooKeeper's jute.maxbuffer default (0xfffff), as clients expect
 
@@ -130,6 +130,12 @@ class ReplicaConfig:
 
     member_change_timeout: float = 60.0
     """Seconds after which the leader gives up a membership change if a new member makes no progress in catching up."""
+
+    setting_warnings: tuple[SettingWarning, ...] = ()
+    """The server's implausible settings, for the status."""
+
+    is_linked: Callable[[MemberId], bool] = lambda member: False
+    """Returns whether this member has a link to another member, for the status."""
 
     link_problem: Callable[[MemberId], str] = lambda member: ""
     """Function that returns why there is no link to a member, or "". Only for messages: no decision depends on it."""

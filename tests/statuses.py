@@ -44,7 +44,7 @@ LEADER: Final = ServerStatus(
     cluster_id="639d3f19cf3acab9",
     members={
         member: MemberStatus(
-            client=f"m{member}:1", peer=f"m{member}:2", part=Part.VOTER, match_index=5000, silent_ms=10
+            client=f"m{member}:1", peer=f"m{member}:2", part=Part.VOTER, is_linked=True, match_index=5000, silent_ms=10
         )
         for member in (1, 2, 3)
     },

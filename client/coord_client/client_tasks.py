@@ -18,7 +18,7 @@ from coord_client.connection import Request
 from coord_client.logs import log
 from coord_client.session import Session
 from coord_client.signals import new_event, running_trio
-from coord_protocol.errors import ConnectionLost, NoAuth, NoNode, OperationTimeout, SessionExpired
+from coord_protocol.errors import ConnectionLost, NoAuth, NoNode, NotReadOnly, OperationTimeout, SessionExpired
 from coord_protocol.names import POLL
 from coord_protocol.requests import ExistsRequest, OpCode
 
@@ -65,11 +65,11 @@ async def wait_for_first_connection(session: Session, hosts: str) -> None:
                     # The server answers this read only if it has accepted the credentials, which were sent before it.
                     root = session.chroot.to_server("/")
                     body = ExistsRequest(root, watch=False).encode()
-                    with suppress(NoAuth, NoNode):
+                    with suppress(NoAuth, NoNode, NotReadOnly):
                         await session.call(Request(OpCode.EXISTS, body, root, is_repeatable=True))
                 return
     problem = f"{hosts}: no server reached in {timeout:g} s: {session.last_error}"
-    if session.connector.may_lack_quorum and not session.accepts_read_only:
+    if session.connector.may_lack_quorum and not (session.accepts_read_only or session.options.is_status_only):
         problem += "; to use CRDT subtrees without a quorum, a program connects with read_only=True"
     raise OperationTimeout(problem, definite=True)
 

@@ -47,6 +47,7 @@ async def connect(
     drift: float = DEFAULT_DRIFT,
     tls: SSLContext | Renewable[SSLContext] | bool | None = None,
     read_only: bool = False,
+    status_only: bool = False,
     max_request_bytes: int = MAX_FRAME_BYTES,
     dial: Dial = dial_tcp,
     host_provider: HostProvider | None = None,
@@ -78,6 +79,7 @@ async def connect(
       Otherwise `coord_client.renewal.tls_files(…)`, or an `ssl.SSLContext`. New connections use renewed files.
     - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
       to CRDT subtrees. Other writes raise `NotReadOnly`.
+    - `status_only`: open no session. Only `Client.status` then works, but it needs no quorum. ZooKeeper ignores this.
     - `max_request_bytes`: the setting `jute.maxbuffer` of ZooKeeper servers; coord announces its own limit. Larger
       requests raise `RequestTooLarge`.
 
@@ -92,14 +94,8 @@ async def connect(
     addresses, chroot = parse_hosts(target.hosts)
     times = _options_with_times(session_timeout, drift, connect_timeout, look_up_timeout, retry_timeout)
     rng = rng or SystemRandom()  # unlike `Random`, it has no state that forked processes would share
-    options = replace(
-        times,
-        max_request_bytes=max_request_bytes,
-        name=name,
-        dial=dial,
-        tls=target.tls,
-        renewable_auth=target.renewable_auth,
-    )
+    options = replace(times, max_request_bytes=max_request_bytes, name=name, is_status_only=status_only)
+    options = replace(options, dial=dial, tls=target.tls, renewable_auth=target.renewable_auth)
     _check_options(options)
     session = Session(
         host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),

@@ -29,7 +29,7 @@ from typing import NamedTuple
 from coord_client.signals import Event
 from coord_client.watches import Change
 from coord_protocol.errors import Code, MarshallingError, RemoteProtocolError
-from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION
 from coord_protocol.frames import (
     AUTH_XID,
     LENGTH,
@@ -152,6 +152,8 @@ class Hello(NamedTuple):
     last_zxid: int = 0
     accepts_read_only: bool = False
     """Whether the client also accepts a server without a quorum."""
+    is_status_only: bool = False
+    """Whether the client needs no session, because it asks only for the status."""
 
 
 class Connected(NamedTuple):
@@ -213,7 +215,7 @@ class Connection:
         self._pending: deque[Request] = deque()
         """Requests that were sent and not answered yet, in order."""
         request = ConnectRequest(
-            EXTENSIONS_VERSION,
+            STATUS_ONLY_VERSION if hello.is_status_only else EXTENSIONS_VERSION,
             hello.last_zxid,
             round(hello.timeout * 1000),
             hello.session_id,

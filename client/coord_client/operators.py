@@ -73,7 +73,12 @@ async def _find_operator(refused: Session, stack: AsyncExitStack) -> _OpenSessio
     """Open a session at the operator socket of a server in the list of `refused`, or return None. `stack` closes it."""
     with suppress(CoordError, OSError):
         return await stack.enter_async_context(_operator_at_server_of(refused, refused))
-    options = SessionOptions(connect_timeout=OTHER_SERVER_TIMEOUT, dial=refused.options.dial, tls=refused.options.tls)
+    options = SessionOptions(
+        connect_timeout=OTHER_SERVER_TIMEOUT,
+        is_status_only=refused.options.is_status_only,
+        dial=refused.options.dial,
+        tls=refused.options.tls,
+    )
     for address in refused.connector.host_provider.addresses:
         with suppress(CoordError, OSError):
             other = await stack.enter_async_context(_open(address, Chroot(), options, refused.rng))
@@ -106,7 +111,9 @@ async def _operator_at_server_of(session: Session, refused: Session) -> AsyncIte
             named = await _checked_socket_of(session)
             return await _dial_socket(named)
 
-    options = SessionOptions(connect_timeout=refused.options.connect_timeout, dial=dial)
+    options = SessionOptions(
+        connect_timeout=refused.options.connect_timeout, is_status_only=refused.options.is_status_only, dial=dial
+    )
     async with _open(_SOCKET_ADDRESS, refused.chroot, options, refused.rng) as operator:
         yield operator
 
@@ -119,7 +126,9 @@ async def _checked_socket_of(session: Session) -> OperatorSocketAddress:
         if named is None or server is None:
             raise ConnectionError("the server has no socket for operators on this machine")
         await (await _dial_socket(named)).aclose()  # fails at once, while a session would try until its timeout
-        options = SessionOptions(connect_timeout=session.options.connect_timeout, dial=lambda _: _dial_socket(named))
+        options = SessionOptions(
+            connect_timeout=session.options.connect_timeout, is_status_only=True, dial=lambda _: _dial_socket(named)
+        )
         async with _open(_SOCKET_ADDRESS, Chroot(), options, session.rng) as probe:
             reported = (await read_status(probe.session)).operator_socket
     except CoordError as error:

@@ -39,6 +39,9 @@ class SessionOptions:
     name: str | None = None
     """Name of the session, which other clients and operators see."""
 
+    is_status_only: bool = False
+    """Whether the client asks only for the status, and needs no session on the servers."""
+
     dial: Dial = dial_tcp
     """Function that opens a connection. `connect` refuses a custom function together with `tls`."""
 

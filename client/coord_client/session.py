@@ -428,6 +428,7 @@ class Session:
             password=self.lifetime.password,
             last_zxid=self._last_zxid,
             accepts_read_only=self._accepts_read_only,
+            is_status_only=self.options.is_status_only,
         )
         transport = Transport(address, stream, Connection(hello, anyio.current_time()), self._on_events)
         await transport.shake_hands()

@@ -40,6 +40,8 @@ from coord_protocol.records import RequestAclsField, StatField
 from coord_protocol.requests import OpCode, OptionalFlag
 
 EXTENSIONS_VERSION: Final = 1000
+STATUS_ONLY_VERSION: Final = -EXTENSIONS_VERSION
+"""`protocol_version` of a handshake that asks for no session. Such a connection serves only logins and the status."""
 FIRST_EXTENSION: Final = 1000
 """The lowest opcode of an extension."""
 

@@ -175,6 +175,9 @@ class MemberStatus:
     feature_level: int | None = None
     """Highest feature level that the member supports; None if unknown."""
 
+    is_linked: bool = False
+    """Whether the server has a link to the member. A link to a frozen member stays open."""
+
     link_problem: str = ""
     """Reason why the server has no link to the member; "" if it has one, or knows no reason."""
 
@@ -326,6 +329,17 @@ class CertificateStatus:
 
 
 @dataclass(frozen=True, kw_only=True)
+class SettingWarning:
+    """A setting of the server whose value is valid, but implausible."""
+
+    table: str
+    """Table of the configuration file that has the setting, such as "timing"."""
+
+    text: str
+    remedy: str
+
+
+@dataclass(frozen=True, kw_only=True)
 class ServerStatus:
     """Status of a server and its cluster."""
 
@@ -388,6 +402,12 @@ class ServerStatus:
 
     members: dict[int, MemberStatus]
 
+    outgoing_voters: tuple[int, ...] = ()
+    """The former voters while the voters are being changed. Decisions then also need a majority of these members."""
+
+    has_lost_data: bool = False
+    """Whether the server has no vote until a leader has restored its data."""
+
     is_handing_over: bool
     """Whether the server is the leader, but does not accept writes: leadership is being transferred."""
 
@@ -416,6 +436,9 @@ class ServerStatus:
 
     certificates: tuple[CertificateStatus, ...] = ()
     """The certificates that the server uses for new connections, with one item for each file."""
+
+    setting_warnings: tuple[SettingWarning, ...] = ()
+    """The server's settings whose values are implausible."""
 
     is_filtered: bool = False
     """Whether ACLs hide events, paths in events, or subtrees from the client. Operators see everything."""

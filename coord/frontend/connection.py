@@ -62,7 +62,8 @@ class Phase(Enum):
     OPEN = auto()
 
     READ_ONLY = auto()
-    """The server has no quorum, and serves the client from its own state (`coord.frontend.sessions.read_only`)."""
+    """The server has no quorum, and serves the client from its own state (`coord.frontend.sessions.read_only`).
+    Status-only connections are in this phase too."""
 
     CLOSING = auto()
     """The remaining output is sent, and then the socket is closed."""

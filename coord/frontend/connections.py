@@ -58,7 +58,7 @@ class Connections:
         self.table: dict[ConnectionId, Connection] = {}
         self.by_session: dict[int, Connection] = {}
         self.without_handshake: OrderedDict[ConnectionId, Connection] = OrderedDict()
-        """Connections whose clients have not sent a handshake yet, the oldest first."""
+        """Connections whose clients have not sent a handshake yet, and status-only connections; the oldest first."""
         self.attaching: dict[ConnectionId, float] = {}
         """Deadline of each handshake that is not answered yet (`coord.frontend.sessions.patience`)."""
         self.without_leader: dict[ConnectionId, Arrival] = {}

@@ -146,10 +146,11 @@ class Dispatcher:
         operation = OPERATIONS.get(opcode)
         if operation is None or operation.kind is Kind.UNSERVED:
             return self._serve_unknown(connection, xid, frame)
-        if operation.works_without_quorum or opcode in self._router.mounts.by_opcode:
-            return self._by_opcode[opcode](connection, xid, frame)
-        if operation.kind is Kind.WRITE and (backend := self._mounted.backend_for_write(operation, frame)):
-            return self._serve_by_backend(operation, backend, connection, xid, frame)
+        if operation.works_without_session or not connection.caller.is_status_only:
+            if operation.works_without_quorum or opcode in self._router.mounts.by_opcode:
+                return self._by_opcode[opcode](connection, xid, frame)
+            if operation.kind is Kind.WRITE and (backend := self._mounted.backend_for_write(operation, frame)):
+                return self._serve_by_backend(operation, backend, connection, xid, frame)
         self._context.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
         return AT_A_COST
 

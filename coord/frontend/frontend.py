@@ -164,7 +164,9 @@ class Frontend:
 
     def _on_handshake(self, connection: Connection, frame: bytes) -> None:
         request = self._handshakes.decode(connection, frame)
-        if request is not None and not self.read_only.try_handshake(connection, request):
+        if connection.caller.is_status_only:
+            self._handshakes.accept_read_only(connection)
+        elif request is not None and not self.read_only.try_handshake(connection, request):
             self._patience.on_handshake(connection, awaits_read_only=self.read_only.would_accept(request))
             self._handshakes.attach(connection, request)
 
@@ -172,6 +174,11 @@ class Frontend:
     def now(self) -> float:
         """Time of the current turn, in seconds on the monotonic clock."""
         return self._host.clock.now
+
+    @property
+    def is_in_outage(self) -> bool:
+        """Whether the server has known no leader for longer than an election takes."""
+        return self.now >= self._patience.outage_at
 
     # The turn
 

@@ -117,6 +117,9 @@ class Operation:
     works_without_quorum: bool = False
     """Whether the request is served in read-only mode. For a request with a path, its backend decides too."""
 
+    works_without_session: bool = False
+    """Whether the request is served on a status-only connection."""
+
 
 def _read(
     opcode: OpCode,
@@ -182,11 +185,15 @@ _ROWS: Final = (
     # Without a quorum, a server cannot know which changes it may show (`coord.frontend.gates`).
     Operation(OpCode.READ_CHANGES, Kind.READ, extensions.ReadChangesRequest, _first_path, shows_other_subtrees=True),
     # The connection and its session.
-    Operation(OpCode.PING, Kind.CONTROL, is_cheap=True, overtakes=True, works_without_quorum=True),
+    Operation(
+        OpCode.PING, Kind.CONTROL, is_cheap=True, overtakes=True, works_without_quorum=True, works_without_session=True
+    ),
     Operation(OpCode.SYNC, Kind.CONTROL, requests.SyncRequest, is_cheap=True),
-    Operation(OpCode.AUTH, Kind.CONTROL, requests.AuthPacket, works_without_quorum=True),
-    Operation(OpCode.SASL, Kind.CONTROL, requests.GetSASLRequest, works_without_quorum=True),
-    Operation(OpCode.CLOSE_SESSION, Kind.CONTROL, is_cheap=True, works_without_quorum=True),
+    Operation(OpCode.AUTH, Kind.CONTROL, requests.AuthPacket, works_without_quorum=True, works_without_session=True),
+    Operation(
+        OpCode.SASL, Kind.CONTROL, requests.GetSASLRequest, works_without_quorum=True, works_without_session=True
+    ),
+    Operation(OpCode.CLOSE_SESSION, Kind.CONTROL, is_cheap=True, works_without_quorum=True, works_without_session=True),
     Operation(OpCode.NAME_SESSION, Kind.WRITE, extensions.NameSessionRequest),
     _read(OpCode.GET_EPHEMERALS, requests.GetEphemeralsRequest),
     _read(OpCode.WHO_AM_I, None),
@@ -205,6 +212,7 @@ _ROWS: Final = (
         runs_alone=True,
         needs_replica=True,
         works_without_quorum=True,
+        works_without_session=True,
     ),
     Operation(
         OpCode.FRESHNESS,

@@ -46,6 +46,9 @@ class Caller(msgspec.Struct, gc=False, array_like=True):
     has_extensions: bool = False
     """Whether the client is coord's SDK, which understands coord's own error codes and their texts."""
 
+    is_status_only: bool = False
+    """Whether the client has asked for no session. It may only log in, and read the status."""
+
     @property
     def has_session(self) -> bool:
         """Whether the client has a session in the log. A client in read-only mode has none."""

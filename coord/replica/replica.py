@@ -133,8 +133,15 @@ class Replica:
 
     @property
     def is_congested(self) -> bool:
-        """Whether no more requests should be read from clients, because too many commands are not applied yet."""
-        return self.core.command_queue.is_congested
+        """Whether no more requests should be read from clients, because too many commands are not applied yet.
+
+        In an outage, no command is added once the clients with a session are disconnected. Operators then need the
+        status, so requests are read again.
+        """
+        frontend = self.frontend
+        return self.core.command_queue.is_congested and bool(
+            frontend.connections.by_session or not frontend.is_in_outage
+        )
 
     @property
     def is_serving(self) -> bool:
@@ -236,7 +243,7 @@ class Replica:
             return now
         deadline = min(
             self.raft.next_deadline(),
-            self.frontend.next_deadline(may_serve=not core.command_queue.is_congested),
+            self.frontend.next_deadline(may_serve=not self.is_congested),
             core.sender.next_deadline(),
             self._subsystems.next_deadline(),
         )
@@ -290,7 +297,7 @@ class Replica:
             self._on_leader_changed()
 
         may_read = not self._applier.is_interrupted
-        self.frontend.finish_requests(may_serve=may_read and not core.command_queue.is_congested)
+        self.frontend.finish_requests(may_serve=may_read and not self.is_congested)
         if may_read and now >= core.schedule.due_at:
             core.installation.tick(now)
             self._subsystems.tick_background(now)

@@ -92,6 +92,8 @@ class StatusCollector:
             ),
             cluster_id=f"{cluster.id:016x}" if cluster is not None else None,
             members={member: self._member(member) for member in raft.configuration.members},
+            outgoing_voters=raft.configuration.outgoing,
+            has_lost_data=bool(raft.integrity),
             is_handing_over=raft.is_leader and not raft.can_propose,
             change=ChangeStatus(
                 doing=machine.members.doing(), failure=machine.members.failure, index=machine.members.version
@@ -100,6 +102,7 @@ class StatusCollector:
             operator_socket=core.config.operator_socket,
             subtrees=subtrees,
             more_subtrees=0 if machine.tree.policies is None else len(machine.tree.policies.reads) - len(subtrees),
+            setting_warnings=core.config.setting_warnings,
             is_filtered=viewer.refusals > 0,
         )
         return self._subsystems.report(status)
@@ -127,6 +130,7 @@ class StatusCollector:
             peer=peer_address,
             part=Part.VOTER if member in configuration.voters else without_vote,
             feature_level=core.machine.feature_levels.announced.get(member),
+            is_linked=core.config.is_linked(member),
             link_problem=core.config.link_problem(member),
         )
         if not isinstance(raft.role, Leader):

@@ -38,6 +38,7 @@ from coord.replica.events import Audited, ClusterKnown, Event, MembersKnown, Pee
 from coord.replica.inputs import DataLost, DiskRoom, HandOver
 from coord.replica.restart import RestartNeeded, StateDiverged
 from coord.replica.stored_starts import StoredStarts
+from coord.server.configuration.plausibility import implausible_settings
 from coord.server.configuration.settings import Limits, Settings
 from coord.server.configuration.stored import stored_peer_address
 from coord.server.driver import drive
@@ -170,7 +171,12 @@ class _Server:
         config = secrets.add_to(settings.replica_config(store.incarnation, store.directory_id, operators))
         kerberos = kerberos_logins(settings.kerberos, lambda result: self._hub.post(result))  # noqa: PLW0108 - set below
         self._parts = build_server(
-            replace(config, link_problem=lambda member: self._links.problem_with(member)),  # noqa: PLW0108 - set below
+            replace(
+                config,
+                setting_warnings=implausible_settings(settings),
+                is_linked=lambda member: self._links.is_linked(member),  # noqa: PLW0108 - set below
+                link_problem=lambda member: self._links.problem_with(member),  # noqa: PLW0108 - set below
+            ),
             store.stored,
             store.incarnation,
             clock.now(),

@@ -180,6 +180,10 @@ class Links:
         """Update the links after a change of the newest configuration in the log."""
         self._changed.set()
 
+    def is_linked(self, member: MemberId) -> bool:
+        """Return whether this member has a link to `member`."""
+        return member in self._links
+
     def problem_with(self, member: MemberId) -> str:
         """Return why the last attempt to dial `member` failed; "" if there is a link, or no attempt has failed."""
         if member in self._links or member not in self._dialled:

@@ -5,6 +5,7 @@
     ending    closes a session or revokes a lease
     holdings  turns the list of sessions and leases into locks, elections, semaphores and groups
     events    merges the events that the members report
+    diagnosis says whether the cluster has a quorum, and what to do; also for `coord status` and `coord doctor`
     history   turns consecutive samples into rates and lock hand-overs, and returns the model
     model     the data to show, as plain dataclasses
     screen    the user's choices (sorting, filter, selection), and the effect of each key

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
+from coord.tui.diagnosis import diagnose
 from coord.tui.events import Events, hand_overs
 from coord.tui.holdings import Holding, holdings_of
 from coord.tui.model import ClusterView, MemberView, Sample, ServerAnswer
@@ -109,10 +110,12 @@ class SampleHistory:
             for event in () if sample.is_cut_short else hand_overs(self._holdings, holdings, self._wall_ms):
                 self._events.add(event)
             self._holdings = holdings
+        diagnosis = diagnose(statuses)
         model = ClusterView(
             at=sample.at,
             wall_ms=self._wall_ms,
-            leader=_leader_of(statuses),
+            leader=diagnosis.leader,
+            outage=diagnosis if statuses and diagnosis.leader is None else None,
             members=self._members(sample),
             watches=sum(status.watches for status in statuses),
             holdings=self._holdings,
@@ -192,12 +195,6 @@ def _freshest(answers: Sequence[ServerAnswer]) -> ServerStatus | None:
     statuses = [(not answer.why_silent, answer.status) for answer in answers if answer.status is not None]
     _, status = max(statuses, key=lambda one: (one[0], one[1].term, one[1].applied_index), default=(False, None))
     return status
-
-
-def _leader_of(statuses: Sequence[ServerStatus]) -> int | None:
-    """Return the leader of the newest term among the statuses, or None if no member knows a leader in that term."""
-    newest = max(statuses, key=lambda status: (status.term, status.leader is not None), default=None)
-    return None if newest is None else newest.leader
 
 
 def _numbers_of(answers: Sequence[ServerAnswer]) -> dict[str, int]:

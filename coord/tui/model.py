@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from coord.tui.diagnosis import Diagnosis
 from coord.tui.holdings import Holding
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import ServerStatus
@@ -123,6 +124,9 @@ class ClusterView:
     cluster_id: str = ""
     version: str = ""
     leader: int | None = None
+    outage: Diagnosis | None = None
+    """Diagnosis of a cluster whose servers answer, but have no leader; otherwise None."""
+
     term: int = 0
     members: Sequence[MemberView] = ()
     sessions: int = 0

@@ -2,7 +2,7 @@
 
 Opening and closing a session costs log entries, so each session is opened only once. If a session's server dies, the
 client reconnects by itself, for as long as it takes. Members that the user has not named are found in the status of the
-named servers.
+named servers. A server without a leader serves no session, so it is queried without one meanwhile.
 
 A server that does not answer within `ANSWER_TIMEOUT` is marked as late. The query stays open, but later samples do not
 wait for it. The server is queried again after it has answered.
@@ -21,19 +21,20 @@ from coord_client.members import members_to_ask
 from coord_client.operators import as_operator
 from coord_client.pages import add_older_znodes, read_leases
 from coord_protocol.address import Address
-from coord_protocol.errors import CoordError, ExtensionUnavailable, NotOperator
+from coord_protocol.errors import AuthFailed, CoordError, ExtensionUnavailable, NotOperator, SessionRequiresSasl
 from coord_protocol.extensions import LeaseInfo
-from coord_protocol.status import Role
+from coord_protocol.status import Role, ServerStatus
 
 ANSWER_TIMEOUT: Final = 0.5  # seconds; a healthy server answers in a few milliseconds
 SESSION_TIMEOUT: Final = 6.0  # seconds; the client leaves a frozen server after two thirds of this
 RETRY_TIMEOUT: Final = 0.5  # seconds per query, to get a connection
 CONNECT_TIMEOUT: Final = 2.0
+STATUS_TIMEOUT: Final = 1.0  # seconds to connect for a query without a session, and again for its answer
 RECONNECT_DELAY: Final = 0.5  # seconds between attempts to open a session
 CLOSE_TIMEOUT: Final = 0.5  # seconds to close the sessions
 
 NO_ANSWER: Final = "no answer"
-NO_LEADER: Final = "no leader"
+LOGIN_NEEDED: Final = "login needed"
 LATE: Final = "late"
 NOT_COORD: Final = "not coord"
 """The server is a plain ZooKeeper, which has no status request."""
@@ -53,7 +54,7 @@ class Servers(Protocol):
 
     def connect(self, **options: Any) -> AbstractAsyncContextManager[Client]: ...
 
-    async def is_up(self, address: Address) -> bool: ...
+    async def status_of(self, address: Address, timeout: float) -> ServerStatus: ...
 
 
 class ServerPoller:
@@ -63,7 +64,7 @@ class ServerPoller:
         self._servers = servers
         self.address = address
         self.client: Client | None = None
-        """Client of the open session, or None."""
+        """Client of the open session; None while that session cannot be used."""
         self.answer = ServerAnswer(str(address), why_silent=NO_ANSWER, since=trio.current_time())
         self.problem = ""
         """Full reason why the server did not answer last time."""
@@ -93,29 +94,31 @@ class ServerPoller:
     async def run(self) -> None:
         """Keep a session open, and query the server for each call of `ask`, until `stop` is called."""
         while not self._is_stopped:
-            try:
-                async with self._servers.at(self.address).connect(
-                    session_timeout=SESSION_TIMEOUT,
-                    retry_timeout=RETRY_TIMEOUT,
-                    connect_timeout=CONNECT_TIMEOUT,
-                    name=OWN_NAME,
-                ) as client:
-                    await self._answer_with_best_rights(client)
-            except CoordError as error:
-                # This is reached only if the first connection fails, or the operator socket fails. In other cases the
-                # client reconnects by itself.
-                await self._fail(error)
+            if await self._ask_without_session():
+                try:
+                    async with self._servers.at(self.address).connect(
+                        session_timeout=SESSION_TIMEOUT,
+                        retry_timeout=RETRY_TIMEOUT,
+                        connect_timeout=CONNECT_TIMEOUT,
+                        name=OWN_NAME,
+                    ) as client:
+                        await self._answer_with_best_rights(client)
+                except CoordError as error:
+                    # This is reached only if the first connection fails, or the operator socket fails. In other cases
+                    # the client reconnects by itself.
+                    self.problem = str(error)
+            self.is_settled, self.is_late = True, False
             self.client, self.is_operator = None, False
             if not self._is_stopped:
                 await trio.sleep(RECONNECT_DELAY)
 
     async def ask(self) -> None:
-        """Query the server. Does not wait for a server that is late, or that did not answer last time."""
+        """Query the server. Does not wait for a server that is late, or whose session did not answer last time."""
         if self.is_late:
             return
         self._done = trio.Event()
         self._asked.set()
-        if self.is_settled and not self.is_answering:
+        if self.is_settled and (self.client is None or not self.is_answering):
             return
         with trio.move_on_after(ANSWER_TIMEOUT):
             await self._done.wait()
@@ -129,7 +132,7 @@ class ServerPoller:
         it."""
 
         async def answer(best: Client) -> None:
-            self.client, self.is_operator = best, best is not client
+            self.is_operator = best is not client
             await self._answer_queries(best, may_ask_for_rights=best is client)
 
         try:
@@ -148,15 +151,15 @@ class ServerPoller:
                 status = await client.status()
                 if may_ask_for_rights and (status.is_filtered or self.needs_operator_rights):
                     raise NotOperator
-                self.answer = ServerAnswer(str(self.address), status)
-                self.problem = ""
+                self.client, self.answer, self.problem = client, ServerAnswer(str(self.address), status), ""
             except ExtensionUnavailable as error:
                 self.problem = f"{self.address}: {error}"
                 self._mark_silent(NOT_COORD)
             except CoordError as error:
                 if self.is_operator or isinstance(error, NotOperator):
                     raise
-                await self._fail(error)
+                self.client = None
+                await self._ask_without_session()
             self.is_settled = True
             self.is_late = False
             self._done.set()
@@ -164,10 +167,18 @@ class ServerPoller:
                 self._asked = trio.Event()
                 await self._asked.wait()
 
-    async def _fail(self, error: CoordError) -> None:
-        self.problem = str(error)
-        self._mark_silent(NO_LEADER if await self._servers.is_up(self.address) else NO_ANSWER)
-        self.is_settled = True
+    async def _ask_without_session(self) -> bool:
+        """Query the server on a status-only connection. Return whether the server may accept a session."""
+        try:
+            status = await self._servers.status_of(self.address, STATUS_TIMEOUT)
+        except ExtensionUnavailable:
+            return True  # ZooKeeper gives each connection a session, so one lasting session costs less
+        except CoordError as error:
+            self.problem = str(error)
+            self._mark_silent(LOGIN_NEEDED if isinstance(error, AuthFailed | SessionRequiresSasl) else NO_ANSWER)
+            return False
+        self.answer, self.problem = ServerAnswer(str(self.address), status), ""
+        return status.leader is not None
 
     def _mark_silent(self, why_silent: str) -> None:
         """Record why the server does not answer. Keeps the time of the first failure, and the last status."""

@@ -52,8 +52,10 @@ def view(model: ClusterView, screen: Screen, size: ScreenSize) -> Frame:
     top = [title]
     if height is None or height >= MIN_FULL_HEIGHT:
         statuses = [member.status for member in model.members if member.status is not None]
-        top += [*_totals(model, width), *members(model, width, height), *readers(model, width, height)]
-        top += subtrees(statuses, width, height)
+        top += [*_totals(model, width), *members(model, width, height), *_outage(model, width)]
+        top += [*readers(model, width, height), *subtrees(statuses, width, height)]
+    else:
+        top += _outage(model, width)
     if height is not None:
         del top[max(height - len(footer) - HEADINGS - FEWEST_ROWS, 1) :]
     rows = rows_of(model.holdings, screen)
@@ -121,11 +123,23 @@ def _leadership(model: ClusterView, *, is_short: bool) -> Line:
     total = len(model.members)
     here = f"  {model.answering}/{total}" if is_short else f"  {model.answering} of {total} answer"
     here_style = TROUBLE if model.answering < total else ""
-    if model.leader is None:
-        return [(f"{FAILS} no leader", TROUBLE), (here, here_style)]
+    if model.outage is not None:
+        return [(f"{FAILS} {model.outage.summary.partition(':')[0]}", TROUBLE), (here, here_style)]
     if is_short:
         return [(f"{LEADS_MARK} {model.leader} leads", LEADS), (here, here_style)]
     return [(f"{LEADS_MARK} member {model.leader} leads", LEADS), (f" term {model.term}", ""), (here, here_style)]
+
+
+def _outage(model: ClusterView, width: int) -> list[Line]:
+    """Return the diagnosis of an outage. The remedies precede the details, which a low screen cuts off."""
+    if (outage := model.outage) is None:
+        return []
+    texts = [(text, TROUBLE) for text in (outage.summary, *(f"next: {remedy}" for remedy in outage.remedies))]
+    return [
+        [(line, style)]
+        for text, style in [*texts, *((detail, "") for detail in outage.details)]
+        for line in textwrap.wrap(printable(text), max(width, 4), initial_indent=" ", subsequent_indent="   ")
+    ]
 
 
 def _metric(label: str, value: str, series: Series, width: int) -> Line:

@@ -13,7 +13,7 @@ import trio
 import coord
 from coord.cli.servers.doctor import acls, machine
 from coord.cli.servers.doctor.configuration import check_configuration
-from coord.cli.servers.doctor.findings import Finding, Verdict
+from coord.cli.servers.doctor.findings import Finding, Verdict, bad
 from coord.cli.servers.doctor.machine import check_data, judge_syncs
 from coord.cli.servers.doctor.servers import Probe, check_servers
 from coord.local.cluster import running
@@ -77,6 +77,11 @@ def test_good_configuration_has_no_findings(tmp_path: Path) -> None:
         ("[limits]", "[timing]\nelection = 0.2\n[limits]", "timing", Verdict.WARN, "busy machine"),
         ("[limits]", "[timing]\nelection = 2.0\n[limits]", "timing", Verdict.WARN, "in every election"),
         ("[limits]", "[timing]\ntick = 1.0\n[limits]", "timing", Verdict.WARN, "come late"),
+        ("[limits]", "[timing]\nelection = 500\n[limits]", "timing", Verdict.WARN, "500 s is implausibly long"),
+        ("[limits]", "[limits]\nmax_state_bytes = 512", "limits", Verdict.WARN, "implausibly small"),
+        ("id = 1", "sasl_users = '/missing'", "sasl_users", Verdict.BAD, "No such file"),
+        ("id = 1", "peer_secret = 'short'", "peer_secret", Verdict.BAD, "at least 16 characters"),
+        ("[limits]", "[kerberos]\nkeytab = '/missing'\n[limits]", "kerberos.keytab", Verdict.BAD, "/missing"),
         ("100", "99_999_999", "limits", Verdict.WARN, "may open"),
     ],
 )
@@ -181,7 +186,6 @@ def probe(member: int, *, skew: float = 0.0, **changes: Any) -> Probe:
     status = replace(statuses.LEADER, member=member, role=Role.LEADER if member == 1 else Role.FOLLOWER)
     return Probe(
         Address(f"m{member}", 1),
-        is_listening=True,
         mntr={"zk_open_file_descriptor_count": "20", "zk_max_file_descriptor_count": "1024"},
         round_trip=0.001,
         skew=skew,
@@ -193,7 +197,9 @@ def test_healthy_cluster_has_no_findings() -> None:
     findings = list(check_servers([probe(1), probe(2), probe(3)]))
 
     assert {finding.verdict for finding in findings} == {Verdict.OK}
-    assert {"leader", "cluster", "voters", "lag", "clocks", "versions"} <= {finding.check for finding in findings}
+    assert {"leader", "quorum", "cluster", "voters", "lag", "clocks", "versions"} <= {
+        finding.check for finding in findings
+    }
 
 
 @pytest.mark.parametrize(
@@ -207,7 +213,7 @@ def test_healthy_cluster_has_no_findings() -> None:
         (probe(3, disk=DurationStatistics(p50_ms=20.0, p99_ms=30.0)), "disk of m3:1", Verdict.WARN),
         (probe(3, disk=DurationStatistics(p50_ms=1.0, p99_ms=300.0)), "disk of m3:1", Verdict.BAD),
         (probe(3, disk=DurationStatistics()), "disk of m3:1", Verdict.UNKNOWN),
-        (Probe(Address("m3", 1), problem="it does not accept connections"), "server m3:1", Verdict.BAD),
+        (Probe(Address("m3", 1), bad("server m3:1", "no connection", "start it")), "server m3:1", Verdict.BAD),
     ],
 )
 def test_unhealthy_server_is_named(third: Probe, check: str, verdict: Verdict) -> None:
@@ -219,7 +225,7 @@ def test_unhealthy_server_is_named(third: Probe, check: str, verdict: Verdict) -
 def test_cluster_without_leader_is_bad() -> None:
     found = verdicts(list(check_servers([probe(each, leader=None, role=Role.CANDIDATE) for each in (1, 2, 3)])))
 
-    assert found["leader"] is Verdict.BAD
+    assert found["quorum"] is Verdict.BAD
 
 
 def test_member_unreachable_for_leader_is_bad() -> None:

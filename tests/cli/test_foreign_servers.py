@@ -11,7 +11,7 @@ import trio
 
 import coord
 from coord.cli.common.cluster import ClusterOptions
-from coord.cli.servers.status import ask_cluster
+from coord.cli.common.survey import ask_cluster
 from coord_client import NotOperator, connect
 from coord_protocol.address import Address
 from coord_protocol.errors import Code, NotLeader

@@ -8,7 +8,8 @@ import pytest
 from click.testing import CliRunner
 from rich.console import Console
 
-from coord.cli.servers.status import StatusAnswer, leader_of, print_readers, status, table, unfinished_upgrade
+from coord.cli.common.survey import StatusAnswer
+from coord.cli.servers.status import print_readers, status, table, unfinished_upgrade
 from coord.local.cluster import running
 from coord.local.embedded import embedded
 from coord.local.ports import free_ports
@@ -88,12 +89,6 @@ def test_server_of_another_cluster_is_no_leader(coord_address: str) -> None:
     assert f"{other.address}: belongs to cluster" in ended.text
 
 
-def test_leader_is_that_of_highest_term() -> None:
-    """A member that was cut off may still report the old leader."""
-    assert leader_of([answer(1, leader=1, term=2), answer(2, leader=2, term=3)]) == 2
-    assert leader_of([answer(1, leader=None), StatusAnswer(Address("b", 1))]) is None
-
-
 def test_status_without_any_answer_exits_with_1() -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
 
@@ -132,7 +127,8 @@ async def test_status_of_cluster_that_loses_members(tmp_path: Path) -> None:
         await cluster.kill(leader)
         async with coord("status", "--servers", cluster.servers, directory=tmp_path) as dead:
             assert await dead.wait() == 1
-        assert any(line.split()[1:] == [cluster.address(followers[1]), "no", "leader"] for line in dead.printed)
+        assert any(line.split()[:2] == row(followers[1], cluster.address(followers[1]))[:2] for line in dead.printed)
+        assert "quorum lost: 1 of 3 members runs" in dead.printed
 
 
 def row(member: int, address: str) -> list[str]:

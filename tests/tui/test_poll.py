@@ -13,7 +13,7 @@ from coord.local.cluster import LocalCluster, running
 from coord.tui import poll
 from coord.tui.history import SampleHistory
 from coord.tui.model import Sample, ServerAnswer
-from coord.tui.poll import ANSWER_TIMEOUT, LATE, NO_ANSWER, NO_LEADER, NOT_COORD, ClusterPoller, following
+from coord.tui.poll import ANSWER_TIMEOUT, LATE, NO_ANSWER, NOT_COORD, ClusterPoller, following
 from coord_client import Create, connect
 from coord_protocol.address import Address
 from tests.e2e.clusters import TEST_TIMEOUT, paused
@@ -117,14 +117,24 @@ async def test_frozen_member_delays_one_sample_at_most(tmp_path: Path) -> None:
         await until_silent(cluster, servers.address(frozen), "")
 
 
-async def test_server_without_quorum_is_reported_as_no_leader(tmp_path: Path) -> None:
+async def test_server_without_quorum_still_reports_its_status(tmp_path: Path) -> None:
     async with running(tmp_path) as servers, asking(servers.servers) as cluster:
         await servers.kill(1)
         await servers.kill(2)
 
-        sample = await until_silent(cluster, servers.address(3), NO_LEADER)
+        with trio.fail_after(TEST_TIMEOUT):
+            while True:
+                model = SampleHistory().observe(await cluster.sample(()))
+                if model.are_holdings_old and model.outage and model.answering == 1:
+                    break
+                await trio.sleep(0.05)
+        assert model.outage.summary == "quorum lost: 1 of 3 members runs"
 
-        assert sample.leases is None
+        await servers.start(1)
+        with trio.fail_after(TEST_TIMEOUT):
+            while not any(source.client for source in cluster.sources[2:]):
+                await cluster.sample(())
+                await trio.sleep(0.05)
 
 
 async def test_details_contain_token_and_data(tmp_path: Path) -> None:

@@ -220,6 +220,7 @@ def connect(
     drift: float = ...,
     tls: SSLContext | Renewable[SSLContext] | bool | None = None,
     read_only: bool = False,
+    status_only: bool = False,
     max_request_bytes: int = ...,
     dial: Dial = ...,
     host_provider: HostProvider | None = None,

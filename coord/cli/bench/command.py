@@ -11,7 +11,7 @@ from coord.cli.bench.load import Access, LoadError, Measured
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.cli.bench.workloads import is_mix
 from coord.cli.common.cluster import ClusterOptions, connection_options
-from coord.cli.common.parameters import Parsed
+from coord.cli.common.parameters import Duration, Parsed
 from coord_protocol.errors import Code, LocalProtocolError
 from coord_protocol.policies import Policy, parse_policy
 
@@ -54,11 +54,9 @@ def parse_mix(text: str) -> str:
     type=Parsed("POLICY", parse_policy, LocalProtocolError),
     help="Policy of the znodes, such as reads=linearizable or kind=chain; only for coord servers.",
 )
+@click.option("--duration", type=Duration(0.1, 3600), default=5.0, show_default=True, help="Seconds to measure.")
 @click.option(
-    "--duration", type=click.FloatRange(0.1, 3600), default=5.0, show_default=True, help="Seconds to measure."
-)
-@click.option(
-    "--warmup", type=click.FloatRange(0, 3600), default=1.0, show_default=True,
+    "--warmup", type=Duration(0, 3600), default=1.0, show_default=True,
     help="Seconds of load before the measurement.",
 )  # fmt: skip
 @click.option(

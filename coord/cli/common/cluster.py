@@ -25,10 +25,11 @@ from click.core import ParameterSource
 
 from coord.cli.common.acl_option import acl_entry
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
-from coord.cli.common.parameters import Parsed
+from coord.cli.common.parameters import Duration, Parsed
 from coord.cli.common.suggestions import similar_path
+from coord.cli.common.unfiltered import read_unfiltered
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, connect
-from coord_client.four_letter_words import ask, monitor
+from coord_client.four_letter_words import monitor
 from coord_client.host_provider import parse_hosts
 from coord_client.operators import as_operator
 from coord_client.policies import crdt_type
@@ -43,8 +44,11 @@ from coord_protocol.names import LOOK_UP_TIMEOUT
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
 
+    from coord_protocol.status import ServerStatus
+
 DEFAULT_TIMEOUT: Final = 5.0  # seconds; longer than an election takes, short enough for interactive use
-RUOK_TIMEOUT: Final = 0.5  # seconds; a running server answers in a few milliseconds
+ELECTION_POLL: Final = 0.05  # seconds; one heartbeat
+DIAGNOSIS_TIMEOUT: Final = 0.3  # seconds to wait for a status that explains an error; it takes a few milliseconds
 
 T = TypeVar("T")
 
@@ -125,7 +129,7 @@ class ClusterOptions:
     """In the result of `at`: the addresses that the user has given. Any other address was learned from a server, and is
     not trusted without a check. Empty in the original options."""
 
-    cluster_ids: set[str | None] = field(default_factory=set, compare=False)
+    cluster_ids: set[str] = field(default_factory=set, compare=False)
     """Cluster ids that the `named` servers have reported. All results of `at` share this set."""
 
     @property
@@ -165,7 +169,8 @@ class ClusterOptions:
                 await self._trust_if_same_cluster(client)
             elif (self.named and self.auth) or self.logins:
                 with suppress(CoordError):  # a plain ZooKeeper has no status, and names no other servers
-                    self.cluster_ids.add((await client.status()).cluster_id)
+                    if (cluster_id := (await client.status()).cluster_id) is not None:
+                        self.cluster_ids.add(cluster_id)
             yield client
 
     async def _trust_if_same_cluster(self, client: Client) -> None:
@@ -186,19 +191,21 @@ class ClusterOptions:
             for scheme, credentials in self._current_auth:
                 if scheme not in SASL_SCHEMES:
                     await client.add_auth(scheme, credentials)
-        elif self.logins and self.cluster_ids:
+        elif self.logins and self.cluster_ids and status.cluster_id is not None:
             raise AuthFailed(detail=f"{self.servers} belongs to another cluster, so the SASL login is not used there")
 
-    async def is_up(self, address: Address) -> bool:
-        """Return whether a server runs at `address`.
+    async def status_of(self, address: Address, timeout: float, *, awaits_election: bool = False) -> "ServerStatus":
+        """Return the status of one server, with operator rights if ACLs hide a part of it. Raises `CoordError`.
 
-        This asks with the four-letter word `ruok`, because a server without a leader accepts no sessions.
+        This opens no session, so the server needs no leader. `timeout` applies to connecting, and again to the answer.
+        `awaits_election`: call `await_election` first.
         """
-        question = (str(address), "ruok", RUOK_TIMEOUT, self.tls)
-        try:
-            return await anyio.to_thread.run_sync(ask, *question, abandon_on_cancel=True) == "imok"
-        except OSError:
-            return False
+        async with self.at(address).connect(status_only=True, connect_timeout=timeout) as client:
+            if awaits_election:
+                await await_election(client, timeout)
+            with anyio.move_on_after(timeout):
+                return await read_unfiltered(client, Client.status, lambda status: status.is_filtered)
+        raise OperationTimeout(f"{address}: no status in {timeout:g} s")
 
     async def monitor(self, address: Address, timeout: float) -> dict[str, str]:
         """Return a server's values of `mntr`. Raises `OSError` if it accepts no connection."""
@@ -243,15 +250,42 @@ class ClusterOptions:
             async with self.connect(connect_timeout=self.timeout, read_only=read_only) as client:
                 return await in_session(client)
 
+        async def explained() -> T:
+            try:
+                return await in_new_session()
+            except OperationTimeout as error:
+                if error.definite and (outage := await self._describe_outage()):
+                    raise Failure(outage + " (it did not happen)" * writes, ExitCode.UNREACHABLE) from None
+                raise
+
         with errors_as_exit_codes(writes=writes):
             if self.session is None:
                 # A command that needs trio has already imported it. The other commands start 55 ms sooner on asyncio.
-                return anyio.run(in_new_session, backend="trio" if "trio" in sys.modules else "asyncio")
+                return anyio.run(explained, backend="trio" if "trio" in sys.modules else "asyncio")
             task = self.session.portal.start_task_soon(in_session, self.session.client)
             try:
                 return task.result()
             finally:
                 task.cancel()  # after Ctrl-C, the task would keep running in the shell's event loop
+
+    async def _describe_outage(self) -> str:
+        """Return the error message for a cluster whose servers answer, but have no leader; otherwise ""."""
+        from coord.cli.common.survey import ask_cluster, statuses_of  # noqa: PLC0415 - commands start sooner without
+        from coord.tui.diagnosis import diagnose  # noqa: PLC0415
+
+        statuses = statuses_of(await ask_cluster(self, DIAGNOSIS_TIMEOUT))
+        diagnosis = diagnose(statuses)
+        if not statuses or diagnosis.leader is not None:
+            return ""
+        return f"{self.servers}: {diagnosis.summary}; `coord status` shows what to do next"
+
+
+async def await_election(client: Client, timeout: float) -> None:
+    """Wait up to `timeout` seconds until the server knows a leader and its cluster, so that a start or an election is
+    not reported as an outage."""
+    with anyio.move_on_after(timeout):
+        while (status := await client.status()).leader is None or status.cluster_id is None:
+            await anyio.sleep(ELECTION_POLL)
 
 
 async def _may_read(client: Client, path: str, timeout: float) -> bool:
@@ -317,7 +351,7 @@ def cluster_options(command: Callable[..., T]) -> Callable[..., T]:
 
     @connection_options
     @click.option(
-        "--timeout", type=click.FloatRange(min=0, min_open=True),
+        "--timeout", type=Duration(min=0, min_open=True),
         help=f"Seconds to find a server, and again to get the answers.  [default: {DEFAULT_TIMEOUT:g}; none for lists]",
     )  # fmt: skip
     @wraps(command)

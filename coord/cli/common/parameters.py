@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 import click
 
+from coord.server.configuration.durations import parse_duration
+
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
@@ -33,6 +35,19 @@ class TakesNegativeValue(click.Command):
             return args
         others = [word for at, word in enumerate(args[:end]) if at not in numbers]
         return [*others, "--", *(args[at] for at in numbers), *args[end + 1 :]]
+
+
+class Duration(click.FloatRange):
+    """Seconds in a range. The user may write them with units, such as `500ms`."""
+
+    name = "duration"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        try:
+            seconds = parse_duration(value)
+        except ValueError as error:
+            self.fail(str(error), param, ctx)
+        return super().convert(seconds, param, ctx)
 
 
 class Parsed(click.ParamType[T]):

@@ -9,6 +9,7 @@ import click
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
+from coord.cli.common.parameters import Duration
 from coord.cli.common.signals import on_signals
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.guarded_command import CommandEnded, GuardedCommand
@@ -24,7 +25,7 @@ RETRY_DELAY: Final = 1.0  # seconds before the next attempt after a lost session
 @click.command()
 @path_argument
 @click.option(
-    "--restart-delay", type=click.FloatRange(min=0), default=1.0, show_default=True,
+    "--restart-delay", type=Duration(min=0), default=1.0, show_default=True,
     help="Seconds until an ended command is restarted; doubled each time it ends soon, up to 60.",
 )  # fmt: skip
 @click.option("--once", is_flag=True, help="When the command ends, resign and exit with its exit code.")

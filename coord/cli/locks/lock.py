@@ -8,6 +8,7 @@ import click
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
+from coord.cli.common.parameters import Duration
 from coord.cli.common.signals import on_signals
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.guarded_command import GuardedCommand
@@ -24,7 +25,7 @@ Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
 @path_argument
 @click.option("--shared", is_flag=True, help="Share the lock with other --shared holders; by default it is exclusive.")
 @click.option(
-    "--timeout", type=click.FloatRange(min=0), help="Seconds to wait for the lock; 0 to acquire it only if it is free."
+    "--timeout", type=Duration(min=0), help="Seconds to wait for the lock; 0 to acquire it only if it is free."
 )
 @click.option(
     "-E", "--conflict-exit-code", type=click.IntRange(0, 255), default=int(ExitCode.NO), show_default=True,

@@ -4,6 +4,7 @@ import sys
 
 import click
 
+from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.lock import run_holding
 from coord.cli.locks.options import LockOptions, command_argument, lock_options
@@ -11,7 +12,9 @@ from coord.cli.locks.options import LockOptions, command_argument, lock_options
 
 @click.command()
 @path_argument
-@click.option("--every", type=float, required=True, metavar="SECONDS", help="Length of a period.")
+@click.option(
+    "--every", type=Duration(min=0, min_open=True), required=True, help="Length of a period, such as 60s or 1h."
+)
 @click.option("--wait", is_flag=True, help="Wait until this machine gets a period, instead of skipping the command.")
 @click.option(
     "-E", "--conflict-exit-code", type=click.IntRange(0, 255), default=0, show_default=True,

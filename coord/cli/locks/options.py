@@ -11,6 +11,7 @@ import click
 
 from coord.cli.common.acl_option import acl_option
 from coord.cli.common.cluster import ClusterOptions, connection_options
+from coord.cli.common.parameters import Duration
 from coord.cli.locks.command_guard import SLACK
 from coord_client import ACL, Client
 from coord_client.base_client import process_name
@@ -84,11 +85,11 @@ def lock_options(command: Callable[..., T]) -> Callable[..., T]:
 
     @click.option("--name", help="Name of the holder that other clients see.  [default: host:pid]")
     @click.option(
-        "--session-timeout", type=click.FloatRange(min=0.1), default=DEFAULT_SESSION_TIMEOUT, show_default=True,
+        "--session-timeout", type=Duration(min=0.1), default=DEFAULT_SESSION_TIMEOUT, show_default=True,
         help="Seconds without contact after which the servers release the lock. Servers may grant another value.",
     )  # fmt: skip
     @click.option(
-        "--kill-after", type=click.FloatRange(min=0),
+        "--kill-after", type=Duration(min=0),
         help="Seconds from SIGTERM to SIGKILL.  [default: 2, or a fifth of the session's timeout if that is less]",
     )  # fmt: skip
     @connection_options

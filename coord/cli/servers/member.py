@@ -12,8 +12,9 @@ from coord.cli.common.cluster import ClusterOptions, cluster_options, connection
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed
+from coord.cli.common.survey import ask_cluster, statuses_of
 from coord.cli.common.tables import PlainTable
-from coord.cli.servers.status import ask_cluster, leader_of, statuses_of
+from coord.tui.diagnosis import diagnose
 from coord_client import Client
 from coord_client.members import member_addresses
 from coord_protocol.address import Address
@@ -53,8 +54,9 @@ def member() -> None:
 def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the members: role, addresses, and how many log entries each lags behind."""
     answers = trio.run(ask_cluster, cluster)
-    leader = leader_of(answers)
     statuses = statuses_of(answers)
+    diagnosis = diagnose(statuses)
+    leader = diagnosis.leader
     if not statuses:
         raise Failure("; ".join(answer.problem or "no answer" for answer in answers), ExitCode.UNREACHABLE)
     # Prefer the leader's status: only the leader knows how much of the log each other member has.
@@ -63,7 +65,7 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
         click.echo(encode_json({"leader": leader, "members": status.members, "change": status.change}))
         return
     _table(status, leader).print()
-    print_lines(_link_problems(status).values())
+    print_lines(diagnosis.lines() if leader is None else _link_problems(status).values())
     if status.change.doing:
         print_lines([f"under way: {status.change.doing}"])
     elif status.change.failure:
@@ -163,9 +165,9 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
     Only the leader can do this, so operators without a password run it on the leader's machine.
     """
     answers = trio.run(ask_cluster, cluster)
-    leader = leader_of(answers)
-    if leader is None:
-        raise Failure("no server knows a leader; see `coord status`", ExitCode.UNREACHABLE)
+    diagnosis = diagnose(statuses_of(answers))
+    if (leader := diagnosis.leader) is None:
+        raise Failure(f"{diagnosis.summary}; see `coord status`", ExitCode.UNREACHABLE)
     if to == leader:
         click.echo(f"member {leader} leads already")
         return

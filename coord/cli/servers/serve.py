@@ -14,8 +14,10 @@ import trio
 
 from coord.admin.four_letter_words import DEFAULT_WORDS
 from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
+from coord.cli.common.parameters import Duration
 from coord.server.configuration.environment import parse_setting, settings_in, warn_of_misspelled
 from coord.server.configuration.loading import load_settings
+from coord.server.configuration.plausibility import implausible_settings
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.configuration.stored import stored_member
 from coord.server.configuration.zookeeper.translation import Translation, is_zoo_cfg, translate_file
@@ -75,16 +77,16 @@ FLAGS: Final = {
     "log_level TEXT": "Log level: debug, info, warning or error.  [default: info]",
     "log_format TEXT": "Format of the log on stderr: text or json.  [default: text]",
     "audit_log FILE": "File that records which client changed what, as lines of JSON.  [default: none]",
-    "timing.heartbeat FLOAT": "Seconds between heartbeats of the leader.",
-    "timing.election FLOAT": "Seconds without a heartbeat before an election.",
+    "timing.heartbeat DURATION": "Seconds between heartbeats of the leader.",
+    "timing.election DURATION": "Seconds without a heartbeat before an election.",
     "timing.lease_reads": "Serve linearizable reads from a leader lease, which relies on clocks, without a round trip. "
     " [default: no]",
     "timing.max_clock_drift FLOAT": "Maximum relative clock drift that --lease-reads tolerates.  [default: 0.1]",
-    "timing.tick FLOAT": "Seconds for which keep-alives are collected before they are logged together.",
-    "timing.min_session FLOAT": "Shortest session timeout, in seconds.",
-    "timing.max_session FLOAT": "Longest session timeout, in seconds.",
-    "timing.member_change_timeout FLOAT": "Seconds without progress after which adding a member is given up.",
-    "timing.prune FLOAT": "Seconds between checks for empty containers and expired TTLs.",
+    "timing.tick DURATION": "Seconds for which keep-alives are collected before they are logged together.",
+    "timing.min_session DURATION": "Shortest session timeout, in seconds.",
+    "timing.max_session DURATION": "Longest session timeout, in seconds.",
+    "timing.member_change_timeout DURATION": "Seconds without progress after which adding a member is given up.",
+    "timing.prune DURATION": "Seconds between checks for empty containers and expired TTLs.",
     "reconfig": "Allow ZooKeeper's reconfig.  [default: no]",
     "read_only_mode": "Without a leader, serve possibly stale data to clients that accept it.  [default: no]",
     "limits.max_frame_bytes INTEGER": "Maximum size of a request in bytes.",
@@ -102,7 +104,8 @@ FLAGS: Final = {
 """Help text of each setting that has a command-line flag. A key is the setting's name and the form of its value; a
 setting without a form is a switch. Secrets have no flags, because other users can read the command line."""
 
-TYPES: Final = {"INTEGER": int, "FLOAT": float, "": bool}  # by form; `given_settings` parses the other forms from text
+TYPES: Final = {"INTEGER": int, "FLOAT": float, "DURATION": Duration(min=0), "": bool}
+"""Type of a flag by its form. `given_settings` parses the other forms from text."""
 
 
 def setting_flags(command: Callable[..., None]) -> Callable[..., None]:
@@ -135,7 +138,9 @@ def serve(config: Path | None, **flags: Any) -> None:
     becomes a new member of a running cluster, after `coord member add` has announced it.
 
     Each key of the configuration file is also a variable: timing.election is COORD_TIMING_ELECTION. Options override
-    variables, which override the file. SIGHUP reloads certificates and secrets.
+    variables, which override the file. A DURATION is a number of seconds, or has units: 500ms, 1h30m.
+
+    SIGHUP reloads certificates and secrets.
     """
     run_server(config, flags, translate_file)
 
@@ -180,6 +185,8 @@ def run_server(
             log.warning("%s", warning)
         warn_of_readable_secrets(settings, config)
         warn_of_misspelled(os.environ)
+        for implausible in implausible_settings(settings):
+            log.warning("%s; %s", implausible.text, implausible.remedy)
         trio.run(serve_until_signal, settings)
 
 

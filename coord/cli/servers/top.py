@@ -11,6 +11,7 @@ from rich.console import Console
 
 from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.parameters import Duration
 from coord.tui.app import App, sample_once
 from coord.tui.frame import Frame
 from coord.tui.screen import Screen, Sort
@@ -27,7 +28,7 @@ SVG_TITLE = "coord top"
     help="Save the last frame as an SVG image when you quit, or with --once the only one.",
 )  # fmt: skip
 @click.option(
-    "--interval", type=click.FloatRange(min=0.1), default=1.0, show_default=True,
+    "--interval", type=Duration(min=0.1), default=1.0, show_default=True,
     help="Seconds between updates.",
 )  # fmt: skip
 @click.option(

@@ -7,6 +7,7 @@ from typing import Final, get_args
 import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_documents import data_document, format_id, iso_time, stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord_client import Client, Stat
@@ -27,7 +28,7 @@ BYTES_PER_LINE: Final = 16
     help="Which state to read: any = what the server has, also without a quorum; linearizable = with all writes"
     " committed before; leader = only the leader answers. By default session: never an older state than before.",
 )  # fmt: skip
-@click.option("--max-age", type=click.FloatRange(min=0), help="Highest accepted age of the server's state, in seconds.")
+@click.option("--max-age", type=Duration(min=0), help="Highest accepted age of the server's state, in seconds.")
 @click.option("--at-least", type=int, metavar="ZXID", help="Read a state that is at least as new as this zxid.")
 @cluster_options
 def get(

@@ -10,7 +10,7 @@ import click
 from coord.cli.common.acl_option import acl_option
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.lines import print_lines
-from coord.cli.common.parameters import TakesNegativeValue
+from coord.cli.common.parameters import Duration, TakesNegativeValue
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import path_argument, znode_path
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
@@ -131,8 +131,7 @@ def set_(
 @click.option("--container", is_flag=True, help="Delete it some time after its last child.")
 @click.option(
     "--ttl",
-    type=click.FloatRange(min=0, min_open=True),
-    metavar="SECONDS",
+    type=Duration(min=0, min_open=True),
     help="Delete it if it is not written to for this long.",
 )
 @acl_option

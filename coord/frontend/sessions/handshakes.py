@@ -2,6 +2,9 @@
 
 The log creates and attaches sessions, so a handshake waits until the server knows a leader. The exception is a client
 that accepts read-only mode (`coord.frontend.sessions.read_only`). `coord.frontend.sessions.patience` limits the wait.
+
+A status-only connection has no session, so its handshake is answered at once in every state of the server. Tools use it
+to diagnose an outage. No session limits its life, so it is closed like a connection that has sent no handshake.
 """
 
 from functools import partial
@@ -25,7 +28,7 @@ from coord.tree.acl import MAX_ID_LENGTH, SUPER, Identity
 from coord.tree.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
 from coord.tree.machine import Machine, Outcome
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION
 from coord_protocol.frames import LENGTH, frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
 
@@ -91,11 +94,14 @@ class Handshakes:
         except MarshallingError:
             self._connections.close(connection)
             return None
-        del self._connections.without_handshake[connection.id]
+        caller = connection.caller
+        caller.is_status_only = request.protocol_version == STATUS_ONLY_VERSION
+        caller.has_extensions = caller.is_status_only or request.protocol_version == EXTENSIONS_VERSION
+        if not caller.is_status_only:
+            del self._connections.without_handshake[connection.id]
         connection.phase = Phase.ATTACHING
         connection.pause(Pause.ATTACHING)
         connection.knows_read_only = request.read_only is not None
-        connection.caller.has_extensions = request.protocol_version == EXTENSIONS_VERSION
         low, high = self._config.min_session_timeout, self._config.max_session_timeout
         connection.liveness.timeout_ms = round(min(max(request.timeout_ms / 1000, low), high) * 1000)
         return request
@@ -135,8 +141,8 @@ class Handshakes:
         """Answer a handshake with a placeholder session. Such a session owns nothing, so no reply can make the client
         believe in a lock that it has lost."""
         assert connection.phase is Phase.ATTACHING, "a connection gets a session only after its handshake is decoded"
-        assert not self._connections.has_leader, "with a leader, clients get real sessions"
         caller = connection.caller
+        assert caller.is_status_only or not self._connections.has_leader, "with a leader, clients get real sessions"
         connection.phase = Phase.READ_ONLY
         caller.session = READ_ONLY_SESSIONS + connection.id
         caller.identities = (("ip", caller.address),)
@@ -229,10 +235,13 @@ class Handshakes:
 
     def _accept(self, connection: Connection) -> None:
         session = connection.caller.session
+        # A server that has applied no entry yet has no secret for passwords.
+        is_status_only = connection.caller.is_status_only
+        password = bytes(PASSWORD_BYTES) if is_status_only else password_of_session(self._machine, session)
         self._connections.attaching.pop(connection.id, None)
         self._connections.accepting_read_only.pop(connection.id, None)
         self._backlog.resume(connection, Pause.ATTACHING)
-        self._answer(connection, connection.liveness.timeout_ms, session, password_of_session(self._machine, session))
+        self._answer(connection, connection.liveness.timeout_ms, session, password)
 
     def _refuse(self, connection: Connection) -> None:
         """Answer a handshake without a session, because the session has ended or the password is wrong. The client

@@ -1,6 +1,7 @@
 """The request for the status of a server."""
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 
 from coord.frontend.reply import Handler, Reply
 from coord.frontend.request import Request
@@ -21,5 +22,20 @@ class StatusRequests:
         self.handlers: Mapping[int, Handler] = {OpCode.STATUS: self._serve}
 
     def _serve(self, request: Request, reply: Reply) -> None:
-        status = self._status(Viewer.of(request.caller, self._machine.znodes))
+        caller = request.caller
+        status = self._status(Viewer.of(caller, self._machine.znodes))
+        if caller.is_status_only and status.leader is None and not caller.is_operator:
+            status = _without_paths(status)  # the ACLs that this server knows may be outdated
         reply.succeed(StatusResponse(encode_json(status)).encode())
+
+
+def _without_paths(status: ServerStatus) -> ServerStatus:
+    """Return the status without the subtrees, and without the events about sessions and leases."""
+    events = tuple(event for event in status.events if not event.lease)
+    return replace(
+        status,
+        events=events,
+        subtrees=(),
+        more_subtrees=status.more_subtrees + len(status.subtrees),
+        is_filtered=status.is_filtered or bool(status.subtrees) or events != status.events,
+    )

@@ -8,8 +8,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields, is_dataclass
 from typing import Any, Final
 
+from coord.server.configuration.durations import parse_duration
 from coord.server.configuration.loading import EXPECTED_VALUES, parse_members
-from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.configuration.settings import ConfigError, Seconds, Settings
 
 log = logging.getLogger("coord.server")
 
@@ -45,6 +46,8 @@ def parse_setting(key: str, text: str) -> Any:
     try:
         if kind is bool:
             return SWITCHES[text.lower()]
+        if kind == Seconds:
+            return parse_duration(text)
         return kind(text) if kind in (int, float) else text
     except (KeyError, ValueError):
         raise ConfigError(f"{key} = {text!r}: expected {EXPECTED_VALUES[kind]}") from None

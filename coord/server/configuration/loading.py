@@ -14,7 +14,8 @@ from typing import Any
 import cattrs
 from cattrs.errors import ForbiddenExtraKeysError
 
-from coord.server.configuration.settings import ConfigError, Settings, check, read_super_digest
+from coord.server.configuration.durations import EXPECTED_DURATION, parse_duration
+from coord.server.configuration.settings import ConfigError, Seconds, Settings, check, read_super_digest
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
 
@@ -87,9 +88,10 @@ def _read_digest(path: Path, other: str) -> str:
     return read_super_digest(path)
 
 
-EXPECTED_VALUES = {
+EXPECTED_VALUES: dict[Any, str] = {
     int: "a whole number",
-    float: "a number of seconds",
+    float: "a number",
+    Seconds: EXPECTED_DURATION,
     str: "text",
     bool: "true or false",
     Path: "a path",
@@ -103,6 +105,7 @@ def _structure(kind: type[Settings], raw: Mapping[str, Any], prefix: str) -> Set
     converter.register_structure_hook(Address, lambda value, _: Address.parse(_text(value), lowest_port=0))
     converter.register_structure_hook(int, lambda value, _: _number(value, int))
     converter.register_structure_hook(float, lambda value, _: _number(value, float))
+    converter.register_structure_hook_func(lambda wanted: wanted == Seconds, lambda value, _: parse_duration(value))
     converter.register_structure_hook(bool, lambda value, _: _switch(value))
     converter.register_structure_hook(str, lambda value, _: _text(value))
     converter.register_structure_hook(Path, lambda value, _: Path(_text(value)))
@@ -139,7 +142,7 @@ def _explain(group: cattrs.ClassValidationError, kind: Any, raw: Any, prefix: st
         elif isinstance(error, LocalProtocolError):
             sentences.append(f"{prefix}{name} = {error}")
         else:
-            expected = EXPECTED_VALUES.get(types.get(name), str(error) or "another type")  # type: ignore[arg-type]
+            expected = EXPECTED_VALUES.get(types.get(name), str(error) or "another type")
             sentences.append(f"{prefix}{name} = {value!r}: expected {expected}")
     return sentences
 

@@ -4,6 +4,7 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
+from typing import Annotated
 
 from coord.admin.four_letter_words import DEFAULT_WORDS, WORDS
 from coord.config import (
@@ -42,6 +43,10 @@ _is_digest = re.compile(r"[^:]+:(?:[A-Za-z0-9+/=]{4})+").fullmatch
 JAAS_ADVICE = "to use a JAAS file, give --config zoo.cfg and set JVMFLAGS=-Djava.security.auth.login.config=FILE"
 
 
+Seconds = Annotated[float, "duration"]
+"""Type of a setting that users may write with units (`coord.server.configuration.durations`)."""
+
+
 class ConfigError(Exception):
     """The configuration is invalid. The text names the key, the value and the expected value."""
 
@@ -50,10 +55,10 @@ class ConfigError(Exception):
 class TimingSettings:
     """Durations in seconds."""
 
-    heartbeat: float = 0.05
+    heartbeat: Seconds = 0.05
     """Interval between the leader's heartbeats."""
 
-    election: float = 0.5
+    election: Seconds = 0.5
     """Election timeout. A new leader is elected when the leader is silent for one to two times this long, or at once
     when the link to the leader breaks."""
 
@@ -68,17 +73,17 @@ class TimingSettings:
     max_clock_drift: float = 0.1
     """Maximum relative difference between the speeds of any two members' clocks. `lease_reads` relies on it."""
 
-    tick: float = 0.1
+    tick: Seconds = 0.1
     """Interval at which keep-alives are collected into one log entry."""
 
-    min_session: float = 2.0
-    max_session: float = 60.0
+    min_session: Seconds = 2.0
+    max_session: Seconds = 60.0
     """Range of the session timeouts that clients may negotiate."""
 
-    member_change_timeout: float = 60.0
+    member_change_timeout: Seconds = 60.0
     """Seconds without progress after which the leader gives up adding a new member."""
 
-    prune: float = 10.0
+    prune: Seconds = 10.0
     """Interval at which empty containers and znodes with an expired TTL are deleted."""
 
 

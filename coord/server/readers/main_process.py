@@ -15,6 +15,7 @@ from typing import Final
 
 import msgspec
 
+from coord.frontend.frontend import Frontend
 from coord.frontend.inputs import ConnectionId
 from coord.platform.descriptors import UNLIMITED, max_file_descriptors, room_for_clients
 from coord.readers.link import MAX_LAG_BYTES, ReaderLink
@@ -39,9 +40,12 @@ _FromReader = ToMain | FirstRequest | Drop | Word | Figures
 class MainProcess:
     """The main process of a server with readers. Implements `coord.server.network.clients.HubProcess`."""
 
-    def __init__(self, answer: Callable[[bytes], bytes], allowed_words: Collection[str], survey: Survey) -> None:
+    def __init__(
+        self, answer: Callable[[bytes], bytes], allowed_words: Collection[str], survey: Survey, frontend: Frontend
+    ) -> None:
         """`answer` returns the answer to a four-letter word. It refuses words that are not in `allowed_words`."""
         self._answer = answer
+        self._frontend = frontend
         self._surveyed_words = SURVEYED.intersection(allowed_words)
         self.survey = survey
         self.readers: list[RunningReader] = []
@@ -53,7 +57,8 @@ class MainProcess:
             reader.messages.send(Reload().encode())
 
     def hand_off(self, client: ClientSocket, data: bytes, served_here: int) -> bool:
-        reader = None if client.is_operator else self._choose(served_here)
+        # In an outage, a reader whose commands wait reads no requests, and could not pass on a request for the status.
+        reader = None if client.is_operator or self._frontend.is_in_outage else self._choose(served_here)
         return reader is not None and reader.take(client, data)
 
     def answer_word(self, connection: ConnectionId, word: bytes, send: Callable[[bytes], None]) -> None:

@@ -55,7 +55,7 @@ class Supervisor:
         self._feed = feed
         self._secrets = secrets
         self._survey = Survey()
-        self.main_process = MainProcess(answer, settings.answered_words, self._survey)
+        self.main_process = MainProcess(answer, settings.answered_words, self._survey, replica.frontend)
         """The collaborator for the server's hub."""
         self.totals = ReaderTotals(replica, self._survey)
         """The collaborator for the server's monitor."""

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterable
+from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 
@@ -35,9 +36,11 @@ COLOURS: Final = {Verdict.OK: "green", Verdict.UNKNOWN: "white", Verdict.WARN: "
 def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, as_json: bool) -> None:
     """Check a cluster from here, or a machine on which a server is to run, and suggest remedies.
 
-    Checks of the servers: reachability, TLS, leader, versions, lag, disks, clocks, the size of the state, and the ACLs
-    of the root, its children and the system znodes. Checks of this machine: Python and its limits; with --config, the
-    configuration file; with --data, the directory, in which 400 writes of 4 KiB are synced and then removed. If
+    Checks of the servers: reachability, TLS, the quorum and the failures that it tolerates, versions, settings, lag,
+    disks, clocks, the size of the state, and the ACLs of the root, its children and the system znodes.
+
+    Checks of this machine: Python and its limits; with --config, the configuration file and the secrets in it;
+    with --data, the directory, in which 400 writes of 4 KiB are synced and then removed. If
     --config or --data is given, servers are checked only if --servers or --profile names them.
 
     Exits with 1 if any finding is BAD; a warning does not change the exit code.
@@ -55,7 +58,7 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
         with errors_as_exit_codes():
             probes = trio.run(probe_cluster, cluster)
             findings += check_servers(probes)
-            if serving := [probe.address for probe in probes if probe.is_listening and not probe.problem]:
+            if serving := [probe.address for probe in probes if probe.round_trip is not None]:
                 findings += trio.run(check_acls, cluster.at(serving[0]))
     worst = max(finding.verdict for finding in findings)
     if as_json:
@@ -66,11 +69,8 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
         raise SystemExit(ExitCode.NO)
 
 
-def _documents(findings: Iterable[Finding]) -> list[dict[str, str]]:
-    return [
-        {"check": each.check, "verdict": each.verdict.name.lower(), "message": each.message, "remedy": each.remedy}
-        for each in findings
-    ]
+def _documents(findings: Iterable[Finding]) -> list[dict[str, object]]:
+    return [asdict(each) | {"verdict": each.verdict.name.lower()} for each in findings]
 
 
 def _print(findings: list[Finding]) -> None:
@@ -78,5 +78,7 @@ def _print(findings: list[Finding]) -> None:
     for finding in findings:
         word = click.style(f"{WORDS[finding.verdict]:<4}", fg=COLOURS[finding.verdict], bold=True)
         click.echo(f"{word}  {finding.check:<{width}}  {printable(finding.message)}")
+        for detail in finding.details:
+            click.echo(f"{'':<4}  {'':<{width}}  {printable(detail)}")
         if finding.remedy:
             click.echo(f"{'':<4}  {'':<{width}}  → {printable(finding.remedy)}")

@@ -2,18 +2,21 @@
 
 import os
 from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
-from typing import Final
 
 from coord.cli.servers.doctor.certificates import check_certificates
 from coord.cli.servers.doctor.findings import Finding, bad, ok, warn
 from coord.platform.descriptors import RESERVED, max_file_descriptors, room_for_clients
 from coord.server.configuration.loading import load_settings
-from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.configuration.plausibility import implausible_settings
+from coord.server.configuration.settings import ConfigError, PeerTls, Settings
 from coord.server.configuration.zookeeper.translation import is_zoo_cfg, translate_file
+from coord.server.security.kerberos import check_keytab
+from coord.server.security.peer_credentials import credentials_of
+from coord.server.security.users import read_users
 from coord_protocol.names import is_loopback_alias, look_up
-
-BUSY_STALL: Final = 0.3  # seconds for which a busy machine or a garbage collection can stop a healthy leader
 
 
 def check_configuration(path: Path) -> tuple[list[Finding], Settings | None]:
@@ -30,7 +33,8 @@ def check_configuration(path: Path) -> tuple[list[Finding], Settings | None]:
     if settings.join is None:
         findings += [check_voters(len(settings.voters))]
     findings += [
-        *_check_timing(settings),
+        *_check_plausibility(settings),
+        *_check_secrets(settings),
         *_check_addresses(settings),
         *_check_names(settings),
         *_check_limits(settings),
@@ -53,35 +57,31 @@ def check_voters(count: int) -> Finding:
     return ok("voters", f"{count} survive the loss of {survived}")
 
 
-def _check_timing(settings: Settings) -> Iterator[Finding]:
-    timing = settings.timing
-    is_consistent = True
-    if timing.election < BUSY_STALL and len(settings.voters) > 1:
-        is_consistent = False
-        yield warn(
-            "timing",
-            f"election = {timing.election:g} s: a busy machine can stall for as long, and the leader loses leadership",
-            f"{BUSY_STALL:g} s or more",
-        )
-    # A client disconnects from a server that has been silent for 2/3 of the session timeout. An election takes up to
-    # two election timeouts.
-    if timing.min_session * 2 / 3 < 2 * timing.election:
-        is_consistent = False
-        yield warn(
-            "timing",
-            f"min_session = {timing.min_session:g} s: such clients lose their connection in every election "
-            f"(election = {timing.election:g} s)",
-            f"min_session of {3 * timing.election:g} s or more",
-        )
-    if timing.tick * 10 > timing.min_session:
-        is_consistent = False
-        yield warn(
-            "timing",
-            f"tick = {timing.tick:g} s: confirmations of sessions of {timing.min_session:g} s come late",
-            f"tick of {timing.min_session / 10:g} s or less",
-        )
-    if is_consistent:
+def _check_plausibility(settings: Settings) -> Iterator[Finding]:
+    warnings = implausible_settings(settings)
+    yield from (warn(each.table, each.text, each.remedy) for each in warnings)
+    if all(each.table != "timing" for each in warnings):
         yield ok("timing", "heartbeat, election, tick and sessions are in proportion")
+
+
+def _check_secrets(settings: Settings) -> Iterator[Finding]:
+    """Read the secrets with the functions that the server calls at its start."""
+    without_tls = replace(settings, peer_tls=PeerTls())  # `check_certificates` reports on these files
+    for check, source, read in (
+        (
+            "sasl_users",
+            settings.sasl_users or settings.sasl_passwords,
+            partial(read_users, settings.sasl_users, settings.sasl_passwords),
+        ),
+        ("kerberos.keytab", settings.kerberos.keytab, partial(check_keytab, settings.kerberos)),
+        ("peer_secret", settings.peer_secret_file or settings.peer_secret, partial(credentials_of, without_tls)),
+    ):
+        if source:
+            try:
+                read()
+                yield ok(check, "the server can use it")
+            except ConfigError as error:
+                yield bad(check, str(error), "correct it: the server would not start")
 
 
 def _check_addresses(settings: Settings) -> Iterator[Finding]:

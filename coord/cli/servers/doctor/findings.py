@@ -32,6 +32,9 @@ class Finding:
     remedy: str = ""
     """Advice for the operator; "" if there is nothing to do."""
 
+    details: tuple[str, ...] = ()
+    """Further observations, one for each line."""
+
 
 def ok(check: str, message: str) -> Finding:
     return Finding(check, Verdict.OK, message)

@@ -1,10 +1,13 @@
-"""Checks of `coord doctor` that find the TLS setting, of the command or of a server, that prevents a connection."""
+"""Checks of `coord doctor` that find out why an address gives no status: the network, a wrong port, or TLS."""
 
+import socket
 import ssl
 from typing import Final
 
+from coord.admin.statistics import NOT_SERVING
 from coord.cli.servers.doctor.findings import Finding, bad
-from coord_client.four_letter_words import ask, open_socket
+from coord.transport.handshake import REFUSAL_MAGIC
+from coord_client.four_letter_words import open_socket
 from coord_client.renewal import Tls
 from coord_protocol.address import Address
 
@@ -13,32 +16,81 @@ OUT_OF_DATE: Final = (9, 10)
 WRONG_PURPOSE: Final = 26
 WRONG_NAME: Final = (62, 64)
 
+QUESTION: Final = b"srvr\r\n\r\n"
+"""Bytes that each kind of port answers: as a four-letter word, an invalid hello, or an invalid HTTP request."""
 
-def check_handshake(address: Address, tls: "Tls | None", timeout: float) -> Finding | None:
-    """Find out whether a TLS setting is the reason why a server does not answer.
+CLIENT_PORT_ANSWERS: Final = (b"Zookeeper version", b"srvr is not executed", NOT_SERVING.encode())
+TLS_ALERT: Final = b"\x15\x03"
+USE_CLIENT_PORT: Final = "give --servers the address for clients: the server's setting `client`, by default port 2181"
 
-    Returns a finding that names the setting, or None if TLS is not the cause. The call blocks, so run it in a thread.
-    """
+
+def find_obstacle(address: Address, tls: "Tls | None", timeout: float) -> Finding:
+    """Return a finding that says why a server gives no status. The call blocks, so run it in a thread."""
+    check = f"server {address}"
+    try:
+        open_socket(address, timeout, None).close()
+    except OSError as error:
+        return bad(check, f"it does not accept connections: {error}", _remedy_for_connection(error))
+    answer = _first_answer(address, None, timeout)
+    if answer is not None and (not answer or answer.startswith((TLS_ALERT, *CLIENT_PORT_ANSWERS))):
+        if finding := _check_tls(address, tls, timeout, speaks_plain_text=answer.startswith(CLIENT_PORT_ANSWERS)):
+            return finding
+        if tls is not None:
+            answer = _first_answer(address, tls, timeout)
+    return bad(check, *_judge_answer(answer, timeout))
+
+
+def _remedy_for_connection(error: OSError) -> str:
+    if isinstance(error, socket.gaierror):
+        return "correct the host's name, or check DNS and /etc/hosts on this machine"
+    if isinstance(error, ConnectionRefusedError):
+        return "start the server; if it runs, compare this address with its setting `client`, by default 127.0.0.1:2181"
+    return "check that its machine runs, and that no firewall blocks the port"
+
+
+def _judge_answer(answer: bytes | None, timeout: float) -> tuple[str, str]:
+    """Return the message and the remedy for a port's answer to `QUESTION`; None stands for silence."""
+    if answer is None:
+        remedy = "if this is a client port, see whether the server's process is stopped, or waits for its disk"
+        return f"it accepts connections, but gives no answer in {timeout:g} s", remedy
+    if not answer:
+        remedy = "if this is a client port, see the server's log: it may be starting, or at a limit of connections"
+        return "it closes each connection without an answer", remedy
+    if answer.startswith(NOT_SERVING.encode()):
+        return "it serves no requests: it is a ZooKeeper without a quorum, or it is starting", "start a majority"
+    if answer.startswith(CLIENT_PORT_ANSWERS):
+        return "this is a client port, but the server gives no status", "ask again, and see the server's log"
+    if answer.startswith(REFUSAL_MAGIC):
+        return "this is a peer port, which is only for other members", USE_CLIENT_PORT
+    if answer.startswith((b"HTTP/", b"<")):  # some servers answer an invalid request with a page that has no head
+        return "this is an HTTP port, such as the one for metrics and health probes", USE_CLIENT_PORT
+    return f"another service listens at this port: it answers {answer[:40]!r}", USE_CLIENT_PORT
+
+
+def _check_tls(address: Address, tls: "Tls | None", timeout: float, *, speaks_plain_text: bool) -> Finding | None:
+    """Return a finding that names the TLS setting that prevents a connection, or None if TLS is not the cause."""
     check = f"tls {address}"
     # If the user gave no TLS options, a context that trusts no CA shows whether the server presents a certificate.
     error = _handshake_error(address, tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), timeout)
     if error is None or isinstance(error, TimeoutError):
         return None
     if tls is None:
-        if isinstance(error, ssl.SSLCertVerificationError) and not _answers_plain_text(address, timeout):
+        if isinstance(error, ssl.SSLCertVerificationError) and not speaks_plain_text:
             return bad(check, "the server accepts only TLS", "give the CA of its certificate with --tls-ca")
         return None
     if isinstance(error, ssl.SSLCertVerificationError):
         return bad(check, f"the server's certificate is refused: {error.verify_message}", _remedy(address, error))
     if isinstance(error, ssl.SSLError) and "_ALERT_" in (error.reason or ""):
         alert = error.reason.partition("_ALERT_")[2].lower().replace("_", " ")
-        remedy = "give --tls-cert and --tls-key: a valid client certificate of the CA in the server's tls.ca"
-        if alert == "certificate expired":
+        remedy = "give --tls-cert another certificate: a valid client certificate of the CA in the server's tls.ca"
+        if alert in ("certificate required", "handshake failure"):
+            remedy = "give --tls-cert and --tls-key: a valid client certificate of the CA in the server's tls.ca"
+        elif alert == "certificate expired":
             remedy = "renew the certificate in --tls-cert"
         elif alert == "protocol version":
             remedy = "enable TLS 1.2 or newer on the server"
         return bad(check, f"the server refuses this client: {alert}", remedy)
-    if _answers_plain_text(address, timeout):
+    if speaks_plain_text:
         remedy = "set tls.cert and tls.key on the server, name its TLS port, or remove --tls-ca and --tls-cert"
         return bad(check, "the server speaks only plain text at this port", remedy)
     return None
@@ -51,7 +103,7 @@ def _remedy(address: Address, error: ssl.SSLCertVerificationError) -> str:
         return "renew the server's tls.cert or its CA, or correct the clock of this machine"
     if error.verify_code == WRONG_PURPOSE:
         return "issue the server's tls.cert with the extended key usage serverAuth"
-    return "give the CA that signed it with --tls-ca"
+    return "name the CA that signed it with --tls-ca"
 
 
 def _handshake_error(address: Address, tls: Tls, timeout: float) -> OSError | None:
@@ -65,8 +117,13 @@ def _handshake_error(address: Address, tls: Tls, timeout: float) -> OSError | No
     return None
 
 
-def _answers_plain_text(address: Address, timeout: float) -> bool:
+def _first_answer(address: Address, tls: "Tls | None", timeout: float) -> bytes | None:
+    """Return the first bytes of the answer to `QUESTION`: b"" if the connection ends, and None after the timeout."""
     try:
-        return ask(str(address), "srvr", timeout)[:1].isalpha()  # a TLS alert begins with a control character
+        with open_socket(address, timeout, tls) as connection:
+            connection.sendall(QUESTION)
+            return connection.recv(1024)
+    except TimeoutError:
+        return None
     except OSError:
-        return False
+        return b""

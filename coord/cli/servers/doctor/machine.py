@@ -65,6 +65,9 @@ def check_data(directory: Path) -> Iterator[Finding]:
     if not place.is_dir():
         yield bad("data", f"{place} is not a directory", "name a directory of its own for `data`")
         return
+    if os.statvfs(place).f_flag & os.ST_RDONLY:
+        yield bad("data", f"{place} is on a read-only file system", "mount it for writing, or move `data`")
+        return
     if not os.access(place, os.W_OK | os.X_OK):
         yield bad("data", f"{place} cannot be written to", f"make the server's user its owner: chown USER {place}")
         return
@@ -107,7 +110,11 @@ def _check_disk(place: Path) -> Finding:
     try:
         milliseconds = sorted(_measure_syncs(place))
     except OSError as error:
-        return bad("disk", f"{place}: {error.strerror}", "a server could not write its log there")
+        return bad(
+            "disk",
+            f"{place}: {error.strerror}",
+            "a server could not write its log there: repair the disk, or move `data`",
+        )
     p50, p99 = milliseconds[len(milliseconds) // 2], milliseconds[len(milliseconds) * 99 // 100]
     return judge_syncs("disk", f"{len(milliseconds)} syncs of 4 KiB in {place}", p50, p99)
 

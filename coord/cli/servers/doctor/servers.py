@@ -10,12 +10,13 @@ from typing import Final
 
 import trio
 
-from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.cluster import ClusterOptions, await_election
 from coord.cli.servers.doctor.certificates import check_served_certificates
 from coord.cli.servers.doctor.configuration import check_voters
-from coord.cli.servers.doctor.findings import Finding, bad, ok, unknown, warn
-from coord.cli.servers.doctor.handshake import check_handshake
+from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, unknown, warn
+from coord.cli.servers.doctor.handshake import find_obstacle
 from coord.cli.servers.doctor.machine import judge_syncs
+from coord.tui.diagnosis import MAX_SILENCE_MS, diagnose
 from coord.version import __version__
 from coord_client import Client
 from coord_client.concurrency import for_each
@@ -29,7 +30,6 @@ ROUND_TRIPS: Final = 7
 SLOW_ROUND_TRIP: Final = 0.1  # seconds; acquiring and releasing a lock takes four round trips
 MAX_CLOCK_SKEW: Final = 1.0  # seconds of clock difference above which logs of two machines cannot be compared
 MAX_LAG: Final = 1000  # log entries; a healthy server is less far behind
-MAX_SILENCE_MS: Final = 1000  # time without a message from a member to the leader; about twenty heartbeats
 NEARLY_FULL: Final = 0.8
 FULL: Final = 0.99  # fraction of the limit; writes are refused shortly before the state reaches its limit
 
@@ -39,16 +39,9 @@ class Probe:
     """Answers of one server, and their timing."""
 
     address: Address
-    problem: str = ""
-    """Reason why the server could not be probed; "" if it could."""
+    obstacle: Finding | None = None
+    """Finding that says why the server could not be probed, or opens no session; None if there is no such problem."""
 
-    tls_problem: Finding | None = None
-    """Finding that names the TLS setting that prevents a connection, or None."""
-
-    refuses_login: bool = False
-    """Whether the server has refused the credentials, or requires a login."""
-
-    is_listening: bool = False
     mntr: dict[str, str] = field(default_factory=dict)
     """Output of `mntr`; empty if the server does not answer it."""
 
@@ -83,34 +76,47 @@ def _members(probes: Iterable[Probe]) -> dict[int, ServerStatus]:
 
 
 async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
+    check = f"server {probe.address}"
     try:
-        probe.mntr = await cluster.monitor(probe.address, PROBE_TIMEOUT)
-    except OSError as error:
-        probe.problem = f"it does not accept connections: {error}"
-    if not probe.mntr:
-        probe.tls_problem = await trio.to_thread.run_sync(
-            check_handshake, probe.address, cluster.tls, PROBE_TIMEOUT, abandon_on_cancel=True
-        )
-    if probe.problem or probe.tls_problem:
+        with suppress(ExtensionUnavailable):
+            await _read_status(cluster, probe)
+    except (AuthFailed, SessionRequiresSasl) as error:
+        remedy = "set COORD_AUTH, such as sasl:USER:PASSWORD, or give --tls-cert, as the server's required_auth demands"
+        if cluster.auth:
+            remedy = (
+                "correct the credentials in COORD_AUTH or --auth; 'login failed' in the server's log has the reason"
+            )
+        probe.obstacle = bad(check, str(error), remedy)
         return
-    probe.is_listening = True
+    except (CoordError, trio.TooSlowError):
+        probe.obstacle = await trio.to_thread.run_sync(
+            find_obstacle, probe.address, cluster.tls, PROBE_TIMEOUT, abandon_on_cancel=True
+        )
+        return
+    with suppress(OSError):
+        probe.mntr = await cluster.monitor(probe.address, PROBE_TIMEOUT)
+    if probe.status is not None and probe.status.leader is None:
+        return
     try:
         async with cluster.at(probe.address).connect(
             session_timeout=2 * PROBE_TIMEOUT, connect_timeout=PROBE_TIMEOUT
         ) as client:
             probe.round_trip = await _round_trip(client)
-            with trio.fail_after(PROBE_TIMEOUT):
-                before = time.time()
-                probe.status = await client.status()
-                after = time.time()
-            probe.skew = probe.status.wall_ms / 1000 - (before + after) / 2
-    except ExtensionUnavailable:
-        return
-    except trio.TooSlowError:
-        probe.problem = f"no answer in {PROBE_TIMEOUT:g} s"
-    except CoordError as error:
-        probe.problem = str(error)
-        probe.refuses_login = isinstance(error, AuthFailed | SessionRequiresSasl)
+    except (CoordError, trio.TooSlowError):
+        probe.obstacle = bad(
+            check,
+            f"it answers, but serves no session within {PROBE_TIMEOUT:g} s",
+            "its log has the reason, such as a full or stalled disk, a large lag, or a limit that is reached",
+        )
+
+
+async def _read_status(cluster: ClusterOptions, probe: Probe) -> None:
+    async with cluster.at(probe.address).connect(status_only=True, connect_timeout=PROBE_TIMEOUT) as client:
+        await await_election(client, PROBE_TIMEOUT)
+        with trio.fail_after(PROBE_TIMEOUT):
+            before = time.time()
+            probe.status = await client.status()
+            probe.skew = probe.status.wall_ms / 1000 - (before + time.time()) / 2
 
 
 async def _round_trip(client: Client) -> float:
@@ -131,15 +137,11 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
     """Judge the answers of all servers, and yield the findings."""
     yield from _check_reachability(probes)
     yield from _check_versions(probes)
-    statuses = list(_members(probes).values())
+    statuses = [probe.status for probe in probes if probe.status is not None]
     if statuses:
-        yield _check_leader(statuses)
-        yield _check_identity(statuses)
-        yield check_voters(sum(known.part is Part.VOTER for known in statuses[0].members.values()))
-        yield from _check_members(statuses)
-        yield _check_lag(statuses)
-        yield from check_served_certificates(statuses)
-        yield _check_state(max(statuses, key=lambda status: status.applied_index))
+        yield from _check_quorum(statuses)
+        yield from _check_identity(statuses)
+        yield from check_served_certificates(list(_members(probes).values()))
     elif any(probe.round_trip is not None for probe in probes):
         yield unknown(
             "members", "a plain ZooKeeper does not report its leader, disk latency and clock",
@@ -153,27 +155,27 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
 def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
     for probe in probes:
         check = f"server {probe.address}"
-        if probe.tls_problem is not None:
-            yield probe.tls_problem
-        elif not probe.is_listening:
-            yield bad(check, probe.problem, "start the server, or check whether a firewall blocks it")
-        elif probe.refuses_login:
-            yield bad(check, probe.problem, "set COORD_AUTH to valid credentials, such as sasl:USER:PASSWORD")
-        elif probe.problem:
-            yield bad(
-                check,
-                f"it listens, but opens no session: {probe.problem}",
-                "it may know no leader: see that a majority of members runs and reaches each other's peer addresses",
-            )
-        elif probe.round_trip is not None and probe.round_trip >= SLOW_ROUND_TRIP:
+        if probe.obstacle is not None:
+            yield probe.obstacle
+        elif probe.round_trip is None:
+            assert probe.status is not None, "only a server without a leader is not asked for a session"
+            yield _check_leaderless(check, probe.status)
+        elif probe.round_trip >= SLOW_ROUND_TRIP:
             yield warn(
                 check,
                 f"a round trip takes {probe.round_trip * 1000:.1f} ms; acquiring and releasing a lock takes four",
                 "check the network to the server, and the server's load",
             )
         else:
-            assert probe.round_trip is not None, "a server that has opened a session has a measured round trip"
             yield ok(check, f"a round trip takes {probe.round_trip * 1000:.1f} ms")
+
+
+def _check_leaderless(check: str, status: ServerStatus) -> Finding:
+    if status.role is Role.REMOVED:
+        return bad(check, f"member {status.member} is not in the cluster any more", "stop it, and correct --servers")
+    if status.role is Role.JOINING:
+        return bad(check, f"member {status.member} waits to join a cluster", "announce it with `coord member add`")
+    return bad(check, f"member {status.member} knows no leader, and so opens no sessions", "see the finding `quorum`")
 
 
 def _check_versions(probes: Sequence[Probe]) -> Iterator[Finding]:
@@ -185,31 +187,38 @@ def _check_versions(probes: Sequence[Probe]) -> Iterator[Finding]:
         yield warn("versions", f"servers run {versions[0]}, this is {__version__}", "upgrade the older of them")
     elif versions:
         yield ok("versions", f"{versions[0]} everywhere")
-    elif any(probe.is_listening for probe in probes):
-        yield unknown(
-            "versions", "not reported", "allow mntr: --four-letter-words, or on ZooKeeper 4lw.commands.whitelist"
-        )
+    elif any(probe.round_trip is not None for probe in probes):
+        yield unknown("versions", "ZooKeeper does not report it", "add mntr to its 4lw.commands.whitelist")
 
 
-def _check_leader(statuses: Sequence[ServerStatus]) -> Finding:
-    leader_by_member = {status.member: status.leader for status in statuses}
-    leaders = set(leader_by_member.values())
-    reported = ", ".join(f"member {member}: {leader or 'none'}" for member, leader in sorted(leader_by_member.items()))
-    remedy = "ask again, as an election may be under way; if it stays, see the links between the members"
-    if leaders == {None}:
-        return bad("leader", "no server knows a leader: nothing can be written", remedy)
-    if len(leaders) > 1:
-        return bad("leader", f"members report different leaders ({reported})", remedy)
-    return ok(
-        "leader", f"member {leaders.pop()} in term {max(status.term for status in statuses)}, as all members report"
-    )
+def _check_quorum(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
+    """Yield the diagnosis, and the checks that have a meaning only while the cluster has a leader."""
+    diagnosis = diagnose(statuses)
+    verdict = Verdict.BAD if diagnosis.leader is None else Verdict.WARN if diagnosis.remedies else Verdict.OK
+    yield Finding("quorum", verdict, diagnosis.summary, "; ".join(diagnosis.remedies), diagnosis.details)
+    if diagnosis.leader is None:
+        return
+    led = [status for status in statuses if status.leader is not None]
+    newest = max(led, key=lambda status: (status.term, status.applied_index))
+    if any(status.leader != diagnosis.leader for status in led):
+        reported = ", ".join(f"member {status.member}: {status.leader}" for status in led)
+        remedy = "ask again, as an election may be under way; if it stays, see the links between the members"
+        yield bad("leader", f"members report different leaders ({reported})", remedy)
+    else:
+        yield ok("leader", f"member {diagnosis.leader} in term {newest.term}")
+    yield check_voters(sum(known.part is Part.VOTER for known in newest.members.values()))
+    yield from _check_members(statuses)
+    yield _check_lag(led)
+    yield _check_state(newest)
 
 
-def _check_identity(statuses: Sequence[ServerStatus]) -> Finding:
-    clusters = {status.cluster_id for status in statuses}
+def _check_identity(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
+    """Compare the cluster ids. A server that was started without a quorum may not know its cluster's id yet."""
+    clusters = sorted({status.cluster_id for status in statuses if status.cluster_id is not None})
     if len(clusters) > 1:
-        return bad("cluster", f"servers of different clusters: {', '.join(map(str, clusters))}", "correct --servers")
-    return ok("cluster", f"{clusters.pop()}")
+        yield bad("cluster", f"servers of different clusters: {', '.join(clusters)}", "correct --servers")
+    elif clusters:
+        yield ok("cluster", clusters[0])
 
 
 def _check_members(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
@@ -219,10 +228,11 @@ def _check_members(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
     for number, member in leader.members.items() if leader is not None else ():
         if member.silent_ms is not None and member.silent_ms > MAX_SILENCE_MS:
             reason = f": {member.link_problem}" if member.link_problem else ""
+            runs = member.is_linked or any(status.member == number for status in statuses)
             yield bad(
                 f"member {number}",
                 f"the leader has not heard from it for {member.silent_ms / 1000:.1f} s{reason}",
-                "start it, or see whether its peer address can be reached from the leader",
+                f"{'see its log, and' if runs else 'start it, or'} check that the leader reaches it at {member.peer}",
             )
 
 
@@ -254,6 +264,8 @@ def _check_state(status: ServerStatus) -> Finding:
 
 def _check_resources(probe: Probe) -> Iterator[Finding]:
     where = f"of {probe.address}"
+    for each in probe.status.setting_warnings if probe.status is not None else ():
+        yield warn(f"{each.table} {where}", each.text, each.remedy)
     disk = probe.status.disk if probe.status is not None else None
     if disk is not None and disk.p50_ms is not None and disk.p99_ms is not None:
         yield judge_syncs(f"disk {where}", "its last syncs", disk.p50_ms, disk.p99_ms)
@@ -264,7 +276,7 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
         yield bad(
             f"open files {where}",
             f"{opened:,} of {limit:,}: it will soon refuse new clients",
-            "raise its limit (LimitNOFILE in its systemd unit), or find the leaking client: echo cons | nc",
+            "raise its limit (LimitNOFILE in its systemd unit), or find the leaking client: `coord session list`",
         )
     elif limit > 0:
         yield ok(f"open files {where}", f"{opened:,} of {limit:,}")

@@ -1,0 +1,82 @@
+"""Settings that are valid, but probably not what the operator means. `coord serve` and `coord doctor` warn of them.
+
+The usual cause is a wrong unit: ZooKeeper and etcd take milliseconds where coord takes seconds.
+"""
+
+from collections.abc import Iterator
+from dataclasses import asdict
+from typing import Final
+
+from coord.server.configuration.settings import Settings
+from coord_protocol.status import SettingWarning
+
+BUSY_STALL: Final = 0.3  # seconds for which a busy machine or a garbage collection can stop a healthy leader
+FEW_BYTES: Final = 16 * 1024  # a size up to this number is probably meant in KiB or MiB
+LOW_DRIFT: Final = 0.001  # NTP changes the speed of each clock by up to 0.0005
+
+_RANGES: Final = {
+    "heartbeat": (0.005, "heartbeats keep a processor busy", 2, "the election timeout must be even longer"),
+    "election": (0.02, "one slow sync causes an election", 20, "a frozen leader stops all writes for so long"),
+    "tick": (0.005, "keep-alives flood the log", 2, "sessions are confirmed late"),
+    "min_session": (0.05, "such sessions expire at once", 120, "each dead client keeps its locks for so long"),
+    "max_session": (1, "each short pause of a client ends its session", 3600, "a dead client can keep locks so long"),
+    "member_change_timeout": (1, "a new member has no time to start", 21_600, "a failed change blocks other changes"),
+    "prune": (0.01, "the search keeps a processor busy", 3600, "expired znodes stay for so long"),
+}
+"""For each duration in [timing]: the lowest and the highest plausible seconds, each with the effect of passing it."""
+
+
+def implausible_settings(settings: Settings) -> tuple[SettingWarning, ...]:
+    """Return a warning for each implausible value."""
+    # The proportions would advise adapting the other durations to a mistyped one.
+    durations = list(_check_ranges(settings)) or _check_proportions(settings)
+    return (*durations, *_check_drift(settings), *_check_sizes(settings))
+
+
+def _check_ranges(settings: Settings) -> Iterator[SettingWarning]:
+    for name, (lowest, if_less, highest, if_more) in _RANGES.items():
+        seconds = getattr(settings.timing, name)
+        if seconds < lowest:
+            yield _timing(name, f"{seconds:g} s is implausibly short: {if_less}", f"{lowest:g} s or more")
+        elif seconds > highest:
+            hint = f"; a number without a unit means seconds, so write {seconds:g}ms for milliseconds"
+            remedy = f"{highest:g} s or less{hint if lowest <= seconds / 1000 <= highest else ''}"
+            yield _timing(name, f"{seconds:g} s is implausibly long: {if_more}", remedy)
+
+
+def _check_proportions(settings: Settings) -> Iterator[SettingWarning]:
+    election, tick, session = settings.timing.election, settings.timing.tick, settings.timing.min_session
+    if election < BUSY_STALL and len(settings.voters) != 1:
+        effect = "a busy machine can stall for as long, and the leader loses leadership"
+        yield _timing("election", f"{election:g} s: {effect}", f"{BUSY_STALL:g} s or more")
+    # A client disconnects from a server that has been silent for 2/3 of the session timeout. An election takes up to
+    # two election timeouts.
+    if session * 2 / 3 < 2 * election:
+        effect = f"such clients lose their connection in every election (election = {election:g} s)"
+        yield _timing("min_session", f"{session:g} s: {effect}", f"{3 * election:g} s or more")
+    if tick * 10 > session:
+        effect = f"confirmations of sessions of {session:g} s come late"
+        yield _timing("tick", f"{tick:g} s: {effect}", f"{session / 10:g} s or less")
+
+
+def _check_drift(settings: Settings) -> Iterator[SettingWarning]:
+    if (drift := settings.timing.max_clock_drift) < LOW_DRIFT:
+        effect = "real clocks differ more, and reads that rely on a lease can then be stale"
+        yield _timing("max_clock_drift", f"{drift:g}: {effect}", f"{LOW_DRIFT:g} or more")
+
+
+def _timing(name: str, observation: str, better: str) -> SettingWarning:
+    return SettingWarning(
+        table="timing", text=f"timing.{name} = {observation}", remedy=f"set timing.{name} to {better}"
+    )
+
+
+def _check_sizes(settings: Settings) -> Iterator[SettingWarning]:
+    for table, values in ("limits", asdict(settings.limits)), ("snapshots", asdict(settings.snapshots)):
+        for name, value in values.items():
+            if name.endswith("_bytes") and value <= FEW_BYTES:
+                yield SettingWarning(
+                    table=table,
+                    text=f"{table}.{name} = {value} is implausibly small",
+                    remedy=f"give the size in bytes: {value} MiB are {value << 20}",
+                )

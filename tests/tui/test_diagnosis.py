@@ -1,0 +1,91 @@
+"""The diagnosis of a cluster's quorum, from the statuses of the servers that answer."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from coord.transport.handshake import Obstacle
+from coord.tui.diagnosis import diagnose, leader_of
+from coord_protocol.status import MemberStatus, Part, Role, ServerStatus
+from tests import statuses
+
+LINKED = MemberStatus(client="", peer="peer:1", part=Part.VOTER, is_linked=True, silent_ms=10)
+DOWN = MemberStatus(client="", peer="peer:1", part=Part.VOTER, link_problem="Connection refused")
+FROZEN = replace(LINKED, client="client:1", silent_ms=5000)
+WRONG_SECRET = replace(DOWN, link_problem=Obstacle.SECRET.value)
+LEARNER = replace(LINKED, part=Part.LEARNER)
+
+
+def status(member: int, others: Mapping[int, MemberStatus], leader: int | None = None, **changes: Any) -> ServerStatus:
+    role = Role.CANDIDATE if leader is None else Role.LEADER if leader == member else Role.FOLLOWER
+    members = {member: replace(LINKED, is_linked=False), **others}
+    return replace(statuses.LEADER, member=member, role=role, leader=leader, members=members, **changes)
+
+
+@pytest.mark.parametrize(
+    ("answers", "summary", "words"),
+    [
+        ([status(1, {2: DOWN, 3: DOWN})], "quorum lost: 1 of 3 members runs", "start at least 1 of members 2 and 3"),
+        ([status(1, {2: DOWN, 3: DOWN})], "quorum lost: 1 of 3 members runs", "coord recover"),
+        ([status(1, {2: DOWN, 3: DOWN}, leader=1)], "quorum lost: 1 of 3 members runs", "coord recover"),
+        ([status(1, {2: DOWN, 3: DOWN}, last_index=0)], "quorum lost: 1 of 3 members runs", "same --members"),
+        ([status(1, {2: FROZEN, 3: DOWN})], "quorum lost: 1 of 3 members runs", "member 2 keeps its links"),
+        ([status(1, {2: DOWN, 3: DOWN, 4: LEARNER})], "quorum lost: 1 of 3 members runs", "member 4 is a learner"),
+        ([status(1, {2: LINKED, 3: DOWN, 4: DOWN, 5: DOWN})], "quorum lost: 2 of 5 members run", "member 2 runs"),
+        (
+            [status(1, {2: DOWN, 3: replace(DOWN, part=Part.LEAVING), 4: LINKED}, outgoing_voters=(1, 2, 3))],
+            "quorum lost: 1 of 3 members runs",
+            "a majority of members 1, 2 and 3, and of members 1, 2 and 4",
+        ),
+        (
+            [status(1, {2: WRONG_SECRET, 3: WRONG_SECRET})],
+            "no leader: 3 of 3 members run, but none is elected",
+            "repair the links",
+        ),
+        (
+            [status(1, {2: LINKED, 3: DOWN}), status(2, {1: LINKED, 3: DOWN}, has_lost_data=True)],
+            "no leader: 2 of 3 members run, but none is elected",
+            "next: start member 3",
+        ),
+        (
+            [status(1, {2: LINKED, 3: LINKED}, has_lost_data=True), status(2, {1: LINKED}, has_lost_data=True)],
+            "no leader: 3 of 3 members run, but none is elected",
+            "most members have lost data",
+        ),
+        ([replace(status(4, {}), members={})], "no leader: member 4 has not joined a cluster yet", "coord member add"),
+    ],
+)
+def test_outage_is_explained(answers: list[ServerStatus], summary: str, words: str) -> None:
+    diagnosis = diagnose(answers)
+
+    assert (diagnosis.leader, diagnosis.summary) == (None, summary)
+    assert words in "\n".join(diagnosis.lines())
+
+
+@pytest.mark.parametrize(
+    ("answers", "tolerated", "words"),
+    [
+        ([status(1, {2: LINKED, 3: LINKED}, 1)], 1, ""),
+        ([status(2, {1: LINKED, 3: LINKED}, 1)], 1, ""),
+        ([status(1, {2: LINKED, 3: DOWN, 4: LEARNER}, 1)], 0, "start member 3"),
+        ([status(1, {2: LINKED, 3: FROZEN}, 1)], 0, "does not hear from member 3"),
+        ([status(1, {2: LINKED, 3: LINKED, 4: LINKED, 5: DOWN}, 1)], 1, "start member 5"),
+        ([status(1, {2: LINKED, 3: LINKED}, 1), status(2, {}, 1, has_lost_data=True)], 0, "restored member 2"),
+    ],
+)
+def test_only_intact_voters_that_follow_the_leader_add_tolerance(
+    answers: list[ServerStatus], tolerated: int, words: str
+) -> None:
+    diagnosis = diagnose(answers)
+
+    assert (diagnosis.leader, diagnosis.tolerated_failures) == (1, tolerated)
+    assert len(diagnosis.remedies) == bool(words)
+    assert words in "".join(diagnosis.remedies)
+
+
+def test_leader_is_that_of_highest_term_unless_it_has_stepped_down() -> None:
+    """A member that was cut off may still report the old leader."""
+    assert leader_of([status(1, {}, 1, term=2), status(2, {}, 2, term=3)]) == 2
+    assert leader_of([status(1, {}, None), status(2, {}, 1)]) is None
