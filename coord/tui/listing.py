@@ -30,7 +30,8 @@ def listing(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: 
         *(row(placed, holding, "bold" if holding is selected else "") for holding in shown),
     ]
     if not rows and model.members:
-        lines.append([("  nothing is held" if not screen.filter else "  nothing matches the filter", LABEL)])
+        empty = "the present holders are unknown" if model.are_holdings_old else "nothing is held"
+        lines.append([(f"  {'nothing matches the filter' if screen.filter else empty}", LABEL)])
     return lines[:room]
 
 

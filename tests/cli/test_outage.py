@@ -48,7 +48,9 @@ async def test_all_tools_explain_a_cluster_that_never_had_a_leader(tmp_path: Pat
         status = await until_status_says(LOST, address)
         top, doctor = await ask(address, "top", "--once", "--interval=100ms"), await ask(address, "doctor")
         members, document = await ask(address, "member", "list"), (await ask(address, "status", "--json")).document
-        get = await ask(address, "get", "/", "--timeout=200ms")
+        get = await ask(address, "get", "/", "--timeout=1s")
+        run = Shell(address).coord
+        lock = await trio.to_thread.run_sync(run, "lock", "/a", "--session-timeout=500ms", "--", "true")
         at_peer, at_http = [
             await trio.to_thread.run_sync(find_obstacle, Address.parse(wrong), None, 5)
             for wrong in (cluster.peer_address(1), http)
@@ -61,6 +63,8 @@ async def test_all_tools_explain_a_cluster_that_never_had_a_leader(tmp_path: Pat
     assert (status.code, doctor.code, get.code) == (1, 1, 3)
     assert (document["quorum"]["summary"], document["servers"][0]["status"]["member"]) == (LOST, 1)
     assert LOST in get.stderr
+    assert LOST in lock.stderr
+    assert "the present holders are unknown" in top.text
     assert "mntr" not in doctor.text
     assert "peer port" in at_peer.message
     assert "HTTP port" in at_http.message
@@ -142,4 +146,4 @@ async def test_survivor_with_too_many_waiting_writes_reports_its_status(tmp_path
                     nursery.start_soon(write, client)
 
         await until_status_says(LOST, address)
-        assert LOST in (await ask(address, "backup", str(tmp_path / "backup"), "--timeout=200ms")).stderr
+        assert LOST in (await ask(address, "backup", str(tmp_path / "backup"), "--timeout=1s")).stderr

@@ -11,7 +11,7 @@ user's credentials and operator rights are used only at the cluster for which th
 
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import wraps
 from pathlib import Path
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 
 DEFAULT_TIMEOUT: Final = 5.0  # seconds; longer than an election takes, short enough for interactive use
 ELECTION_POLL: Final = 0.05  # seconds; one heartbeat
-DIAGNOSIS_TIMEOUT: Final = 0.3  # seconds to wait for a status that explains an error; it takes a few milliseconds
+DIAGNOSIS_TIMEOUT: Final = 1.0  # seconds to wait for a status that explains an error; it takes a few milliseconds
 
 T = TypeVar("T")
 
@@ -164,7 +164,13 @@ class ClusterOptions:
         is_learned = bool(self.named) and not set(self.addresses) <= set(self.named)
         # A SASL login sends no password, and a server may require the login before it reports its cluster id.
         auth = self.logins if is_learned else self.renewable_auth or self.auth
-        async with connect(self.servers, auth=auth, tls=self.tls, **options) as client:
+        async with AsyncExitStack() as stack:
+            try:
+                client = await stack.enter_async_context(connect(self.servers, auth=auth, tls=self.tls, **options))
+            except OperationTimeout:
+                if not self.named and (outage := await self._describe_outage()):
+                    raise OperationTimeout(outage, definite=True) from None
+                raise
             if is_learned:
                 await self._trust_if_same_cluster(client)
             elif (self.named and self.auth) or self.logins:
@@ -250,18 +256,10 @@ class ClusterOptions:
             async with self.connect(connect_timeout=self.timeout, read_only=read_only) as client:
                 return await in_session(client)
 
-        async def explained() -> T:
-            try:
-                return await in_new_session()
-            except OperationTimeout as error:
-                if error.definite and (outage := await self._describe_outage()):
-                    raise Failure(outage + " (it did not happen)" * writes, ExitCode.UNREACHABLE) from None
-                raise
-
         with errors_as_exit_codes(writes=writes):
             if self.session is None:
                 # A command that needs trio has already imported it. The other commands start 55 ms sooner on asyncio.
-                return anyio.run(explained, backend="trio" if "trio" in sys.modules else "asyncio")
+                return anyio.run(in_new_session, backend="trio" if "trio" in sys.modules else "asyncio")
             task = self.session.portal.start_task_soon(in_session, self.session.client)
             try:
                 return task.result()
@@ -273,11 +271,11 @@ class ClusterOptions:
         from coord.cli.common.survey import ask_cluster, statuses_of  # noqa: PLC0415 - commands start sooner without
         from coord.tui.diagnosis import diagnose  # noqa: PLC0415
 
-        statuses = statuses_of(await ask_cluster(self, DIAGNOSIS_TIMEOUT))
+        statuses = statuses_of(await ask_cluster(self, min(self.timeout, DIAGNOSIS_TIMEOUT), awaits_election=False))
         diagnosis = diagnose(statuses)
         if not statuses or diagnosis.leader is not None:
             return ""
-        return f"{self.servers}: {diagnosis.summary}; `coord status` shows what to do next"
+        return f"{self.servers}: {diagnosis.summary}; see `coord status`"
 
 
 async def await_election(client: Client, timeout: float) -> None:

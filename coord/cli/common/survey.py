@@ -31,12 +31,14 @@ class StatusAnswer:
     """Full message about this server; "" if there is no problem."""
 
 
-async def ask_cluster(cluster: "ClusterOptions", timeout: float = STATUS_TIMEOUT) -> list[StatusAnswer]:
-    """Ask the given servers, and the other members that they know."""
+async def ask_cluster(
+    cluster: "ClusterOptions", timeout: float = STATUS_TIMEOUT, *, awaits_election: bool = True
+) -> list[StatusAnswer]:
+    """Ask the given servers, and the other members that they know. See `ClusterOptions.status_of` for the rest."""
 
     async def ask(answer: StatusAnswer) -> None:
         try:
-            answer.status = await cluster.status_of(answer.address, timeout, awaits_election=True)
+            answer.status = await cluster.status_of(answer.address, timeout, awaits_election=awaits_election)
         except OperationTimeout as error:
             answer.problem = str(error)
         except CoordError as error:
