@@ -168,7 +168,7 @@ class ClusterOptions:
             try:
                 client = await stack.enter_async_context(connect(self.servers, auth=auth, tls=self.tls, **options))
             except OperationTimeout:
-                if not self.named and (outage := await self._describe_outage()):
+                if not options.get("status_only") and (outage := await self._describe_outage()):
                     raise OperationTimeout(outage, definite=True) from None
                 raise
             if is_learned:
