@@ -16,15 +16,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.reader import ROOT, Environment, examples_in, installations, run
+from tests.docs.reader import MARKDOWN, ROOT, Environment, examples_in, installations, run
 
 PAGES = {  # and the pages that say what to install for them
-    "README.md": "README.md",
-    "coord/CLI.md": "coord/README.md",
-    "coord/README.md": "coord/README.md",
-    "coord/SECURITY.md": "coord/README.md",
-    "coord/TESTING.md": "README.md",
-    "client/README.md": "client/README.md",
+    **{
+        str(page.relative_to(ROOT)): "README.md"
+        for page in sorted(MARKDOWN)
+        if any(example.language in ("python", "console") for example in examples_in(str(page)))
+        and not page.is_relative_to(ROOT / "examples")
+    },
     **{
         str(module.relative_to(ROOT)): "client/README.md"
         for module in sorted((ROOT / "client" / "coord_client").rglob("*.py"))

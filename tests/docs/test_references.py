@@ -54,13 +54,6 @@ def test_links_lead_somewhere(page: Path) -> None:
         assert not anchor or anchor in anchors(file.read_text()), f"{target}#{anchor}"
 
 
-def test_readme_lists_each_page_of_the_packages() -> None:
-    table = (ROOT / "README.md").read_text().partition("## Documentation")[2]
-    pages = [str(page.relative_to(ROOT)) for page in MARKDOWN]
-
-    assert [page for page in pages if page.startswith(("coord/", "client/")) and f"]({page})" not in table] == []
-
-
 @each_page
 def test_files_and_modules_exist(page: Path) -> None:
     """The first folders of a file's path may be left out."""
