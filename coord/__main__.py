@@ -6,6 +6,8 @@ import signal
 import sys
 from importlib import import_module
 
+from coord.platform.unix_tool import run_tool
+
 OBJECTS_PER_COLLECTION = 100_000
 """Threshold of the garbage collector for all commands except `coord serve`.
 
@@ -16,12 +18,15 @@ time. A server keeps Python's threshold, which saves it 0.3 MB.
 
 def main() -> None:
     """Run the command line. A server ignores SIGHUP whenever it does not handle it, also during the imports."""
-    if sys.argv[1:2] == ["serve"]:
+    is_server = sys.argv[1:2] == ["serve"]
+    if is_server:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     else:
         gc.set_threshold(OBJECTS_PER_COLLECTION)
     atexit.register(gc.freeze)  # otherwise Python spends time on collecting all modules at the exit
-    import_module("coord.cli").main(prog_name="coord")
+    # A server handles SIGTERM while it serves. Before and after that, the signal ends it at once, which is always safe.
+    ending_signals = () if is_server else (signal.SIGTERM, signal.SIGHUP)
+    run_tool(lambda: import_module("coord.cli").main(prog_name="coord"), ending_signals)
 
 
 if __name__ == "__main__":

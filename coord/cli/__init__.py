@@ -16,12 +16,14 @@ The `__init__.py` of these packages must import nothing, or each command would l
 
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from importlib import import_module
 from typing import Any
 
 import click
 
+from coord.platform.unix_tool import INTERRUPTED, is_interruption
 from coord.version import __version__
 
 # Section of `coord --help` → command → (location, summary). The location is MODULE:ATTRIBUTE, relative to this package.
@@ -86,6 +88,22 @@ OTHER_NAMES = {
     "cat": "get", "delete": "rm", "deleteall": "rm -r", "mkdir": "create", "getacl": "acl get", "setacl": "acl set",
     "setquota": "quota set", "listquota": "quota list", "delquota": "quota clear", "reconfig": "member",
 }  # fmt: skip
+# Options that may also precede the name of a command. Each takes a value. `common.cluster` defines them, but importing
+# that module would slow down `coord --help`.
+CONNECTION_OPTIONS = (
+    "--servers", "--hosts", "--auth", "--default-acl", "--tls-ca", "--tls-cert", "--tls-key", "--profile", "--timeout",
+)  # fmt: skip
+
+
+@contextmanager
+def _exiting_on_interruption() -> Iterator[None]:
+    """Turn Ctrl-C into the exit code 130. click would print "Aborted!" and exit with 1, which means "no"."""
+    try:
+        yield
+    except BaseException as error:
+        if is_interruption(error):
+            raise SystemExit(INTERRUPTED) from None
+        raise
 
 
 class LazyGroup(click.Group):
@@ -106,6 +124,32 @@ class LazyGroup(click.Group):
             return super().main(args, *others, **options)
         click.echo(import_module("coord.cli.completion").answer(self, shell, sys.argv[1:] if args is None else args))
         return None
+
+    @_exiting_on_interruption()
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Move the `CONNECTION_OPTIONS` that precede the command's name behind that name, and parse the result.
+
+        A command that uses no cluster ignores them, so that an alias such as `coord --profile test` fits all commands.
+        """
+        command: click.Command = self
+        names: list[str] = []
+        options: list[str] = []
+        while args and isinstance(command, click.Group):
+            if args[0].partition("=")[0] in CONNECTION_OPTIONS:
+                length = 1 if "=" in args[0] else 2
+                options, args = options + args[:length], args[length:]
+            elif (found := command.get_command(ctx, args[0])) is not None:
+                command, names, args = found, [*names, args[0]], args[1:]
+            else:
+                break
+        if options and names == ["serve"] and not ctx.resilient_parsing:  # an ignored --tls-cert would be dangerous
+            ctx.fail(f"{options[0].partition('=')[0]} before `serve` is an option of clients; see `coord serve --help`")
+        connects = any("--servers" in parameter.opts for parameter in command.params)
+        return super().parse_args(ctx, [*names, *(options if connects else ()), *args])
+
+    @_exiting_on_interruption()
+    def invoke(self, ctx: click.Context) -> Any:
+        return super().invoke(ctx)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self._offered)
@@ -162,4 +206,6 @@ def main() -> None:
 
     Commands print results on stdout and messages on stderr. Exit codes: 0 done, 1 the answer is no, 3 no server
     answers, 4 not permitted; see `coord exit-codes` for all.
+
+    Options for the connection, such as --servers and --profile, may be given before or after the command's name.
     """

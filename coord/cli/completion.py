@@ -13,10 +13,13 @@ bash does so only for names of local files, and may then evaluate them, so candi
 import os
 import shlex
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final
 
 import click
-from click.shell_completion import ShellComplete
+from click.shell_completion import CompletionItem, ShellComplete
+
+from coord.cli import CONNECTION_OPTIONS
 
 SCRIPTS: Final = {
     "bash": """\
@@ -88,7 +91,7 @@ def answer(command: click.Command, shell: str, words: Sequence[str]) -> str:
         return ""  # called by the script of an older release
     line, replaced = words[0], words[-1]
     *args, incomplete = split_line(line)[0][1:] if shell == "bash" else words
-    items = ShellComplete(command, {}, "coord", "").get_completions(args, incomplete)
+    items = _completions(command, args, incomplete)
     kinds = {item.type for item in items} or {"plain"}
     if kinds != {"plain"}:
         return kinds.pop()
@@ -103,6 +106,20 @@ def answer(command: click.Command, shell: str, words: Sequence[str]) -> str:
     else:
         lines = [f"{value}\t{text}" if text else value for value, text in candidates.items()]
     return "\n".join(["plain", *lines])
+
+
+def _completions(command: click.Command, args: list[str], incomplete: str) -> list[CompletionItem]:
+    """Return click's candidates. Before the command's name, options for the connection are completed as for `ls`."""
+    complete = ShellComplete(command, {}, "coord", "").get_completions
+    if args and args[-1] in CONNECTION_OPTIONS and not incomplete.startswith("-"):
+        return complete(["ls", args[-1]], incomplete)
+    if incomplete.partition("=")[0] in CONNECTION_OPTIONS and "=" in incomplete:
+        return complete(["ls"], incomplete)
+    items = complete(args, incomplete)
+    has_name = any(word[:1] != "-" and before not in CONNECTION_OPTIONS for before, word in pairwise(["", *args]))
+    if incomplete.startswith("-") and not has_name:
+        items += [item for item in complete(["ls"], incomplete) if item.value in CONNECTION_OPTIONS]
+    return items
 
 
 def for_bash(candidates: list[str], line: str, replaced: str) -> list[str]:

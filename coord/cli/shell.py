@@ -21,6 +21,7 @@ from coord.cli.common.cluster import ClusterOptions, SharedSession, cluster_opti
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.completion import answer
 from coord.platform.process import load_readline
+from coord.platform.unix_tool import is_ending
 
 PROMPT: Final = "coord> "
 HISTORY_LINES: Final = 1000
@@ -99,7 +100,7 @@ def _run_prompt(commands: click.Group) -> None:
     history = Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "coord", "history")
     if readline is not None:
         _set_up_editing(readline, commands, history)
-    while True:
+    while not is_ending():
         try:
             line = input(PROMPT)
             if line.strip() in ENDINGS:

@@ -10,6 +10,7 @@ list of such names. coord/README.md says what is weaker without each feature.
     poll          epoll and eventfd
     process       scheduling, memory, the parent's death, line editing, other processes
     sockets       socket options, and the users of Unix sockets
+    unix_tool     standard streams and signals of the command line
 
 The code tests for each feature separately, and never looks at `sys.platform`. A Python for Linux may lack a constant
 that its kernel knows, and a sandbox may refuse a call that Python has.

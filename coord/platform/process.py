@@ -31,6 +31,16 @@ def adopt_orphans() -> None:
     _call("prctl", _PR_SET_CHILD_SUBREAPER, ctypes.c_ulong(1))
 
 
+def with_descendants(pid: int) -> list[int]:
+    """Return `pid`, followed by the ids of its descendants if the kernel tells them."""
+    found = [pid]
+    with suppress(OSError):  # the process has ended
+        for children in Path(f"/proc/{pid}/task").glob("*/children"):
+            for child in children.read_bytes().split():
+                found += with_descendants(int(child))
+    return found
+
+
 def set_name(name: str) -> None:
     """Set the name that `ps -e` shows."""
     _call("prctl", _PR_SET_NAME, name.encode())

@@ -43,8 +43,9 @@ def _with_members(holding: Holding) -> list[Holding]:
 
 def _columns(shown: Sequence[Holding], selected: Holding | None, width: int) -> list[Column[Holding]]:
     """Return the columns of the list. The holder's column grows with the longest name, and may displace the bar."""
-    longest = max((cell_len(_holder(holding)) for holding in shown), default=0)
+    longest = max((cell_len(printable(_holder(holding))) for holding in shown), default=0)
     for_holder = max(min(longest, (width - 20) * 2 // 5), 10)  # up to 10 cells of 40, and 24 of 80
+    for_path = max([64, *(cell_len(printable(holding.path or "")) for holding in shown)])
     kind: Column[Holding] = Column("kind", lambda holding, _: holding.kind, 9)
     waiting: Column[Holding] = Column("waiting", _waiting, 8, share=3, rank=1)
     if width <= NARROW:
@@ -54,7 +55,12 @@ def _columns(shown: Sequence[Holding], selected: Holding | None, width: int) -> 
         Column("", lambda holding, _: [(SELECTED if holding is selected else " ", "bold")], 1),
         kind,
         Column(
-            "path", lambda holding, _: holding.path or RULE, 20 if width >= 80 else 12, share=4, most=64, is_path=True
+            "path",
+            lambda holding, _: holding.path or RULE,
+            20 if width >= 80 else 12,
+            share=4,
+            most=for_path,
+            is_path=True,
         ),
         Column(
             "holder", lambda holding, _: _holder(holding), for_holder, share=2, most=max(for_holder, 32), is_path=True

@@ -15,7 +15,7 @@ def members(model: ClusterView, width: int, height: int | None) -> list[Line]:
         Column("", lambda each, _: _mark(each, model), 1),
         Column("member", lambda each, _: "?" if each.number is None else str(each.number), 6),
         Column("role", lambda each, cells: [(fitted(_state(each), cells), _style(each))], 16),
-        Column("address", lambda each, _: each.address, 15, share=1, most=24, rank=4),
+        Column("address", lambda each, _: each.address, 15, share=1, most=max(24, width // 8), rank=4),
         Column("term", _status_cell(lambda status, _: status.term), 4, rank=1, to_right=True),
         Column("commit", _status_cell(lambda status, _: status.commit_index), 7, rank=3, to_right=True),
         Column("applied", _status_cell(lambda status, _: status.applied_index), 7, rank=5, to_right=True),

@@ -77,7 +77,7 @@ def subtrees(statuses: Sequence[ServerStatus], width: int, height: int | None) -
         return []
     columns: list[Column[SubtreeRow]] = [
         Column("", lambda each, _: " ", 1),
-        Column("subtree", lambda each, _: each.path, 12, share=1, most=40, is_path=True),
+        Column("subtree", lambda each, _: each.path, 12, share=1, most=max(40, width // 4), is_path=True),
         Column("policy", lambda each, _: each.policy, 23, rank=1),
         Column("state", lambda each, _: each.state, 20, share=3),
     ]

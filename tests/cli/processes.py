@@ -6,7 +6,7 @@ import subprocess
 import sys
 import uuid
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 
 import trio
@@ -24,7 +24,7 @@ class Command:
     def __init__(self, process: trio.Process, mark: str) -> None:
         self.process = process
         self.printed: list[str] = []
-        self._mark = f"{MARK}={mark}".encode()
+        self._mark = mark
 
     async def until_printed(self, text: str) -> None:
         with trio.fail_after(TEST_TIMEOUT):
@@ -43,13 +43,17 @@ class Command:
 
     def processes_left(self) -> list[int]:
         """Process ids of its descendants that still run."""
-        return [int(each.name) for each in PROC.iterdir() if each.name.isdigit() and self._is_ours(each)]
+        return marked_processes(self._mark)
 
-    def _is_ours(self, process: Path) -> bool:
-        try:
-            return self._mark in (process / "environ").read_bytes().split(b"\0")
-        except OSError:
-            return False
+
+def marked_processes(mark: str) -> list[int]:
+    """Process ids of the running processes whose variable `MARK` has this value."""
+    found = []
+    for process in PROC.glob("[0-9]*"):
+        with suppress(OSError):
+            if f"{MARK}={mark}".encode() in (process / "environ").read_bytes().split(b"\0"):
+                found.append(int(process.name))
+    return found
 
 
 @asynccontextmanager

@@ -134,3 +134,15 @@ def test_hostile_name_is_completed_literally(name: str, quotes: str, shell: Shel
 
     assert (tmp_path / "called").read_text().splitlines() == ["get", f"/hostile/{HOSTILE}"]
     assert not (tmp_path / "ran").exists()
+
+
+def test_connection_options_before_the_command_are_completed_and_used(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("coord.cli.common.znode_paths.COMPLETION_TIMEOUT", 60.0)
+    elsewhere = Shell("127.0.0.1:1")
+
+    assert offered(elsewhere, "--ser") == ["--servers"]
+    assert offered(elsewhere, "--servers", shell.servers, "memb") == ["member"]
+    assert offered(elsewhere, "--servers", shell.servers, "get", "/b") == ["/banana"]
+    assert elsewhere.ask("--tls-ca", "", _COORD_COMPLETE="zsh").lines == ["file"]

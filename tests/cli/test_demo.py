@@ -32,7 +32,6 @@ async def test_interrupted_demo_leaves_nothing_behind(tmp_path: Path) -> None:
 
         status = await demo.interrupt()
 
-        assert status == 1
-        assert demo.printed[-1] == "Aborted!"
+        assert status == 130
         assert demo.processes_left() == []
         assert list(tmp_path.iterdir()) == []

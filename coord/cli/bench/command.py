@@ -4,7 +4,6 @@ import json
 from typing import Any
 
 import click
-from rich.console import Console
 from rich.table import Table
 
 from coord.cli.bench.load import Access, LoadError, Measured
@@ -12,6 +11,7 @@ from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.cli.bench.workloads import is_mix
 from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.common.parameters import Duration, Parsed
+from coord.cli.common.tables import print_table
 from coord_protocol.errors import Code, LocalProtocolError
 from coord_protocol.policies import Policy, parse_policy
 
@@ -99,7 +99,7 @@ def bench(
     if as_json:
         click.echo(json.dumps({"hosts": [str(address) for address in hosts], **report(scenario, measured)}))
     else:
-        Console().print(table(scenario, measured))
+        print_table(table(scenario, measured))
     if faults(measured):
         raise SystemExit(1)
 

@@ -10,6 +10,7 @@ from typing import Final
 
 import click
 
+from coord.platform import unix_tool
 from coord_protocol import errors
 from coord_protocol.errors import CoordError
 from coord_protocol.printable import printable
@@ -24,10 +25,11 @@ class ExitCode(IntEnum):
     UNREACHABLE = 3
     NOT_PERMITTED = 4
     CANNOT = 5
+    IO_ERROR = unix_tool.IO_ERROR
     LOST = 75  # EX_TEMPFAIL of sysexits.h: try again later
     CANNOT_RUN = 126  # 126 and 127 have the same meaning as in a Unix shell
     NOT_FOUND = 127
-    INTERRUPTED = 130
+    INTERRUPTED = unix_tool.INTERRUPTED
 
 
 EXIT_CODES: Final = """\
@@ -40,7 +42,10 @@ EXIT_CODES: Final = """\
      happened.
 4    Not permitted: the znode's ACL, credentials that the server refuses, or the user is not an operator.
 5    The server cannot do this: it is a plain ZooKeeper and lacks an extension, or it failed.
-130  Ctrl-C.
+74   The input could not be read, or the output could not be written completely, as on a full disk. A change that the
+     command has made is not undone.
+130  Ctrl-C. After SIGTERM, SIGHUP or a closed pipe, the command ends by that signal, which a shell reports as 143, 129
+     or 141.
 
 `coord lock`, `coord once` and `coord elect --once` exit with the code of their command, or with 128 plus the number of
 the signal that ended it. They also use these codes:

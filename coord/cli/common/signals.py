@@ -3,15 +3,25 @@
 import signal
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
+from typing import Final
 
 import trio
+
+from coord.platform.unix_tool import interrupt
+
+STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 @asynccontextmanager
 async def on_signals(
     numbers: Iterable[signal.Signals], handle_signal: Callable[[signal.Signals], None]
 ) -> AsyncIterator[None]:
-    """Within this scope, pass these signals to `handle_signal` instead of their default action."""
+    """Within this scope, pass these signals to `handle_signal` instead of their default action.
+
+    SIGHUP stays ignored under nohup.
+    """
+    if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+        numbers = set(numbers) - {signal.SIGHUP}
 
     async def listen() -> None:
         async for number in received:
@@ -26,7 +36,18 @@ async def on_signals(
 
 @asynccontextmanager
 async def cancelled_by_signals() -> AsyncIterator[None]:
-    """Cancel the body on Ctrl-C, SIGTERM or SIGHUP. Further signals do not interrupt the cleanup."""
+    """On Ctrl-C, SIGTERM or SIGHUP, cancel the body and then raise `KeyboardInterrupt`.
+
+    Use this around code that has child processes: further signals do not interrupt its cleanup.
+    """
+    received: list[signal.Signals] = []
+
+    def cancel(number: signal.Signals) -> None:
+        received.append(number)
+        scope.cancel()
+
     with trio.CancelScope() as scope:
-        async with on_signals((signal.SIGINT, signal.SIGTERM, signal.SIGHUP), lambda _: scope.cancel()):
+        async with on_signals(STOP_SIGNALS, cancel):
             yield
+    if received:
+        interrupt(received[0])

@@ -1,5 +1,6 @@
 """Tables for terminal output, with the same style in all commands."""
 
+import sys
 from typing import Final
 
 import click
@@ -45,6 +46,13 @@ class PlainTable:
             rows = zip(*([column.header, *column.cells] for column in self._table.columns), strict=True)
             click.echo("\n".join("\t".join(map(str, row)) for row in rows))
             return
-        console = Console(highlight=False)
-        console.width = max(console.width, WIDTH)
-        console.print(self._table)
+        print_table(self._table)
+
+
+def print_table(table: Table) -> None:
+    """Print a table on stdout without cutting any value. In a pipe or a file, each row is one line."""
+    console = Console(highlight=False)
+    console.width = max(console.width, WIDTH) if sys.stdout.isatty() else sys.maxsize
+    for column in table.columns:
+        column.overflow = "fold"
+    console.print(table)

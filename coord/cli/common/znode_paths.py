@@ -4,6 +4,7 @@ The user waits for the completion after each Tab. So a server has only `COMPLETI
 the same time again to answer. After any error, the shell gets no candidates.
 """
 
+import os
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -32,7 +33,20 @@ def parse_path(text: str) -> str:
 
 def znode_path(parse: Callable[[str], str] = parse_path) -> Parsed[str]:
     """Return the parameter type of a znode path, which the shell completes."""
-    return Parsed("PATH", parse, BadArguments, complete=_complete)
+    return Parsed("PATH", lambda text: parse(_as_utf8(text)), BadArguments, complete=_complete)
+
+
+def _as_utf8(argument: str) -> str:
+    """Read an argument as UTF-8 if it is valid UTF-8, so that a path that `coord ls` prints works in each locale."""
+    try:
+        return os.fsencode(argument).decode()
+    except UnicodeError:
+        return argument
+
+
+def path_variable(path: str) -> str:
+    """Return the value of an environment variable that gives `path` to a child process as UTF-8, in each locale."""
+    return os.fsdecode(path.encode())
 
 
 def _complete(context: click.Context, incomplete: str) -> list[CompletionItem]:

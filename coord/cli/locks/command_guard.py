@@ -14,13 +14,11 @@ A command counts as ended when its process group is empty. Background processes 
 stopped too, because they would run without the lock. Processes that left the group (setsid) or run as another user
 (sudo) cannot be stopped.
 
-The group gets the terminal if `coord lock` had it, so that Ctrl-C and keyboard input work as usual. This does not apply
-in a pipeline (stdin or stdout is not a terminal), where another process may read the terminal: `coord lock … | less`.
-Ctrl-Z does not suspend the group, because the lock would be lost meanwhile.
+`coord.cli.locks.job_control` describes how the group gets the terminal.
 
 Each message on the socket is one line. Times are values of `time.monotonic()`, which all processes of a machine share.
 
-    to the guard      run {json}    deadline SECONDS    signal NUMBER    stop
+    to the guard      run {json}    deadline SECONDS    signal NUMBER    suspended NUMBER    stop
     from the guard    started PID   ended EXITCODE ISLATE
 """
 
@@ -33,9 +31,11 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from math import inf
 from typing import Final, NoReturn
 
 from coord.cli.common.exit_codes import ExitCode
+from coord.cli.locks.job_control import SUSPENDING_SIGNALS, JobControl, signal_group
 from coord.platform.process import adopt_orphans, die_with_parent
 
 SLACK: Final = 0.2  # seconds between SIGKILL and the deadline, to allow for a busy machine
@@ -70,6 +70,12 @@ class CommandRun:
     is_late: bool = False
     """Whether the command was stopped because the lock would expire otherwise."""
 
+    was_signalled: bool = False
+    """Whether `coord lock` has passed on a signal other than SIGCONT."""
+
+    sentinel: int | None = None
+    """Process id of the idle process in the group; None without a terminal. See `_start_sentinel`."""
+
     @property
     def last_kill_at(self) -> float:
         """Latest time for SIGKILL at which the group still ends before the deadline."""
@@ -80,15 +86,13 @@ class CommandGuard:
     """Main loop of the guard process. It starts and stops the command for one `coord lock` process."""
 
     def __init__(self, link: socket.socket, command: Sequence[str], *, is_interactive: bool) -> None:
-        """Create the guard. If `is_interactive`, the command gets stdin, and the terminal if there is one."""
+        """Create the guard. For `is_interactive`, see `GuardedCommand.prepared`."""
         self._link = link
         self._command = command
         self._is_interactive = is_interactive
-        self._parent_group = os.getpgrp()
-        """Process group of `coord lock`."""
         self._received = b""
         self._run: CommandRun | None = None
-        self._terminal = _open_terminal() if is_interactive else None
+        self._jobs = JobControl()
         self._was_ignored: set[signal.Signals] = set()
         """Signals that were already ignored when the guard started, as under nohup. The command ignores them, too."""
 
@@ -139,9 +143,12 @@ class CommandGuard:
         elif word == "deadline":
             run.deadline = float(argument)
         elif word == "signal":
-            if int(argument) == signal.SIGCONT:
-                self._hand_over_terminal(run.pid)
             signal_group(run.pid, int(argument))
+            if int(argument) != signal.SIGCONT:
+                run.was_signalled = True
+                signal_group(run.pid, signal.SIGCONT)  # a suspended process cannot handle the signal
+        elif word == "suspended":
+            self._jobs.on_suspended(self._jobs.caller, int(argument), time.monotonic())
         elif word == "stop":
             self._stop(run)
 
@@ -158,8 +165,36 @@ class CommandGuard:
             self._become_command(environment, guard)
         with suppress(OSError):
             os.setpgid(pid, pid)  # parent and child both set the group, because either may run first
-        self._run = CommandRun(pid, deadline, kill_after)
+        sentinel = self._start_sentinel(pid) if self._jobs.has_terminal else None
+        self._run = CommandRun(pid, deadline, kill_after, sentinel=sentinel)
         self._send(f"started {pid}")
+
+    def _start_sentinel(self, group: int) -> int:
+        """Add an idle process to the group, which is suspended whenever the terminal suspends the group.
+
+        The guard learns only about its own children. The command may ignore the signal, as timeout(1) does, while its
+        child is suspended. The sentinel ends with the SIGTERM for the processes that the command leaves behind.
+        """
+        guard = os.getpid()
+        signals = {*SUSPENDING_SIGNALS, signal.SIGTERM}
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, signals)  # the sentinel must not ignore an early signal
+        pid = os.fork()
+        if pid == 0:
+            try:
+                self._link.close()
+                die_with_parent()
+                os.setpgid(0, group)
+                for each in signals:
+                    signal.signal(each, signal.SIG_DFL)
+                signal.pthread_sigmask(signal.SIG_UNBLOCK, signals)
+                while os.getppid() == guard:
+                    signal.pause()
+            finally:
+                os._exit(0)
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        with suppress(OSError):
+            os.setpgid(pid, group)
+        return pid
 
     def _become_command(self, environment: dict[str, str], guard: int) -> NoReturn:
         """In the forked child: enter a new process group, restore the signals, and execute the command."""
@@ -169,8 +204,8 @@ class CommandGuard:
             if os.getppid() != guard:  # the guard died before `die_with_parent` took effect
                 os._exit(ExitCode.CANNOT_RUN)
             if self._is_interactive:
-                self._hand_over_terminal(os.getpid())
-            else:
+                self._jobs.offer_terminal(os.getpid())
+            elif not os.isatty(0):
                 os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
             signal.set_wakeup_fd(-1)
             for each in (*_IGNORED, *_IGNORED_BY_PYTHON, signal.SIGCHLD):
@@ -178,7 +213,9 @@ class CommandGuard:
             os.execvpe(self._command[0], [*self._command], environment)
         except OSError as error:
             is_missing = isinstance(error, FileNotFoundError)
-            os.write(2, f"coord: {self._command[0]}: {error.strerror}\n".encode())
+            signal.signal(signal.SIGPIPE, signal.SIG_IGN)  # a closed stderr must not change the exit code
+            with suppress(OSError):
+                os.write(2, os.fsencode(f"coord: {self._command[0]}: {error.strerror}\n"))
             os._exit(ExitCode.NOT_FOUND if is_missing else ExitCode.CANNOT_RUN)
 
     def _stop(self, run: CommandRun) -> None:
@@ -190,6 +227,7 @@ class CommandGuard:
 
     def _advance(self, run: CommandRun, now: float) -> None:
         """Finish, stop or kill the command, whichever is due at `now`."""
+        self._jobs.advance(run.pid, now)
         if run.exit_code is not None and not has_processes(run.pid):
             self._finish(run, run.exit_code)
         elif run.kill_at is not None:
@@ -202,14 +240,15 @@ class CommandGuard:
             self._stop(run)
 
     def _finish(self, run: CommandRun, exit_code: int) -> None:
-        if self._terminal is not None and _foreground_group(self._terminal) == run.pid:
-            with suppress(OSError):
-                os.tcsetpgrp(self._terminal, self._parent_group)
+        had_terminal = self._jobs.finish(run.pid)
+        if had_terminal and exit_code == ExitCode.INTERRUPTED and not run.was_signalled:
+            # Only the command's group got this Ctrl-C. It is also meant for `coord elect`, or for a calling script.
+            signal_group(self._jobs.caller, signal.SIGINT)
         self._run = None
         self._send(f"ended {exit_code} {int(run.is_late)}")
 
     def _reap(self) -> None:
-        """Collect all child processes that have ended, and resume the command if Ctrl-Z has suspended it."""
+        """Collect all child processes that have ended, and note whether the command is suspended."""
         while True:
             try:
                 pid, status = os.waitpid(-1, os.WNOHANG | os.WUNTRACED)
@@ -218,15 +257,14 @@ class CommandGuard:
             if pid == 0:
                 return
             run = self._run
-            if run is None or pid != run.pid:
-                continue  # a process left behind by the command
-            if os.WIFSTOPPED(status):
-                if os.WSTOPSIG(status) == signal.SIGTSTP:
-                    os.write(2, b"coord: not suspended, because the lock would be lost\n")
-                    signal_group(run.pid, signal.SIGCONT)
+            if run is None:
                 continue
-            code = os.waitstatus_to_exitcode(status)
-            run.exit_code = code if code >= 0 else 128 - code  # as in a shell: 128 plus the number of the signal
+            if os.WIFSTOPPED(status):
+                if pid in (run.pid, run.sentinel):
+                    self._jobs.on_suspended(run.pid, os.WSTOPSIG(status), time.monotonic())
+            elif pid == run.pid:
+                code = os.waitstatus_to_exitcode(status)
+                run.exit_code = code if code >= 0 else 128 - code  # as in a shell: 128 plus the number of the signal
 
     def _seconds_until_due(self) -> float | None:
         """Return the seconds until `_advance` must run again, or None if no command runs."""
@@ -235,36 +273,7 @@ class CommandGuard:
             return None
         if run.kill_at is not None:
             return GRACE_POLL
-        return max(0.0, run.last_kill_at - run.kill_after - time.monotonic())
-
-    def _hand_over_terminal(self, group: int) -> None:
-        """Give the terminal to `group` if the group of `coord lock` has it."""
-        if self._terminal is not None and _foreground_group(self._terminal) == self._parent_group:
-            with suppress(OSError):
-                os.tcsetpgrp(self._terminal, group)
-
-
-def _open_terminal() -> int | None:
-    if not (os.isatty(0) and os.isatty(1)):
-        return None
-    try:
-        return os.open("/dev/tty", os.O_RDWR | os.O_CLOEXEC)
-    except OSError:
-        return None
-
-
-def _foreground_group(terminal: int) -> int | None:
-    """Return the foreground process group of the terminal, or None if the terminal does not tell it."""
-    try:
-        return os.tcgetpgrp(terminal)
-    except OSError:
-        return None
-
-
-def signal_group(group: int, number: int) -> None:
-    """Send a signal to a process group. Do nothing if the group is empty or belongs to another user."""
-    with suppress(ProcessLookupError, PermissionError):
-        os.killpg(group, number)
+        return max(0.0, min(run.last_kill_at - run.kill_after, self._jobs.due_at or inf) - time.monotonic())
 
 
 def has_processes(group: int) -> bool:

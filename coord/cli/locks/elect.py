@@ -42,7 +42,7 @@ def elect(options: LockOptions, *, path: str, restart_delay: float, once: bool, 
     becomes a candidate again, for as long as it takes to reach the servers. Events are printed on stderr.
 
     The command's environment has COORD_LOCK_TOKEN, a fencing token that grows with each leader, as well as
-    COORD_LOCK_PATH, COORD_LOCK_ZNODE and COORD_SERVERS. Its stdin is empty.
+    COORD_LOCK_PATH, COORD_LOCK_ZNODE and COORD_SERVERS. Its stdin is empty, unless that is a terminal.
 
     SIGTERM, SIGINT (Ctrl-C) and SIGHUP stop the command, resign, and exit with 0; other signals are passed on. Exits
     with 4 if the servers refuse the credentials, with 75 if the process that guards the command was killed.

@@ -21,7 +21,8 @@ from typing import Final
 import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.locks.command_guard import RECEIVE_BYTES, SLACK, CommandGuard, has_processes, signal_group
+from coord.cli.locks.command_guard import RECEIVE_BYTES, SLACK, CommandGuard, has_processes
+from coord.cli.locks.job_control import SUSPENDING_SIGNALS, signal_group
 
 RENEWAL_SHARE: Final = 0.05  # fraction of the lock's remaining time between two updates of the guard's deadline
 # Seconds before the deadline at which this process kills the group itself, in case the guard has not done so.
@@ -64,11 +65,10 @@ class GuardedCommand:
     def prepared(cls, command: Sequence[str], *, is_interactive: bool) -> Iterator["GuardedCommand"]:
         """Fork the guard process. Call this before any other thread or an event loop has started.
 
-        `is_interactive`: the command gets stdin and the terminal; otherwise its stdin is empty.
+        `is_interactive`: the command gets stdin, and the terminal from its start. Otherwise it gets the terminal when
+        it first uses it, and its stdin is empty unless that is a terminal.
         """
         own_end, guard_end = socket.socketpair()
-        sys.stdout.flush()
-        sys.stderr.flush()
         pid = os.fork()
         if pid == 0:
             try:
@@ -106,6 +106,7 @@ class GuardedCommand:
             self.is_running = True
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_deadline, pid, remaining)
+            nursery.start_soon(self._report_suspensions)
             try:
                 ended = await self._receive()
             except trio.Cancelled:  # the lock is lost
@@ -142,6 +143,12 @@ class GuardedCommand:
                 self._kill(pid)
                 return
             await trio.sleep(min(left - FALLBACK_SLACK, max(left * RENEWAL_SHARE, FALLBACK_SLACK)))
+
+    async def _report_suspensions(self) -> None:
+        """Keep the terminal from suspending this process, which would lose the lock. The guard resumes the others."""
+        with trio.open_signal_receiver(*SUSPENDING_SIGNALS) as received:
+            async for number in received:
+                self._send(f"suspended {int(number)}")
 
     async def _kill_orphans(self, pid: int) -> None:
         """Kill the group after the guard died."""

@@ -63,7 +63,8 @@ def lock(
     guard are killed at the same moment, and while the whole machine is suspended: use the token for these cases.
 
     Processes that the command leaves in its group when it ends are stopped as well. Signals are passed on to the group,
-    and Ctrl-C reaches it; Ctrl-Z does not suspend it.
+    and Ctrl-C reaches it; Ctrl-Z does not suspend it. The command can use the terminal, also in a pipeline. If it needs
+    the terminal while it is in the background, a message says so, and the lock stays held.
 
     Exits with the command's exit code, or 128 plus the number of the signal that ended it. Otherwise exits with 1 if
     the lock is not acquired in time, 3 if no server answers, 75 if the lock was lost and the command was therefore

@@ -12,6 +12,7 @@ import click
 from coord.cli.common.acl_option import acl_option
 from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.common.parameters import Duration
+from coord.cli.common.znode_paths import path_variable
 from coord.cli.locks.command_guard import SLACK
 from coord_client import ACL, Client
 from coord_client.base_client import process_name
@@ -74,9 +75,9 @@ class LockOptions:
         """Return the environment variables that tell the command its cluster and its lock."""
         return {
             **self.cluster.environment,
-            "COORD_LOCK_PATH": path,
+            "COORD_LOCK_PATH": path_variable(path),
             "COORD_LOCK_TOKEN": str(token),
-            "COORD_LOCK_ZNODE": znode,
+            "COORD_LOCK_ZNODE": path_variable(znode),
         }
 
 

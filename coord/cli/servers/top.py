@@ -13,12 +13,13 @@ from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.parameters import Duration
 from coord.tui.app import App, sample_once
-from coord.tui.frame import Frame
+from coord.tui.frame import CUT, Frame
 from coord.tui.screen import Screen, Sort
 from coord.tui.terminal import Terminal
 from coord.tui.view import ScreenSize, view
 
 SVG_TITLE = "coord top"
+WIDTHS_IN_PIPE = (120, 240, 1920)  # cells; the first width that cuts nothing is used
 
 
 @click.command(name="top")
@@ -71,7 +72,10 @@ def _frame_of_now(cluster: ClusterOptions, interval: float, screen: Screen, cons
     if not model.answering:
         message = "\n".join([f"no server of {cluster.servers} answers; name others with --servers", *problems])
         raise Failure(message, ExitCode.UNREACHABLE)
-    return view(model, screen, ScreenSize(console.width, None))
+    if sys.stdout.isatty():
+        return view(model, screen, ScreenSize(console.width, None))
+    frames = (view(model, screen, ScreenSize(width, None)) for width in WIDTHS_IN_PIPE)
+    return next(frame for frame in frames if CUT not in frame.text or frame.width == WIDTHS_IN_PIPE[-1])
 
 
 def _watch(cluster: ClusterOptions, interval: float, screen: Screen, console: Console) -> Frame | None:

@@ -44,13 +44,10 @@ def demo() -> None:
         tempfile.TemporaryDirectory(prefix="coord-demo-", ignore_cleanup_errors=True) as directory,
         errors_as_exit_codes(MemberEnded, NoFreePorts, NoLeader, WorkerEnded),
     ):
-        is_complete = trio.run(_run, Path(directory))
-    if not is_complete:
-        raise click.Abort
+        trio.run(_run, Path(directory))
 
 
-async def _run(directory: Path) -> bool:
-    """Play the demo. Returns False if a signal interrupted it."""
+async def _run(directory: Path) -> None:
     async with cancelled_by_signals():
         with trio.move_on_after(DEMO_TIMEOUT):
             click.echo("three servers start")
@@ -60,11 +57,10 @@ async def _run(directory: Path) -> bool:
                 open_pool(cluster.servers) as pool,
             ):
                 await Demo(cluster, client, pool).play()
-            return True
+            return
         raise Failure(
             f"given up after {DEMO_TIMEOUT:g} s: the step after the last printed line did not finish", ExitCode.NO
         )
-    return False
 
 
 class Demo:

@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.text import Text
 
 from coord.cli.common.exit_codes import errors_as_exit_codes
-from coord.cli.common.signals import cancelled_by_signals
+from coord.cli.common.signals import STOP_SIGNALS, on_signals
 from coord.local.cluster import LocalCluster, MemberEnded
 from coord.local.processes import lines_of
 from coord_protocol.printable import printable
@@ -44,16 +44,18 @@ def dev(*, first_port: int, members: int, data: Path) -> None:
 
 async def _run(cluster: LocalCluster, console: Console) -> None:
     # The tasks that print the logs are outside of the cancelled scope, so that they also print the members' last lines.
-    async with trio.open_nursery() as readers, cancelled_by_signals(), cluster:
-        for member in cluster.members:
-            process = await cluster.start_soon(member, output=subprocess.PIPE)
-            readers.start_soon(_print_log, member, process, console)
-        for member in cluster.members:
-            await cluster.wait_serving(member)
-        where = (f"connect to {cluster.servers}", "bold")
-        console.print(Text.assemble(where, f"; data in {cluster.directory}; Ctrl-C stops all"))
-        for process in cluster.processes.values():
-            await process.wait()
+    async with trio.open_nursery() as readers:
+        with trio.CancelScope() as scope:
+            async with on_signals(STOP_SIGNALS, lambda _: scope.cancel()), cluster:
+                for member in cluster.members:
+                    process = await cluster.start_soon(member, output=subprocess.PIPE)
+                    readers.start_soon(_print_log, member, process, console)
+                for member in cluster.members:
+                    await cluster.wait_serving(member)
+                where = (f"connect to {cluster.servers}", "bold")
+                console.print(Text.assemble(where, f"; data in {cluster.directory}; Ctrl-C stops all"))
+                for process in cluster.processes.values():
+                    await process.wait()
 
 
 async def _print_log(member: int, process: trio.Process, console: Console) -> None:

@@ -36,19 +36,17 @@ def tour(*, quick: bool, svg: Path | None) -> None:
         errors_as_exit_codes(MemberEnded, NoFreePorts, NoLeader),
     ):
         rows = trio.run(_run, Path(directory), plan)
-    if rows is None:
-        raise click.Abort
     _table(rows).print()
     if len(plan.delays) > 1:
         delays = joined(f"{delay * 1000:.0f}" for delay in plan.delays)
         click.echo(f"Figures with a slash are for {delays} ms of delay between the servers.\n")
     _print_recommendation(rows)
     if svg is not None:
-        svg.write_text(plot(rows))
+        svg.write_text(plot(rows), encoding="utf-8")
 
 
-async def _run(directory: Path, plan: Plan) -> Rows | None:
-    """Print the examples, and return the measurements; None if a signal interrupted them."""
+async def _run(directory: Path, plan: Plan) -> Rows:
+    """Print the examples, and return the measurements."""
     async with cancelled_by_signals(), running(directory) as cluster:
         async for title, steps in replay(cluster):
             click.echo("\n    ".join([title, *steps]))
@@ -59,7 +57,6 @@ async def _run(directory: Path, plan: Plan) -> Rows | None:
             click.echo(f"measured: {', '.join({result.place: None for result in results})}", err=True)
         order = list(dict.fromkeys(choice for choice, _ in rows))
         return dict(sorted(rows.items(), key=lambda row: order.index(row[0][0])))
-    return None
 
 
 def _table(rows: Rows) -> PlainTable:

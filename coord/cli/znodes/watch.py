@@ -2,12 +2,13 @@
 
 import json
 import os
+import signal
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import UTC, datetime
 from functools import partial
 from math import inf
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 import click
 import trio
@@ -16,11 +17,15 @@ from coord.cli.common.cluster import ClusterOptions, cluster_options, json_optio
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed
+from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.common.znode_documents import data_document, stat_document
-from coord.cli.common.znode_paths import path_argument
+from coord.cli.common.znode_paths import path_argument, path_variable
+from coord.platform.process import with_descendants
 from coord_client import Client, SessionState, WatchEvent, Znode
 from coord_protocol.errors import NoNode, SessionExpired, WatchOverflow
 from coord_protocol.printable import printable
+
+KILL_AFTER: Final = 2.0  # seconds between SIGTERM and SIGKILL for a command that runs when the watch ends
 
 
 class _Event(NamedTuple):
@@ -174,12 +179,29 @@ async def _run_command(cluster: ClusterOptions, command: tuple[str, ...], event:
     Other clients choose the path, so it is passed in the environment, and never as a part of the command line.
     """
     kind, path, zxid, znode = event
-    named = {"COORD_EVENT_TYPE": kind, "COORD_EVENT_PATH": path, "COORD_EVENT_ZXID": "" if zxid is None else str(zxid)}
+    named = {
+        "COORD_EVENT_TYPE": kind,
+        "COORD_EVENT_PATH": path_variable(path),
+        "COORD_EVENT_ZXID": "" if zxid is None else str(zxid),
+    }
     environment = {**os.environ, **cluster.environment, **named}
-    try:
-        ended = await trio.run_process(command, stdin=znode.data if znode else b"", env=environment, check=False)
-    except OSError as error:
-        code = ExitCode.NOT_FOUND if isinstance(error, FileNotFoundError) else ExitCode.CANNOT_RUN
-        raise Failure(f"cannot run {command[0]}: {error.strerror}", code) from None
+    # In `coord shell`, this is not the main thread, and the shell cancels the task after a signal.
+    async with cancelled_by_signals() if cluster.session is None else nullcontext():
+        try:
+            ended = await trio.run_process(
+                command, stdin=znode.data if znode else b"", env=environment, check=False, deliver_cancel=_stop
+            )
+        except OSError as error:
+            code = ExitCode.NOT_FOUND if isinstance(error, FileNotFoundError) else ExitCode.CANNOT_RUN
+            raise Failure(f"cannot run {command[0]}: {error.strerror}", code) from None
     if ended.returncode:
         click.echo(printable(f"{command[0]} ended with {ended.returncode} after {kind} {path}"), err=True)
+
+
+async def _stop(process: trio.Process) -> None:
+    """Stop the command and its descendants. They share this process's group, so that they can use the terminal."""
+    for number in (signal.SIGTERM, signal.SIGKILL):
+        for pid in with_descendants(process.pid):
+            with suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, number)
+        await trio.sleep(KILL_AFTER)  # cancelled when the command has ended

@@ -1,0 +1,103 @@
+"""A command under a lock can use the terminal as under flock(1), and is never suspended silently."""
+
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.cli.commands import ON_A_TERMINAL, TEST_TIMEOUT, Shell, Terminal
+
+pytestmark = pytest.mark.slow
+
+ASK = "echo ready >/dev/tty; read line </dev/tty; echo got $line >/dev/tty"
+DEAF_PARENT = f"trap : TTIN TTOU; sh -c '{ASK}'"
+"""A command that is not suspended together with its child, like timeout(1)."""
+
+
+@pytest.fixture
+def terminal(coord_address: str, tmp_path: Path) -> Iterator[Terminal]:
+    """An interactive bash, which has job control."""
+    (tmp_path / "ask").write_text(ASK)
+    (tmp_path / "deaf").write_text(DEAF_PARENT)
+    (tmp_path / "rc").write_text(f"cd {tmp_path}; PS1='>>'; HISTFILE=; alias coord='{sys.executable} -m coord'")
+    bash = [sys.executable, "-c", ON_A_TERMINAL, "bash", "--rcfile", str(tmp_path / "rc"), "-i"]
+    with Terminal(bash, Shell(coord_address)) as terminal:
+        terminal.until_shown(">>")
+        yield terminal
+
+
+def answer(terminal: Terminal, text: str) -> None:
+    terminal.until_shown("ready")
+    terminal.type(f"{text}\n")
+    terminal.until_shown(f"got {text}")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "lock /l -- sh ask >out",
+        "lock /l -- sh ask </dev/null >out 2>&1",
+        "lock /l -- sh ask | cat",
+        "lock /l -- sh deaf | cat",
+        "lock /l -- sh -c '{python} -c \"import tty; tty.setcbreak(0)\"; sh ask' | cat",
+        "once /l --every 60 -- sh ask </dev/null",
+        "elect /l --once -- sh ask",
+    ],
+)
+def test_command_gets_an_answer(terminal: Terminal, line: str) -> None:
+    terminal.type(f"coord {line.format(python=sys.executable)}; echo code $?\n")
+
+    answer(terminal, "yes")
+    terminal.until_shown("code 0")
+
+
+def test_command_and_pager_take_turns(terminal: Terminal) -> None:
+    command = "sh ask; echo; until test -e paged; do sleep 0.05; done; sh ask"
+    terminal.type(f"coord lock /l -- sh -c '{command}' | sh -c 'read line; sh ask; : >paged; cat'; echo code $?\n")
+
+    for text in ("command", "pager", "again"):
+        answer(terminal, text)
+    terminal.until_shown("code 0")
+
+
+def test_background_command_says_that_it_waits(terminal: Terminal) -> None:
+    terminal.type("coord lock /l -- sh ask >out 2>&1 &\n")
+    terminal.until_shown("waits for the terminal and still holds the lock")
+
+    terminal.type("fg; echo code $?\nyes\n")
+
+    terminal.until_shown("got yes")
+    terminal.until_shown("code 0")
+
+
+def test_ctrl_z_does_not_suspend_a_pipeline(terminal: Terminal) -> None:
+    terminal.type("coord lock /l -- sh -c 'sleep 0.5; echo be''gan; sleep 2; sh ask' | cat; echo code $?\n")
+    terminal.until_shown("began")
+
+    terminal.type("\x1a")
+
+    terminal.until_shown("not suspended")
+    answer(terminal, "yes")
+    terminal.until_shown("code 0")
+
+
+def test_ctrl_c_ends_elect_while_its_command_has_the_terminal(terminal: Terminal) -> None:
+    terminal.type("coord elect /l -- sh -c 'sh ask; sleep 1000'; echo code $?\n")
+    answer(terminal, "yes")
+
+    terminal.type("\x03")
+
+    terminal.until_shown("code 0")
+
+
+def test_stopped_command_is_reported_and_can_be_ended(coord_address: str) -> None:
+    with Shell(coord_address).start("lock", "/l", "--", "sh", "-c", "kill -STOP $$", stderr=subprocess.PIPE) as process:
+        assert process.stderr is not None
+        assert b"suspended and still holds the lock" in process.stderr.readline()
+
+        process.terminate()
+
+        assert process.wait(TEST_TIMEOUT) == 128 + signal.SIGTERM

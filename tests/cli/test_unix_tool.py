@@ -1,0 +1,331 @@
+"""Each command behaves like a Unix tool: with closed pipes, full disks, terminals, other locales and signals.
+
+The output is complete or the exit code is not 0, and nothing is cut to fit a width in a pipe. `streams.run` also checks
+each run for tracebacks and for processes that stay behind.
+"""
+
+import os
+import re
+import resource
+import shlex
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import click
+import pytest
+
+from coord.cli import CONNECTION_OPTIONS, main
+from coord.local.ports import free_ports
+from coord_client.sync import connect
+from tests.backup.building import History
+from tests.cli.commands import TEST_TIMEOUT, Ended, Shell
+from tests.cli.streams import Kind, Streams, run, signalling
+from tests.zookeeper_import.test_files import snapshot, written
+
+LONG: Final = "/" + "long" * 50
+"""A path that is wider than any default width."""
+LINGERS: Final = "-- sh -c 'sleep 1000 & echo started >&2; wait'"
+AT_WORK: Final = (
+    "event == 'socket.connect' or event in ('open', 'os.listdir', 'os.scandir') and 'given' in str(arguments[0])"
+)
+"""The moment at which a command first uses a server, or one of the files whose names contain "given"."""
+IMPORTING: Final = "event == 'import' and arguments[0] == '{}'"
+
+
+class Row(NamedTuple):
+    """One use of a command."""
+
+    line: str
+    shows: str
+    """A part of the complete stdout; empty if the command writes nothing there."""
+    code: int = 0
+    """Exit code of an undisturbed run; for a row with `stop_at`, after SIGTERM."""
+    stop_at: str = ""
+    """For a command that runs for long: the output at which the test signals it."""
+    moment: str = AT_WORK
+    """For the other commands: the moment at which they are signalled."""
+
+
+ROWS: Final = [
+    Row("serve --client 127.0.0.1:{port} --data new", "", stop_at="leader"),
+    Row("dev --members 1 --first-port {port} --data new", "connect to", stop_at="connect to"),
+    Row("demo", "three servers", -signal.SIGTERM, stop_at="three servers"),
+    Row("tour --quick", "\n", -signal.SIGTERM, stop_at="\n"),
+    Row("status", "leader"),
+    Row("top --once --interval 0.1", LONG),
+    Row("doctor", "127.0.0.1"),
+    Row("member list", "leader"),
+    Row("member add 2 127.0.0.1:1 --no-wait", ""),
+    # The server refuses the next four changes, because it has no member 2.
+    Row("member move 2 127.0.0.1:1", "", 1),
+    Row("member remove 2", "", 1),
+    Row("member replace 2 3 127.0.0.1:1", "", 1),
+    Row("member transfer 2", "", 1),
+    Row("snapshot", "snapshot"),
+    Row("backup new", "saved all"),
+    Row("restore given-backup --data new", "of the new cluster"),
+    Row("recover given-member --yes --data new", "of the new cluster"),
+    Row("verify given-backup", "intact"),
+    Row("prove", ":"),
+    Row("repair given-member --yes", "is not damaged"),
+    Row("skip 20 given-member --yes", "entry 20"),
+    Row("digest bob", "bob:", moment=IMPORTING.format("hashlib")),
+    Row("import given-zookeeper --log-dir given-zookeeper/version-2 --data new", "of the new cluster"),
+    Row("ls -l /", LONG[1:]),
+    Row("tree /", LONG[1:]),
+    Row("get /a", "value"),
+    Row("stat /a", "version"),
+    Row("set /a b", "2"),
+    Row("create /b", "/b"),
+    Row("put /a b", "2"),
+    Row("rm /a", ""),
+    Row("export /", LONG[1:]),
+    Row("load given.json --dry-run", "/a"),
+    Row("acl get /a", "world:anyone"),
+    Row("acl set /a world:anyone:r", "1"),
+    Row("policy set /a reads=linearizable", ""),
+    Row("policy list", LONG),
+    Row("policy clear {long}", ""),
+    Row("quota set /a --max-znodes 5", ""),
+    Row("quota list", LONG),
+    Row("quota clear {long}", ""),
+    Row("watch {long} --initial", LONG, -signal.SIGTERM, stop_at=f"INITIAL {LONG}"),
+    Row(f"watch /a --initial {LINGERS}", "", -signal.SIGTERM, stop_at="started"),
+    Row("lease list", LONG),
+    Row("lease show {lease}", LONG),
+    Row("lease revoke {lease}", ""),
+    Row("session list", LONG),
+    Row("session close {session}", ""),
+    Row("shell given-script", "value"),
+    Row("lock /l -- echo done", "done"),
+    Row(f"lock /l {LINGERS}", "", 128 + signal.SIGTERM, stop_at="started"),
+    Row(f"elect /l {LINGERS}", "", stop_at="started"),
+    Row(f"once /l --every 60 {LINGERS}", "", 128 + signal.SIGTERM, stop_at="started"),
+    Row("bench --sessions 1 --keys 1 --warmup 0 --duration 0.1", "p99"),
+    Row("completion bash", "complete -o", moment=IMPORTING.format("click.shell_completion")),
+    Row("exit-codes", "Ctrl-C", moment=IMPORTING.format("coord_protocol")),
+]
+
+
+def commands(command: click.Command = main, name: str = "") -> Iterator[tuple[str, click.Command]]:
+    """Yield each command that is not a group, with its full name."""
+    if not isinstance(command, click.Group):
+        yield name.strip(), command
+        return
+    context = click.Context(command)
+    for each in command.list_commands(context):
+        found = command.get_command(context, each)
+        assert found is not None
+        yield from commands(found, f"{name} {each}")
+
+
+def test_every_command_has_a_row() -> None:
+    assert [name for name, _ in commands() if not any(f"{row.line} ".startswith(f"{name} ") for row in ROWS)] == []
+
+
+class Lab(NamedTuple):
+    """A server and a directory with all that the rows use."""
+
+    shell: Shell
+    directory: Path
+    values: dict[str, object]
+
+    def run(self, row: Row, streams: Streams, *, stop_with: int = signal.SIGTERM, **environment: str) -> Ended:
+        arguments = shlex.split(row.line.format_map(self.values))
+        variables = self.shell.environment | environment
+        return run(arguments, streams, self.directory, variables, stop_at=row.stop_at, stop_with=stop_with)
+
+
+@pytest.fixture
+def lab(row: Row, coord_address: str, tmp_path: Path) -> Iterator[Lab]:
+    shell = Shell(coord_address)
+    history = History()
+    history.fill(20)
+    if "given-backup" in row.line:
+        history.save(tmp_path / "given-backup", 20)
+    if "given-member" in row.line:
+        history.member(tmp_path / "given-member", 1, 20)
+    (tmp_path / "given-zookeeper").mkdir()
+    written(tmp_path / "given-zookeeper", {"snapshot.0": snapshot().finished()})
+    (tmp_path / "given-script").write_text("get /a\n")
+    with connect(coord_address, name=LONG) as client, ExitStack() as stack:
+        client.create("/a", b"old")
+        if "given.json" in row.line:
+            (tmp_path / "given.json").write_bytes(shell.ask("export", "/a").stdout)
+        client.put("/a", b"value")
+        client.create(LONG)
+        if row.line.startswith("policy"):
+            shell.ask("policy", "set", LONG, "reads=linearizable")
+        if row.line.startswith("quota"):
+            shell.ask("quota", "set", LONG, "--max-znodes", "5")
+        client.create(f"{LONG}/held", ephemeral=True)
+        lease = stack.enter_context(client.lease(600, name=LONG))
+        yield Lab(
+            shell,
+            tmp_path,
+            {"port": free_ports(1)[0], "long": LONG, "lease": lease.id, "session": client.session_id},
+        )
+
+
+def rows(*, in_ci: tuple[str, ...] = ()) -> pytest.MarkDecorator:
+    return pytest.mark.parametrize(
+        "row",
+        [
+            pytest.param(row, id=row.line[:24], marks=pytest.mark.ci if row.line in in_ci else pytest.mark.slow)
+            for row in ROWS
+        ],
+    )
+
+
+@rows(in_ci=("ls -l /",))
+@pytest.mark.parametrize("terminal", ["none", "stdin", "stdout", "stderr"])
+def test_output_is_complete_with_a_terminal_on_at_most_one_stream(lab: Lab, row: Row, terminal: str) -> None:
+    streams = Streams(*("terminal" if name == terminal else "pipe" for name in Streams._fields))
+
+    ended = lab.run(row, streams, TERM="xterm")
+
+    assert ended.code == row.code, ended.stderr
+    assert bool(ended.stdout) == bool(row.shows), ended.text
+    if terminal != "stdout":
+        assert row.shows in ended.text
+        assert "\x1b" not in ended.text
+        assert not re.search(r"\w…", ended.text)
+
+
+@rows(in_ci=("get /a",))
+@pytest.mark.parametrize("stdout", ["closed pipe", "full disk"])
+def test_lost_output_is_a_failure(lab: Lab, row: Row, stdout: Kind) -> None:
+    ended = lab.run(row._replace(stop_at="") if row.shows else row, Streams(stdout=stdout))
+
+    if not row.shows:
+        assert ended.code == row.code
+    elif "--" in row.line.split():  # the child writes, and its exit code is passed on
+        assert ended.code != 0
+    elif stdout == "closed pipe":
+        assert ended.code == -signal.SIGPIPE
+        assert "Error" not in ended.stderr
+    else:
+        assert ended.code == 74
+        assert "Error: stdout: No space left on device" in ended.stderr
+
+
+@rows(in_ci=(f"watch /a --initial {LINGERS}",))
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM], ids=["SIGINT", "SIGTERM"])
+def test_signal_ends_the_command(lab: Lab, row: Row, number: signal.Signals) -> None:
+    environment = {} if row.stop_at else signalling(lab.directory, number, row.moment)
+
+    ended = lab.run(row, Streams(), stop_with=number, **environment)
+
+    runs_until_stopped = row.stop_at and row.code == 0
+    assert ended.code in ({0} if runs_until_stopped else {128 + number, -number}), ended.stderr
+    assert not list(lab.directory.glob("coord-*")), "temporary directories are removed"
+
+
+@pytest.fixture
+def shell(coord_address: str) -> Shell:
+    return Shell(coord_address)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("module", ["click", "anyio", "ssl", "asyncio"])
+@pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGHUP, -signal.SIGHUP)])
+def test_signal_during_imports_is_silent(shell: Shell, tmp_path: Path, module: str, number: int, code: int) -> None:
+    environment = shell.environment | signalling(tmp_path, number, IMPORTING.format(module))
+
+    assert run(["ls", "/"], Streams(), tmp_path, environment) == Ended(code, b"", "")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["closed", "closed pipe", "full disk"])
+def test_lost_messages_change_no_exit_code(shell: Shell, tmp_path: Path, kind: Kind) -> None:
+    streams = Streams(stderr=kind)
+
+    assert run(["get"], streams, tmp_path, shell.environment).code == 2
+    assert "INITIAL" in run(["watch", "/", "--initial", "-n1"], streams, tmp_path, shell.environment).text
+    assert run(["lock", "/l", "--", "/missing"], streams, tmp_path, shell.environment).code == 127
+
+
+@pytest.mark.slow
+def test_closed_stdin_and_stdout_are_errors(shell: Shell, tmp_path: Path) -> None:
+    unread = run(["create", "/a", "-"], Streams(stdin="closed"), tmp_path, shell.environment)
+    unwritten = run(["ls", "/"], Streams(stdout="closed"), tmp_path, shell.environment)
+
+    assert (unread.code, unwritten.code) == (74, 74)
+    assert "Error: stdin: " in unread.stderr
+    assert shell.ask("get", "/a").code == 1
+
+
+@pytest.mark.ci
+def test_short_write_is_a_failure(shell: Shell, tmp_path: Path) -> None:
+    shell.ask("create", "/a", "x" * 100_000)
+
+    def limit() -> None:
+        resource.setrlimit(resource.RLIMIT_FSIZE, (50_000, 50_000))
+
+    with (tmp_path / "a").open("wb") as file:
+        environment = shell.environment | {"PYTHONDONTWRITEBYTECODE": "1"}
+        assert shell.start("get", "/a", stdout=file, preexec_fn=limit, env=environment).wait(TEST_TIMEOUT) == 74
+
+
+@pytest.mark.slow
+def test_non_blocking_streams_lose_nothing(shell: Shell) -> None:
+    """The data is larger than a pipe's buffer."""
+    data = os.urandom(900_000)
+    reader, writer = os.pipe()
+    os.set_blocking(reader, False)
+    os.set_blocking(writer, False)
+    shell.ask("create", "/a", "-", stdin=data)
+
+    with shell.start("get", "/a", stdout=writer) as source, shell.start("create", "/b", "-", stdin=reader) as sink:
+        os.close(reader)
+        os.close(writer)
+
+    assert (source.returncode, sink.returncode) == (0, 0)
+    assert shell.ask("get", "/b").stdout == data
+
+
+@pytest.mark.slow
+def test_names_survive_a_locale_without_utf8(shell: Shell) -> None:
+    locale = {"LC_ALL": "C", "PYTHONCOERCECLOCALE": "0", "PYTHONUTF8": "0"}
+    echo = ("--", "sh", "-c", "echo $COORD_EVENT_PATH$COORD_LOCK_PATH")
+
+    for arguments in (
+        ("create", "/é一"),
+        ("ls", "-l", "/"),
+        ("watch", "/é一", "--initial", "-n1", *echo),
+        ("lock", "/é一", *echo),
+    ):
+        assert "é一" in shell.coord(*arguments, stdin=b"", **locale).text, arguments
+
+
+@pytest.mark.slow
+def test_sigterm_ends_the_shell_at_its_prompt(shell: Shell, tmp_path: Path) -> None:
+    environment = shell.environment | {"XDG_STATE_HOME": str(tmp_path)}
+
+    ended = run(["shell"], Streams("terminal", "terminal"), tmp_path, environment, stop_at="coord> ")
+
+    assert ended.code == -signal.SIGTERM
+    assert "coord shell" not in shell.ask("session", "list").text
+
+
+def test_connection_options_may_precede_the_command(coord_address: str) -> None:
+    elsewhere = Shell("127.0.0.1:1")
+
+    assert elsewhere.ask("--servers", coord_address, "--timeout=9", "ls", "/").lines == ["zookeeper"]
+    assert elsewhere.ask("--timeout", "9", "acl", f"--hosts={coord_address}", "get", "/").code == 0
+    assert elsewhere.ask("--servers", coord_address, "shell", stdin=b"ls /").lines == ["zookeeper"]
+    assert "one session" in Shell(coord_address).ask("shell", stdin=b"--servers other ls /").stderr
+    assert elsewhere.ask("--servers", coord_address, "exit-codes").code == 0
+    assert "is an option of clients" in elsewhere.ask("--tls-cert", "a.pem", "serve").stderr
+    assert "Did you mean 'backup'" in elsewhere.ask("--servers", coord_address, "bakup").stderr
+
+
+def test_all_connection_options_may_precede_the_command() -> None:
+    shell = dict(commands())["shell"]
+
+    assert {name for each in shell.params if isinstance(each, click.Option) for name in each.opts} == {
+        *CONNECTION_OPTIONS
+    }
