@@ -18,7 +18,7 @@ from coord.tree.acl import digest_of
 from coord.tree.leases import MAX_SESSIONS_BYTES
 from coord.version import __version__
 from coord_client import ACL
-from coord_client.profiles.tls import client_context
+from coord_client.renewal import tls_files
 from coord_client.sync import Client, connect
 from coord_protocol.errors import NoAuth, NoNode, QuotaExceeded
 from tests.certificates import Authority
@@ -275,7 +275,7 @@ def write_secrets(directory: Path) -> None:
 def test_pods_form_a_cluster_and_restart_one_by_one(tmp_path: Path, values: str) -> None:
     write_secrets(tmp_path)
     tls = (
-        client_context(*(tmp_path / "clients" / name for name in ("ca.crt", "tls.crt", "tls.key"))) if values else None
+        tls_files(*(tmp_path / "clients" / name for name in ("ca.crt", "tls.crt", "tls.key"))).value if values else None
     )
     if tls is not None:
         tls.check_hostname = False
