@@ -14,6 +14,7 @@ from coord_protocol.printable import printable
 WIDTH: Final = 120  # columns; on a narrower terminal lines wrap, because truncated values could not be copied
 
 MAX_LAID_OUT_ROWS: Final = 500  # rich needs 1 ms to lay out a row, and clients can create 400,000 sessions
+MAX_LAID_OUT_CHARACTERS: Final = 400  # in one cell; all other rows would be padded to its width, which is slow
 
 
 class PlainTable:
@@ -41,8 +42,9 @@ class PlainTable:
         self._table.add_row(*(Text(printable(cell)) if isinstance(cell, str) else cell for cell in cells))
 
     def print(self) -> None:
-        """Print the table on stdout. A long table is printed as lines whose cells are separated by tabs."""
-        if self.row_count > MAX_LAID_OUT_ROWS:
+        """Print the table on stdout. A long or wide table is printed as lines whose cells are separated by tabs."""
+        lengths = (len(str(cell)) for column in self._table.columns for cell in column.cells)
+        if self.row_count > MAX_LAID_OUT_ROWS or max(lengths, default=0) > MAX_LAID_OUT_CHARACTERS:
             rows = zip(*([column.header, *column.cells] for column in self._table.columns), strict=True)
             click.echo("\n".join("\t".join(map(str, row)) for row in rows))
             return
