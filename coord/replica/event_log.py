@@ -36,6 +36,10 @@ KEPT: Final = 50
 MAX_QUOTED: Final = 200
 """Maximum length of a name or path in an event. Clients choose these texts, and all events must fit into one reply."""
 
+SHORTEST_ABSENCE_MS: Final = 500
+"""A member counts as gone when its link has been missing for this long. A restarted member often gets two links to
+another member at once, and the second link replaces the first within milliseconds."""
+
 
 class _LeaseEvent(NamedTuple):
     """The end of a session or lease."""
@@ -65,7 +69,9 @@ class EventLog:
         self._is_in_pre_vote = False
         """Whether this member is running a pre-vote. An election without a pre-vote was requested by the leader
         (leadership transfer)."""
-        self._lost: set[MemberId] = set()
+        self._unlinked_at: dict[MemberId, int] = {}
+        """Wall clock at which each member has lost its link, until that member is reported as gone."""
+        self._gone: set[MemberId] = set()
 
     def events(self, viewer: Viewer) -> tuple[ServerEvent, ...]:
         """Return the events as `viewer` may see them, oldest first."""
@@ -78,17 +84,26 @@ class EventLog:
 
     def peer_lost(self, member: MemberId, at_ms: int) -> None:
         """Record that the link to a member has broken. `at_ms` is the wall clock."""
-        if member not in self._lost:
-            self._lost.add(member)
-            self._add(at_ms, EventKind.MEMBER_LOST, f"member {member} is gone", "the connection broke")
+        if member not in self._gone:
+            self._unlinked_at.setdefault(member, at_ms)
         if self._led_by is not None and member == self._led_by[1]:
             self._cause = f"the connection to member {member} broke"
 
     def peer_up(self, member: MemberId, at_ms: int) -> None:
         """Record that a lost member is connected again. `at_ms` is the wall clock."""
-        if member in self._lost:
-            self._lost.remove(member)
+        self.add_absences(at_ms)
+        self._unlinked_at.pop(member, None)
+        if member in self._gone:
+            self._gone.remove(member)
             self._add(at_ms, EventKind.MEMBER_BACK, f"member {member} is back")
+
+    def add_absences(self, now_ms: int) -> None:
+        """Record the members that count as gone by now. Call this before `events`."""
+        for member, at_ms in list(self._unlinked_at.items()):
+            if now_ms - at_ms >= SHORTEST_ABSENCE_MS:
+                del self._unlinked_at[member]
+                self._gone.add(member)
+                self._add(at_ms, EventKind.MEMBER_LOST, f"member {member} is gone", "the connection broke")
 
     def on_raft_event(self, event: RaftEvent, at_ms: int) -> None:
         """Record an event of Raft if it concerns operators, or remember it as the cause of the next election."""

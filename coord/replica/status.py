@@ -59,6 +59,7 @@ class StatusCollector:
         sessions, leases, lease_znodes = machine.leases.count()
         received, sent = connections.count_traffic()
         subtrees = self._subtrees(viewer)
+        core.reporter.event_log.add_absences(core.clock.wall_ms)
         events = core.reporter.event_log.events(viewer)
         status = ServerStatus(
             member=raft.member,

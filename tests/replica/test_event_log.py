@@ -1,5 +1,7 @@
 """The event log of each member: what it records, with time and cause, and its limits."""
 
+import pytest
+
 from coord.frontend.visibility import Viewer
 from coord.raft.types import MemberId
 from coord.replica.event_log import KEPT, EventLog
@@ -54,7 +56,7 @@ def test_election_reports_a_broken_connection_to_the_leader() -> None:
 
     for follower in followers:
         world.give(follower.member, PeerLost(old.member))
-    world.pass_time(0.3)
+    world.pass_time(0.6)
 
     new = next(follower for follower in followers if follower.raft.is_leader)
     assert reported_by(new, EventKind.MEMBER_LOST) == [(f"member {old.member} is gone", "the connection broke")]
@@ -71,9 +73,21 @@ def test_broken_connection_without_a_new_leader_is_not_an_election() -> None:
     world.give(follower.member, PeerUp(world.leader.member))
     world.settle()
 
-    assert reported_by(follower, EventKind.MEMBER_BACK) == [(f"member {world.leader.member} is back", "")]
     world.pass_time(0.2)
     assert len(reported_by(follower, EventKind.ELECTION)) <= len(before) + 1, "at most the one that it stood for itself"
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(0.01, []), (0.6, ["member 3 is gone", "member 3 is back"])])
+def test_member_is_not_reported_as_gone_when_its_link_is_only_replaced(seconds: float, expected: list[str]) -> None:
+    world = World(3)
+
+    world.give(MemberId(2), PeerLost(MemberId(3)))
+    world.pass_time(seconds)
+    world.give(MemberId(2), PeerUp(MemberId(3)))
+    world.pass_time(1.0)
+
+    events = world.replicas[MemberId(2)].status().events
+    assert [event.text for event in events if event.what in (EventKind.MEMBER_LOST, EventKind.MEMBER_BACK)] == expected
 
 
 def test_leadership_transfer_is_reported_with_its_election() -> None:
@@ -126,6 +140,7 @@ def test_closed_session_is_reported_only_if_it_had_ephemerals() -> None:
 def test_many_expiries_do_not_push_out_other_events() -> None:
     event_log = EventLog(MemberId(1), on_ended=lambda ended, at_ms: None)
     event_log.peer_lost(MemberId(2), 5)
+    event_log.add_absences(1000)
 
     event_log.add_ended([EndedLease(Lease(number, 1000), End.EXPIRED) for number in range(1000)], 7, {})
 
