@@ -123,7 +123,7 @@ class Merging:
         work = 0
         for path, entry in delta.entries.items():
             # An entry that does not fit the subtree's policy comes from a member that could not hand over: see
-            # SECURITY.md.
+            # coord/docs/guarantees/limits.md.
             if fits_policy(tree, path, entry) and is_valid_path(path):
                 is_repeated = path in repeated
                 counted = entry.without(repeated[path]) if is_repeated and isinstance(entry, Sum) else entry

@@ -4,6 +4,7 @@ import os
 import re
 import signal
 import subprocess
+import sys
 import textwrap
 from collections.abc import Sequence
 from pathlib import Path
@@ -73,6 +74,21 @@ def blocks(page: str, section: str) -> list[tuple[str, str]]:
     found = re.search(rf"^## {section}\n(.*?)(?:^## |\Z)", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL)
     assert found is not None
     return re.findall(r"(?:\*\*(\w[\w ]*)\.\*\*(?:(?!```).)*)?```sh\n(.*?)```", found[1], re.DOTALL)
+
+
+def shell_blocks(page: str) -> list[str]:
+    """The text of each shell block of the page."""
+    return [example.text for example in examples_in(page) if example.language == "sh"]
+
+
+def in_background(block: str) -> str:
+    """Return a script that does not wait for the block's last command, which a reader leaves running in a terminal."""
+    return f"{block.rstrip()} &\n"
+
+
+def shell_environment() -> Environment:
+    """The variables of this process, with the `coord` of this interpreter first on the path."""
+    return os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
 
 
 def run_script(script: str, environment: Environment, directory: Path, timeout: int = 120) -> None:

@@ -92,7 +92,8 @@ def test_no_other_shell_block_is_left_out() -> None:
     sections = ("A cluster of three", "Operations", "Moving from ZooKeeper")
     tested = {text for section in sections for _, text in blocks(PAGE, section)}
     tested |= {example.text for example in examples_in("coord/PRODUCTION.md")}  # see `test_production.py`
-    tested |= {example.text for example in examples_in("coord/SECURITY.md")}  # see `test_security.py`
+    for name in ("security", "tls", "sasl"):  # see `test_security.py`
+        tested |= {example.text for example in examples_in(f"coord/docs/guides/{name}.md")}
     tested |= {text for _, text in blocks("coord/MIGRATION.md", "The procedure")}  # see `test_migration.py`
     tested.add(examples_in("examples/apps/celery.md")[0].text)  # see `tests/apps`
     left_out = [

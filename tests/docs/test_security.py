@@ -1,11 +1,9 @@
-"""Each statement of SECURITY.md names a test, its commands work, and the numbers in its table of limits are right.
+"""Each statement about security and limits names a test, the limits are right, and the guides' commands work.
 
 A statement is an item of a bulleted list, or a row of a table. Paragraphs and numbered steps give reasons and advice.
 """
 
-import os
 import re
-import sys
 from dataclasses import asdict
 from pathlib import Path
 
@@ -16,9 +14,12 @@ from coord.server.configuration.settings import Limits
 from coord.server.network.admission import MAX_HANDSHAKES
 from coord.tree import acl, commands, leases, system
 from coord_protocol import multi, paths, policies, records
-from tests.docs.reader import BLOCK, ROOT, examples_in, run_script
+from tests.docs.reader import BLOCK, ROOT, Environment, in_background, run_script, shell_blocks, shell_environment
+from tests.foreign.clients import ZKCLI
 
-PAGE = BLOCK.sub("", (ROOT / "coord" / "SECURITY.md").read_text())
+PAGES = {
+    name: BLOCK.sub("", (ROOT / "coord/docs/guarantees" / name).read_text()) for name in ("security.md", "limits.md")
+}
 
 TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+)`")
 ITEM = re.compile(r"^[*-] .*(?:\n .*)*", re.MULTILINE)
@@ -39,13 +40,17 @@ def missing_tests(page: str) -> list[str]:
     return [f"{file}::{name}" for file, name in TEST.findall(page) if not exists(file, name)]
 
 
-def test_each_statement_names_a_test() -> None:
-    assert statements_without_a_test(PAGE) == []
+@pytest.mark.parametrize("name", PAGES)
+def test_each_statement_names_a_test(name: str) -> None:
+    assert statements_without_a_test(PAGES[name]) == []
 
 
-def test_each_named_test_exists() -> None:
-    assert missing_tests(PAGE) == []
-    assert len(TEST.findall(PAGE)) == PAGE.count("::test_"), "expected `tests/FOLDER/FILE.py::NAME` in backticks"
+@pytest.mark.parametrize("name", PAGES)
+def test_each_named_test_exists(name: str) -> None:
+    page = PAGES[name]
+
+    assert missing_tests(page) == []
+    assert len(TEST.findall(page)) == page.count("::test_"), "expected `tests/FOLDER/FILE.py::NAME` in backticks"
 
 
 def test_untested_statements_are_found() -> None:
@@ -57,13 +62,13 @@ def test_untested_statements_are_found() -> None:
     assert missing_tests(page) == [gone, gone]
 
 
-def test_table_of_limits_matches_the_code() -> None:
-    """The table has each setting of `[limits]`."""
+def test_tables_of_limits_match_the_code() -> None:
+    """The tables have each setting of `[limits]`."""
     settings = {f"limits.{name}": value for name, value in asdict(Limits()).items()}
     limits = settings | {"MAX_HANDSHAKES": MAX_HANDSHAKES}
     for module in acl, commands, leases, multi, paths, policies, records, system:
         limits |= vars(module)
-    table = PAGE.partition("\n## Limits\n")[2].partition("\n#")[0]
+    table = PAGES["limits.md"]
     rows = re.findall(r"^\|[^|]+\| ([\d,]+) ?(\w*) \| `([\w.]+)` \|", table, re.MULTILINE)
 
     assert len(rows) == len(ROW.findall(table))
@@ -75,14 +80,15 @@ def test_table_of_limits_matches_the_code() -> None:
 @pytest.mark.ci
 @pytest.mark.e2e
 @pytest.mark.needs("openssl")
-def test_commands_of_the_page_close_a_cluster_and_set_up_a_tenant(tmp_path: Path) -> None:
-    blocks = [example.text for example in examples_in("coord/SECURITY.md") if example.language == "sh"]
-    superuser, tenant, as_tenant, close_root, repair, close_session = blocks
+def test_guide_closes_a_cluster_and_sets_up_a_tenant(tmp_path: Path) -> None:
+    superuser, serve, close_root, tenant, as_tenant, repair, close_session = shell_blocks(
+        "coord/docs/guides/security.md"
+    )
     script = f"""
         refused() {{ "$@" && return 1; [ $? = 4 ]; }}
         {superuser}
         echo secret > ann-password
-        coord serve --client $COORD_SERVERS --data data --super-digest-file super-digest &
+        {in_background(serve)}
         coord ls / --timeout 30
         {close_root}
         {tenant}
@@ -96,6 +102,91 @@ def test_commands_of_the_page_close_a_cluster_and_set_up_a_tenant(tmp_path: Path
         {close_session}
         refused coord create /tenant/report/mine
     """
-    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
 
-    run_script(script, os.environ | {"PATH": path, "COORD_SERVERS": f"127.0.0.1:{free_ports(1)[0]}"}, tmp_path, 40)
+    run_script(script, one_server(), tmp_path, 40)
+
+
+def one_server() -> Environment:
+    """Variables with which a server and the commands use a free port instead of the default port."""
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    return shell_environment() | {"COORD_CLIENT": address, "COORD_SERVERS": address}
+
+
+CERTIFICATES = """
+    certificate() {
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -subj /CN=$1 \\
+            -out $1.pem -keyout $1.key "${@:2}"
+    }
+    issue() { certificate $1 -CA $2.pem -CAkey $2.key -addext basicConstraints=CA:FALSE "${@:3}"; }
+    for ca in clients-ca members-ca; do certificate $ca -addext keyUsage=critical,keyCertSign; done
+    issue server clients-ca -addext subjectAltName=IP:127.0.0.1
+    issue operator clients-ca
+    for n in 1 2; do issue member$n members-ca; done
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.e2e
+@pytest.mark.needs("openssl")
+@pytest.mark.timeout(180)
+def test_guide_protects_members_and_clients(network: str, tmp_path: Path) -> None:
+    """Member 3 starts after the replacement of the secret, so it knows only the new secret."""
+    secret, with_secret, with_certificates, serve, connect, require, present, *replace = shell_blocks(
+        "coord/docs/guides/tls.md"
+    )
+    script = f"""
+        stop() {{ kill $(jobs -p); wait; rm -rf data?; }}
+        {CERTIFICATES}
+        {secret}
+        old=$(cat peers)
+        for n in 1 2; do {in_background(with_secret)} done
+        coord create /linked --servers 10.0.0.1:2181 --timeout 30
+        {"sleep 3; ".join(replace)}
+        [ "$(wc -l < peers)" = 1 ]
+        [ "$(cat peers)" != "$old" ]
+        n=3
+        {in_background(with_secret)}
+        coord get /linked --servers 10.0.0.3:2181 --timeout 30
+        stop
+        for n in 1 2; do {in_background(with_certificates)} done
+        coord create /linked --servers 10.0.0.1:2181 --timeout 30
+        stop
+        {in_background(serve)}
+        coord ls / --timeout 30
+        {connect}
+        stop
+        {in_background(require)}
+        {present.rstrip()} --timeout 30
+        if coord ls / --timeout 1 || {connect.rstrip()} --timeout 1; then false; fi
+    """
+
+    run_script(script.replace("10.0.0", network), one_server(), tmp_path)
+
+
+@pytest.mark.slow
+@pytest.mark.e2e
+@pytest.mark.needs("zookeeper")
+@pytest.mark.timeout(180)
+def test_guide_requires_a_login_with_a_password(tmp_path: Path) -> None:
+    """`tests/logins/test_kerberos.py` runs the remaining blocks of the page."""
+    serve, log_in, zkcli, keep_jaas = shell_blocks("coord/docs/guides/sasl.md")[:4]
+    environment = one_server()
+    (tmp_path / "zoo.cfg").write_text(
+        f"dataDir={tmp_path}\nclientPort=2181\nadmin.enableServer=false\nsessionRequireClientSASLAuth=true\n"
+    )
+    (tmp_path / "jaas.conf").write_text(
+        'Server { org.apache.zookeeper.server.auth.DigestLoginModule required user_ann="ann-secret"; };'
+    )
+    only_with_login = f"{log_in.rstrip()} --timeout 30; if coord ls / --timeout 1; then false; fi"
+    script = f"""
+        PATH=$PATH:{Path(ZKCLI).parent}
+        {in_background(serve)}
+        {only_with_login}
+        {zkcli.replace("127.0.0.1:2181", "$COORD_SERVERS").rstrip()} > identities
+        grep -x 'sasl: ann' identities
+        kill $!; wait
+        {in_background(keep_jaas.replace("/etc/zookeeper/conf/", ""))}
+        {only_with_login}
+    """
+
+    run_script(script, environment, tmp_path)

@@ -21,7 +21,9 @@ from coord.server.security.kerberos import check_keytab
 from coord_client import AuthFailed, Client, connect, sasl
 from coord_client.connection import Request
 from coord_protocol.requests import GetSASLRequest, OpCode
+from tests.docs.reader import in_background, run_script, shell_blocks, shell_environment
 from tests.e2e.clusters import TEST_TIMEOUT
+from tests.foreign.clients import ZKCLI
 from tests.logins.programs import Server, coord_server, java_logins, sasl_users_of, zookeeper_server
 
 pytestmark = [
@@ -79,6 +81,29 @@ def test_java_client_logs_in(realm: Any, server: Server, tmp_path: Path) -> None
     options = f"-Djava.security.krb5.conf={realm.env['KRB5_CONFIG']}", f"-Dzookeeper.server.principal={SERVICE}"
 
     assert java_logins(tmp_path, server.address, {"Client": module}, *options) == [KAFKA]
+
+
+@pytest.mark.needs("zookeeper")
+def test_commands_of_the_guide_make_a_keytab_and_log_in(realm: Any, tmp_path: Path) -> None:
+    """The server has a host name of its own, because `ktadd` replaces the keys of its principal."""
+    _install, keytab, serve, log_in, zkcli = shell_blocks("coord/docs/guides/sasl.md")[4:]
+    realm.addprinc("ann", "secret")
+    (tmp_path / "hosts").write_text("127.0.0.1 127.0.0.1\n")
+    script = f"""
+        PATH=$PATH:/usr/sbin:{Path(ZKCLI).parent}
+        export KRB5CCNAME=$PWD/tickets JVMFLAGS="-Djava.security.krb5.conf=$KRB5_CONFIG -Djdk.net.hosts.file=hosts"
+        kadmin() {{ kadmin.local "$@"; }}
+        kinit() {{ echo secret | command kinit "$@"; }}
+        {keytab}
+        {in_background(serve)}
+        {log_in.rstrip()} --timeout 30
+        {zkcli.rstrip()} > identities
+        grep -x 'sasl: ann' identities
+    """
+    script = script.replace("zk1.example.com", "127.0.0.1").replace("0.0.0.0", "127.0.0.1")
+    kerberos = {name: value for name, value in realm.env.items() if name.startswith("KRB5")}
+
+    run_script(script.replace(":2181", f":{free_ports(1)[0]}"), shell_environment() | kerberos, tmp_path, 60)
 
 
 def test_kazoo_logs_in(server: Server) -> None:
