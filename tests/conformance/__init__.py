@@ -1,7 +1,7 @@
-"""The same rules in every kind of subtree. `coord/SUBTREES.md` describes them for users.
+"""The same rules in every kind of subtree. `coord/docs/guarantees/subtrees.md` describes them for users.
 
     kinds        the kinds of subtrees, with a valid write for each, and what a read then shows
-    exemptions   the rules that a kind breaks on purpose: one for each row of the table in `coord/SUBTREES.md`
+    exemptions   the rules that a kind breaks on purpose: one for each exception on that page
     stage        three replicas without processes, with one subtree, and their clients
     large_chain  a command: the backup and the restore of a chain subtree with 1,000,000 znodes
 

@@ -1,4 +1,4 @@
-"""Rules that a kind of subtree breaks on purpose. `test_coverage.py` compares them with `coord/SUBTREES.md`."""
+"""Rules that a kind of subtree breaks on purpose. `test_coverage.py` compares them with the documentation."""
 
 from enum import Enum
 

@@ -11,7 +11,7 @@ from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import KINDS
 from tests.docs.reader import ROOT
 
-PAGE = ROOT / "coord" / "SUBTREES.md"
+PAGE = ROOT / "coord/docs/guarantees/subtrees.md"
 SUITE = Path(__file__).parent
 
 
