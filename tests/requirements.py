@@ -57,6 +57,12 @@ REQUIREMENTS: Final = {
     "prometheus": Requirement("apt-get install prometheus", ("prometheus", "promtool")),
     "ps": Requirement("apt-get install procps", ("ps",)),
     "rsync": Requirement("apt-get install rsync", ("rsync",)),
+    # Tests with this requirement form a tier of their own, because Chromium is large.
+    "site": Requirement(
+        "apt-get install chromium chromium-driver && uv sync --group docs",
+        ("chromium", "chromedriver"),
+        modules=("furo", "myst_parser", "selenium", "sphinx", "sphinx_copybutton"),
+    ),
     "strace": Requirement("apt-get install strace", ("strace",)),
     "systemd": Requirement("apt-get install systemd", ("systemd-analyze",)),
     "tmux": Requirement("apt-get install tmux", ("tmux",)),

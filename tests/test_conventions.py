@@ -17,7 +17,7 @@ def files(pattern: str) -> Iterator[Path]:
     yield from filter(Path.is_file, ROOT.glob(pattern))
     for directory in ("client", "coord", "examples", "tests"):
         for path in (ROOT / directory).rglob(pattern):
-            if path.is_file() and "__pycache__" not in path.parts:
+            if path.is_file() and not {"__pycache__", "_build"} & set(path.parts):
                 yield path
 
 

@@ -5,6 +5,7 @@
     ci        tests with the mark `needs` or `ci`; `.ci/run` runs them
     slow      tests with the mark `slow`; `.ci/long` runs them
     kerberos  tests with the mark `needs("kerberos")`; `.ci/long` runs them
+    site      tests with the mark `needs("site")`; `.ci/long` runs them
 
 A test that is named on the command line (`file.py::test_name`) runs in any tier.
 
@@ -24,7 +25,7 @@ import pytest
 
 from tests.requirements import REQUIREMENTS
 
-Tier = Literal["quick", "default", "ci", "slow", "kerberos"]
+Tier = Literal["quick", "default", "ci", "slow", "kerberos", "site"]
 
 SELECTIONS: Final[dict[str, set[Tier]]] = {
     "quick": {"quick"},
@@ -32,7 +33,8 @@ SELECTIONS: Final[dict[str, set[Tier]]] = {
     "ci": {"ci"},
     "slow": {"slow"},
     "kerberos": {"kerberos"},
-    "all": {"quick", "default", "ci", "slow", "kerberos"},
+    "site": {"site"},
+    "all": {"quick", "default", "ci", "slow", "kerberos", "site"},
 }
 """The tests that each value of `--tier` runs."""
 
@@ -70,8 +72,11 @@ BASIC_PATH: Final = pytest.StashKey[str]()
 def tier_of(test: pytest.Item) -> Tier:
     """Return the first tier that runs the test."""
     marks = {mark.name for mark in test.iter_markers()}
-    if any("kerberos" in mark.args for mark in test.iter_markers("needs")):
+    needs = {name for mark in test.iter_markers("needs") for name in mark.args}
+    if "kerberos" in needs:
         return "kerberos"
+    if "site" in needs:
+        return "site"
     if "slow" in marks:
         return "slow"
     if marks & {"needs", "ci"}:

@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).parents[2]
+SITE = ROOT / "coord" / "docs"
 MARKDOWN = [*ROOT.glob("*.md"), *ROOT.glob("[!.]*/**/*.md")]
-BLOCK = re.compile(r"^```(?P<language>\w+)\n(?P<text>.*?)^```$", re.MULTILINE | re.DOTALL)
+BLOCK = re.compile(r"^(?P<indent> *)```(?P<language>\w+)\n(?P<text>.*?)^(?P=indent)```$", re.MULTILINE | re.DOTALL)
 PROGRAM = re.compile(r"^ {4}(?:from|import) .*\n(?: {4}.*\n|\n)*", re.MULTILINE)
 
 Environment = dict[str, str]
@@ -31,7 +32,10 @@ def examples_in(page: str) -> list[Example]:
     """The code blocks of a Markdown page, or the whole programs in the docstring of a module."""
     text = (ROOT / page).read_text()
     if page.endswith(".md"):
-        return [Example(line_of(each), each["language"], each["text"]) for each in BLOCK.finditer(text)]
+        return [
+            Example(line_of(each), each["language"], re.sub(f"(?m)^{each['indent']}", "", each["text"]))
+            for each in BLOCK.finditer(text)
+        ]
     docstring = text.split('"""')[1]
     return [Example(line_of(each), "python", textwrap.dedent(each[0])) for each in PROGRAM.finditer(docstring)]
 

@@ -31,6 +31,8 @@ PAGES = {  # and the pages that say what to install for them
         if examples_in(str(module))
     },
 }
+IN_CI_TIER = ("README.md", "coord/docs/guides/connecting.md")
+"""The pages that run for each merge. All other pages run in the slow tier."""
 ADDRESS = "127.0.0.1:2181"
 
 COROUTINE = """\
@@ -81,7 +83,9 @@ RUNNERS = {"python": run_python, "console": run_console}
 
 @pytest.mark.needs("uv")
 @pytest.mark.e2e
-@pytest.mark.parametrize("page", PAGES)
+@pytest.mark.parametrize(
+    "page", [page if page in IN_CI_TIER else pytest.param(page, marks=pytest.mark.slow) for page in PAGES]
+)
 def test_examples_run_twice(page: str, server: str, install: Callable[[str], Environment], tmp_path: Path) -> None:
     commands = installations(PAGES[page])
     complaints = [

@@ -45,3 +45,13 @@ def test_server_requires_a_client_that_pypi_cannot_hold(dist: Path) -> None:
         metadata = archive.read(f"coord-{__version__}.dist-info/METADATA").decode()
 
     assert f"Requires-Dist: coord-client=={__version__}+source\n" in metadata
+
+
+def test_site_is_not_part_of_a_wheel(dist: Path) -> None:
+    names = []
+    for wheel in dist.glob("*.whl"):
+        with zipfile.ZipFile(wheel) as archive:
+            names += archive.namelist()
+
+    assert "coord/version.py" in names
+    assert [name for name in names if "docs" in Path(name).parts] == []

@@ -1,0 +1,122 @@
+"""The site builds without a network, and works in a browser: search, dark mode, copy buttons, a phone's screen."""
+
+import os
+import re
+from collections.abc import Iterator
+from functools import cache
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote, urlsplit
+
+import pytest
+
+from tests.docs.browser import PHONE_WIDTH, build, chromium, show
+from tests.docs.reader import ROOT, SITE
+
+pytestmark = [pytest.mark.needs("site"), pytest.mark.timeout(600)]
+
+EXTERNAL_RESOURCE = re.compile(
+    r"""(?:\b(?:src|srcset|poster|data)=|<(?:link|image|use)\b[^>]*href=|url\(|@import\s)["']?(?:https?:)?//[^\s>]*"""
+)
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    output = tmp_path_factory.mktemp("site")
+    built = build(SITE, output)
+    assert built.returncode == 0, built.stderr
+    return output
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Any]:
+    with chromium() as started:
+        yield started
+
+
+def test_build_fails_on_each_broken_link(tmp_path: Path) -> None:
+    example = os.path.relpath(ROOT / "examples" / "absent.py", tmp_path)
+    links = ["missing.md", "other.md#no-such-heading", "#not-on-this-page", example]
+    text = "".join(f"[link]({link})\n\n" for link in links)
+    (tmp_path / "index.md").write_text(f"# Index\n\n{text}![image](lost.svg)\n\n```{{toctree}}\nother\n```\n")
+    (tmp_path / "other.md").write_text("# Other\n")
+
+    built = build(tmp_path, tmp_path / "_build")
+
+    assert built.returncode == 1
+    for name in "missing.md", "no-such-heading", "not-on-this-page", "absent.py", "lost.svg":
+        assert name in built.stderr
+
+
+def test_site_loads_no_external_resource(site: Path) -> None:
+    files = [file for file in site.rglob("*") if file.suffix in (".html", ".css", ".svg")]
+
+    assert EXTERNAL_RESOURCE.search('<link rel="stylesheet" href="https://example.org/a.css">')
+    assert EXTERNAL_RESOURCE.search('<script src="//example.org/a.js">')
+    assert [(file, found) for file in files for found in EXTERNAL_RESOURCE.findall(file.read_text())] == []
+
+
+def test_each_link_of_the_html_leads_to_a_file_of_the_site(site: Path) -> None:
+    @cache
+    def exists(directory: Path, address: str) -> bool:
+        parts = urlsplit(address)
+        target = (directory / unquote(parts.path)).resolve()
+        return bool(parts.scheme) or (target.is_relative_to(site.resolve()) and target.exists())
+
+    broken = [
+        (page, address)
+        for page in site.rglob("*.html")
+        for address in re.findall(r'''<\w+ [^>]*?\b(?:href|src)="([^"]*)"''', page.read_text())
+        if not exists(page.parent, address)
+    ]
+
+    assert broken == []
+
+
+def test_search_leads_to_the_page(site: Path, browser: Any) -> None:
+    show(browser, site / "index.html")
+
+    browser.find_element("css selector", "input.sidebar-search").send_keys("heartbeat\n")
+    browser.find_element("css selector", "ul.search a[href^='reference/settings.html']").click()
+
+    assert "heartbeat" in browser.find_element("css selector", "article span.highlighted").text.lower()
+    assert browser.find_element("css selector", "article h1").text.startswith("Settings")
+
+
+def test_link_to_a_file_of_the_repository_shows_its_text(site: Path, browser: Any) -> None:
+    show(browser, site / "index.html")
+
+    browser.find_element("css selector", "article a[href$='worker_pool.py.html']").click()
+
+    code = browser.find_element("css selector", "article .highlight:has(span.k)").get_attribute("textContent")
+    assert code.strip() == (ROOT / "examples" / "worker_pool.py").read_text().strip()
+
+
+@pytest.mark.parametrize("dark", [False, True])
+def test_colours_follow_the_system(site: Path, browser: Any, dark: bool) -> None:
+    show(browser, site / "index.html", dark=dark)
+
+    colour = browser.execute_script("return getComputedStyle(document.body).backgroundColor")
+
+    assert (max(map(int, re.findall(r"\d+", colour)[:3])) < 128) == dark
+
+
+def test_copy_button_leaves_out_prompt_and_output(site: Path, browser: Any) -> None:
+    show(browser, site / "reference" / "commands.html")
+    browser.execute_script("document.addEventListener('copy', event => { window.copied = event.target.value })")
+
+    block = browser.find_element("css selector", ".highlight-console:has(.go)")
+    block.find_element("css selector", "button.copybtn").click()
+
+    assert block.text.startswith("$ coord --version\ncoord, version")
+    assert browser.execute_script("return window.copied").strip() == "coord --version"
+
+
+def test_no_page_scrolls_sideways_on_a_phone(site: Path, browser: Any) -> None:
+    widths = {}
+    for page in sorted(site.rglob("*.html")):
+        show(browser, page, width=PHONE_WIDTH)
+        widths[str(page.relative_to(site))] = browser.execute_script("return document.documentElement.scrollWidth")
+
+    assert "index.html" in widths
+    assert {page: width for page, width in widths.items() if width > PHONE_WIDTH} == {}
