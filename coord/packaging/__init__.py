@@ -1,1 +1,1 @@
-"""Files that install coord, and the programs of its container image. See README.md here."""
+"""Files that install coord, and the programs of its container image. See coord/docs/guides/deployment.md."""

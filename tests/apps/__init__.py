@@ -1,1 +1,4 @@
-"""Unmodified applications that use ZooKeeper, run on coord while servers are killed. See examples/apps."""
+"""Unmodified applications that use ZooKeeper, run on coord while servers are killed.
+
+Their configurations are in coord/docs/guides/applications.
+"""

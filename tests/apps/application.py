@@ -104,7 +104,7 @@ class Application:
 
     @property
     def page(self) -> str:
-        return f"examples/apps/{self.name}.md"
+        return f"coord/docs/guides/applications/{self.name}.md"
 
     def install(self, directory: Path) -> Path:
         """Return an interpreter that has the packages. They are linked into `directory` from the cache of uv."""

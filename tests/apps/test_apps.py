@@ -47,7 +47,7 @@ def test_command_names_missing_packages(monkeypatch: pytest.MonkeyPatch, capsys:
 
 
 def test_each_application_has_a_page_and_results() -> None:
-    overview = (ROOT / "examples/apps/README.md").read_text()
+    overview = (ROOT / "coord/docs/guides/applications/index.md").read_text()
 
     assert HEAD in overview
     for application in APPLICATIONS.values():

@@ -2,7 +2,7 @@
 
     python -m tests.bench.migration [--znodes 100000] [--members 3]
 
-The files of three ZooKeepers are generated. Each new member prepares from all three, as in coord/MIGRATION.md. Then the
+The files of three ZooKeepers are generated. Each new member prepares from all three, as the guide says. Then the
 logs grow, and the clock starts. The time for stopping ZooKeeper and for copying its files is not included.
 
 All members share this machine. With a core for each member, the pause is one member's processor time plus an election.

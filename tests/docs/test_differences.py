@@ -52,7 +52,7 @@ NOT_FROM_3_9: Final = {
 
 
 def test_each_tolerated_difference_has_a_row() -> None:
-    page = (ROOT / "coord" / "DIFFERENCES.md").read_text().partition("## Every known difference")[2]
+    page = (ROOT / "coord/docs/reference/differences.md").read_text().partition("## Every known difference")[2]
     rows = re.findall(r"^\| \w+ \| (.+?) \|", page, re.MULTILINE)
     tolerated = {
         *known.MASKED,

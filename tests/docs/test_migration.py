@@ -1,5 +1,6 @@
-"""Run the procedure of MIGRATION.md: three ZooKeepers are replaced while clients of kazoo and Curator write and lock.
+"""Run the procedures of the guides for moving from ZooKeeper.
 
+An ensemble of three ZooKeepers is replaced while clients of kazoo and Curator write and lock.
 Each machine is a loopback address and a directory. Two small scripts stand in for `ssh` and `systemctl`.
 """
 
@@ -18,10 +19,10 @@ from kazoo.client import KazooClient
 
 from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.cli.commands import Shell
-from tests.docs.reader import ROOT, blocks
+from tests.docs.reader import ROOT, blocks, in_background, run_script, shell_blocks, shell_environment
 from tests.java import SHORT_LIVED
 from tests.zookeeper_import.applications import SESSION_SECONDS, WRITTEN
-from tests.zookeeper_import.keeper import JVM_TIMEOUT, PROPERTIES, client_of
+from tests.zookeeper_import.keeper import JVM_TIMEOUT, PROPERTIES, client_of, zookeeper
 
 pytestmark = [
     pytest.mark.e2e,
@@ -29,6 +30,8 @@ pytestmark = [
     pytest.mark.needs("zookeeper", "curator", "ci group", "rsync"),
     pytest.mark.timeout(300),
 ]
+
+PAGE = "coord/docs/guides/from-zookeeper.md"
 
 MACHINES = (1, 2, 3)
 KINDS = ("kazoo", "kazoo", "curator")
@@ -71,7 +74,7 @@ def zookeeper_at(network: str, number: int, machine: Path) -> Iterator[None]:
 @contextmanager
 def operator(network: str, directory: Path) -> Iterator[Callable[[str], None]]:
     """Yield a function that runs one step of the procedure, by its title, and waits for its end."""
-    steps = dict(blocks("coord/MIGRATION.md", "The procedure"))
+    steps = dict(blocks(PAGE, "An ensemble"))
     (directory / "bin").mkdir()
     for name, script in PROGRAMS.items():
         (directory / "bin" / name).write_text(f"#!/bin/sh\n{script}\n")
@@ -159,6 +162,30 @@ def test_applications_keep_sessions_writes_and_locks(network: str, tmp_path: Pat
         acknowledged = [path for paths in applications.acknowledged() for path in paths]
         assert len({path[-10:] for path in acknowledged}) == len(acknowledged), "no sequence number is used twice"
         assert set(acknowledged) <= {f"{WRITTEN}/{name}" for name in waiter.get_children(WRITTEN)}
+
+
+def test_standalone_server_keeps_its_sessions(tmp_path: Path) -> None:
+    (_, switch), (_, check) = blocks(PAGE, "A standalone server")
+    assert len(shell_blocks(PAGE)) == 2 + len(blocks(PAGE, "An ensemble")), "each block of the page has a test"
+    data = tmp_path / "zookeeper"
+    patient = {"connection_retry": {"max_tries": -1, "max_delay": 0.2}}
+    with zookeeper(data) as keeper, client_of(keeper.address, timeout=SESSION_SECONDS, **patient) as client:
+        client.create("/member", b"before", ephemeral=True)
+        session, _ = client.client_id
+        (tmp_path / "pid").write_text(str(keeper.process.pid))
+        threading.Thread(target=keeper.process.wait).start()  # otherwise the stopped server would remain as a zombie
+        script = f"""
+            systemctl() {{ {PROGRAMS["systemctl"]}; }}
+            {in_background(switch)}
+            while kill -0 $(cat pid) 2>/dev/null; do sleep 0.02; done
+            [ "$(coord get /member --timeout 30)" = before ]
+            {check.rstrip()} > sessions
+        """
+        script = script.replace("/var/lib/zookeeper", str(data)).replace("/etc/zookeeper/conf", str(data))
+
+        run_script(script, shell_environment() | {"COORD_SERVERS": keeper.address}, tmp_path)
+
+    assert f"{session:x}" in (tmp_path / "sessions").read_text()
 
 
 def test_failed_import_starts_no_member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

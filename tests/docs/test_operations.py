@@ -94,8 +94,9 @@ def test_no_other_shell_block_is_left_out() -> None:
     tested |= {example.text for example in examples_in("coord/PRODUCTION.md")}  # see `test_production.py`
     for name in ("security", "tls", "sasl"):  # see `test_security.py`
         tested |= {example.text for example in examples_in(f"coord/docs/guides/{name}.md")}
-    tested |= {text for _, text in blocks("coord/MIGRATION.md", "The procedure")}  # see `test_migration.py`
-    tested.add(examples_in("examples/apps/celery.md")[0].text)  # see `tests/apps`
+    for name in ("from-zookeeper", "zookeeper-settings", "deployment"):  # see `test_migration.py`, `test_deployment.py`
+        tested |= {example.text for example in examples_in(f"coord/docs/guides/{name}.md")}
+    tested.add(examples_in("coord/docs/guides/applications/celery.md")[0].text)  # see `tests/apps`
     left_out = [
         f"{page.relative_to(ROOT)}:{example.line}"
         for page in MARKDOWN

@@ -23,7 +23,7 @@ PAGES = {  # and the pages that say what to install for them
         str(page.relative_to(ROOT)): "README.md"
         for page in sorted(MARKDOWN)
         if any(example.language in ("python", "console") for example in examples_in(str(page)))
-        and not page.is_relative_to(ROOT / "examples")
+        and not page.is_relative_to(ROOT / "coord/docs/guides/applications")  # see `tests/apps`
     },
     **{
         str(module.relative_to(ROOT)): "client/README.md"

@@ -76,7 +76,7 @@ def test_server_without_data_mentions_an_earlier_import_before_a_new_one(tmp_pat
 
 
 def test_each_translated_entry_is_documented() -> None:
-    page = (ROOT / "coord/packaging/ZOOKEEPER-SETTINGS.md").read_text()
+    page = (ROOT / "coord/docs/guides/zookeeper-settings.md").read_text()
     names = [name for names, rule in RULES.items() if rule is TRANSLATED for name in names.split()]
 
     assert [name for name in names if "`" + name.replace(r"\d", "N").rstrip("*") not in page] == []

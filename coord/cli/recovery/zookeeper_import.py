@@ -54,7 +54,7 @@ def import_(
     Each DATADIR is the dataDir of one server, or a copy of it; nothing in it is changed. Name all servers of an
     ensemble, or at least a majority: the command selects the server that has all acknowledged writes. Run this for each
     new member, with the same directories, --members and --bootstrap-time. Then start the members with `coord serve`, at
-    ZooKeeper's client addresses. coord/MIGRATION.md has the whole procedure.
+    ZooKeeper's client addresses. coord/docs/guides/from-zookeeper.md has the whole procedure.
 
     A standalone server needs only its DATADIR and --data. `coord serve --config zoo.cfg` expects the new directory at
     DATADIR/coord.

@@ -36,7 +36,8 @@ networkPolicy:
   httpFrom:
     - podSelector: {}
 
-# Memory that clients may fill, in MiB. The chart derives the pod's memory limit from these values: see ../README.md.
+# Memory that clients may fill, in MiB. The chart derives the pod's memory limit from these values.
+# See coord/docs/guides/deployment.md.
 limits:
   # Znodes and leases. Keep storage.size at ten times this value or more.
   stateMiB: 256

@@ -35,5 +35,5 @@ def require_import(settings: Settings, places: Sequence[Path]) -> None:
     raise ConfigError(
         f"{source} holds ZooKeeper's data, and this server would start without it. If the data is already imported,"
         f" name that directory with --data. Otherwise stop ZooKeeper and run `{command}`{others}; see"
-        " coord/MIGRATION.md. To start empty, move the directories version-2 away"
+        " coord/docs/guides/from-zookeeper.md. To start empty, move the directories version-2 away"
     )
