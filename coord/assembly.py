@@ -1,7 +1,7 @@
 """Builds the processes of a server from their parts. This is the only module that knows all features.
 
-The frontend and the replica know features only through interfaces, which `coord/ARCHITECTURE.md` describes. The real
-server and the simulator both call these functions, so they run the same combination of parts.
+The frontend and the replica know features only through interfaces (coord/docs/contributing/architecture.md). The
+real server and the simulator both call these functions, so they run the same combination of parts.
 """
 
 from collections.abc import Callable, Iterable, Mapping

@@ -28,6 +28,7 @@ class Requirement:
 
 
 REQUIREMENTS: Final = {
+    "actionlint": Requirement("micromamba install -c conda-forge actionlint", ("actionlint",)),
     # The dependency group of that name in `pyproject.toml`: web frameworks, Celery, Jupyter, JPype.
     "ci group": Requirement("uv sync --group ci", modules=("celery", "fastapi", "jpype", "kubernetes_validate")),
     "curator": Requirement("apt-get install libcurator-recipes-java", files=(JARS / "curator-recipes.jar",)),

@@ -89,7 +89,7 @@ def assigned_attributes(node: ast.AST) -> Iterator[ast.Attribute]:
 
 
 def test_core_names_no_feature(core: dict[str, ast.Module]) -> None:
-    """A feature implements an interface, and `coord.assembly` adds it: see coord/ARCHITECTURE.md."""
+    """A feature implements an interface, and `coord.assembly` adds it: see coord/docs/contributing/architecture.md."""
     names = {
         f"{module}: {name}"
         for module, tree in core.items()

@@ -91,7 +91,7 @@ def seeds(numbers: range, *, default: int) -> list[object]:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tier", choices=SELECTIONS, default="default", help="tests to run: see tests/README.md")
+    parser.addoption("--tier", choices=SELECTIONS, default="default", help="the tier of tests to run")
 
 
 def pytest_configure(config: pytest.Config) -> None:

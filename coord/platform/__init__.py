@@ -1,7 +1,7 @@
 """Optional features of the operating system and of the Python build, each with a fallback.
 
 All other packages use only what Linux and macOS have in every build of Python. A test checks their source against a
-list of such names. coord/README.md says what is weaker without each feature.
+list of such names. coord/docs/installation.md says what is weaker without each feature.
 
     clock         a clock that includes suspensions
     cores         CPU affinity and quotas

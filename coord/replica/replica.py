@@ -8,7 +8,7 @@ The driver (`coord.server.driver`) calls these methods in each turn. `end_short_
     apply(ready) → Replies       applies committed entries, and returns the replies to clients
     take_snapshot_work()         returns the disk's next work apart from the log, such as a piece of a snapshot
 
-`coord/ARCHITECTURE.md` follows a write and a read through these steps.
+`coord/docs/contributing/architecture.md` follows a write and a read through these steps.
 
 Most turns have no work for most parts of the replica. So a turn checks an attribute such as `is_idle` before it calls a
 part. Without these checks, a client that waits for each reply costs the servers about 4 % more time (measured).

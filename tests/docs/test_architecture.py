@@ -1,4 +1,4 @@
-"""coord/ARCHITECTURE.md agrees with the code: it has the layers of the import contract, and its example works."""
+"""The page about the architecture agrees with the code: it has the import contract's layers, and its example works."""
 
 import os
 import re
@@ -12,7 +12,7 @@ import tomli
 
 from tests.docs.reader import ROOT
 
-PAGE = (ROOT / "coord" / "ARCHITECTURE.md").read_text()
+PAGE = (ROOT / "coord/docs/contributing/architecture.md").read_text()
 
 COUNT_CHILDREN = """
 from coord_protocol.extensions import CountChildrenRequest

@@ -1,12 +1,14 @@
 """Creates the picture of `coord top` for the README from real data. Run it again when the screen changes:
 
-    uv run python -m tests.tui.picture examples/coord-top.svg
+    uv run python -m tests.tui.picture coord/docs/images/coord-top.svg
 
 It starts a local cluster of three, the worker pool from the examples, locks that change hands (also with kazoo clients)
-and leases. It kills the leader and restarts it. After a minute, `coord top` saves its screen.
+and leases. It kills the leader and restarts it. After a minute, `coord top` saves its screen. The command
+fails unless the picture shows the killed leader, and no other member, as gone.
 """
 
 import math
+import re
 import sys
 import tempfile
 from collections.abc import AsyncIterator
@@ -121,6 +123,8 @@ async def main(path: Path) -> None:
                 await window.press("q")
                 await window.until_prompt()
                 nursery.cancel_scope.cancel()
+    gone = set(re.findall(r"member (\d) is gone", path.read_text().replace("&#160;", " ")))
+    assert gone == {str(leader)}, f"member {leader} was killed, but the picture shows these members as gone: {gone}"
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 """`coord top`: a live view of locks, waiting clients, members and rates."""
 
 import io
+import re
 import sys
 from datetime import UTC, datetime
 from pathlib import Path
@@ -20,6 +21,7 @@ from coord.tui.view import ScreenSize, view
 
 SVG_TITLE = "coord top"
 WIDTHS_IN_PIPE = (120, 240, 1920)  # cells; the first width that cuts nothing is used
+_WEB_FONTS = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image would load its fonts from the network
 
 
 @click.command(name="top")
@@ -88,6 +90,6 @@ def _save(frame: Frame, path: Path) -> None:
     console = Console(record=True, file=io.StringIO(), width=frame.width, force_terminal=True, color_system="truecolor")
     console.print(frame, end="", crop=False)
     try:
-        console.save_svg(str(path), title=SVG_TITLE)
+        path.write_text(_WEB_FONTS.sub("", console.export_svg(title=SVG_TITLE)), encoding="utf-8")
     except OSError as error:
         raise click.ClickException(f"{path}: {error.strerror}; give --svg a file that can be written") from error

@@ -1,0 +1,26 @@
+# This workflow has never run on a hosted service. A test checks it with actionlint.
+name: nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  long:
+    timeout-minutes: 120
+    runs-on: ubuntu-latest
+    container:
+      image: python:3.11-bookworm  # the scripts install Debian's packages
+      options: --init --privileged  # some tests create network namespaces and mount file systems
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0  # the test of a rolling upgrade starts from an earlier commit
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"  # the checkout belongs to another user
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/long
