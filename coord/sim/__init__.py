@@ -3,7 +3,7 @@
 The simulator runs the production code of servers and clients. It replaces only the clocks, the network and the disks.
 Each module imports only those below it:
 
-    simulated     the public interface, `coord.simulated()`; see `coord/TESTING.md`
+    simulated     the public interface, `coord.simulated()`; see `coord/docs/guides/testing.md`
     cluster       the servers, the clients' machines and the network of one simulation
     hosts         machines that run the client library on the simulated network
     servers       machines that run the server's driver on a virtual hub and a virtual disk

@@ -1,4 +1,7 @@
-"""`coord.simulated()`: a cluster in virtual time, for the tests of programs that use coord. See `coord/TESTING.md`."""
+"""`coord.simulated()`: a cluster in virtual time, for the tests of programs that use coord.
+
+See `coord/docs/guides/testing.md`.
+"""
 
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager

@@ -12,6 +12,9 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).parents[2]
 SITE = ROOT / "coord" / "docs"
+CLIENT_GUIDE = "coord/docs/guides/connecting.md"
+"""Its first `pip install` command installs only the client."""
+TESTING_GUIDE = "coord/docs/guides/testing.md"
 MARKDOWN = [*ROOT.glob("*.md"), *ROOT.glob("[!.]*/**/*.md")]
 BLOCK = re.compile(r"^(?P<indent> *)```(?P<language>\w+)\n(?P<text>.*?)^(?P=indent)```$", re.MULTILINE | re.DOTALL)
 PROGRAM = re.compile(r"^ {4}(?:from|import) .*\n(?: {4}.*\n|\n)*", re.MULTILINE)

@@ -10,14 +10,20 @@ names. Both see the znodes that earlier examples leave.
 
 import doctest
 import re
+import shlex
 import textwrap
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from tests.docs.reader import MARKDOWN, ROOT, Environment, examples_in, installations, run
+from tests.docs.reader import CLIENT_GUIDE, MARKDOWN, ROOT, TESTING_GUIDE, Environment, examples_in, installations, run
 
+NEED_ONLY_THE_CLIENT = (
+    *("connecting", "znodes", "locks", "leases", "elections", "periodic-jobs", "queues", "counters", "barriers"),
+    *("discovery", "watching", "replicated-state", "policies", "frameworks", "from-kazoo", "from-redis"),
+)
+"""The guides whose examples run on asyncio without the server's package, and then on trio."""
 PAGES = {  # and the pages that say what to install for them
     **{
         str(page.relative_to(ROOT)): "README.md"
@@ -26,12 +32,15 @@ PAGES = {  # and the pages that say what to install for them
         and not page.is_relative_to(ROOT / "coord/docs/guides/applications")  # see `tests/apps`
     },
     **{
-        str(module.relative_to(ROOT)): "client/README.md"
+        str(module.relative_to(ROOT)): CLIENT_GUIDE
         for module in sorted((ROOT / "client" / "coord_client").rglob("*.py"))
         if examples_in(str(module))
     },
+    **{f"coord/docs/guides/{name}.md": CLIENT_GUIDE for name in NEED_ONLY_THE_CLIENT},
+    "client/README.md": CLIENT_GUIDE,
+    TESTING_GUIDE: TESTING_GUIDE,
 }
-IN_CI_TIER = ("README.md", "coord/docs/guides/connecting.md")
+IN_CI_TIER = ("README.md", CLIENT_GUIDE)
 """The pages that run for each merge. All other pages run in the slow tier."""
 ADDRESS = "127.0.0.1:2181"
 
@@ -97,6 +106,10 @@ def test_examples_run_twice(page: str, server: str, install: Callable[[str], Env
     ]
 
     assert not complaints, "\n".join(complaints)
+
+
+def test_first_guide_installs_only_the_client() -> None:
+    assert shlex.split(installations(CLIENT_GUIDE)[0], comments=True) == ["pip", "install", "./client"]
 
 
 @pytest.mark.needs("uv")

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.docs.reader import ROOT, Environment, installations
+from tests.docs.reader import CLIENT_GUIDE, ROOT, Environment, installations
 
 COMMAND = re.compile(r"^ {4}(python examples/.*)$", re.MULTILINE)
 TEST_TIMEOUT = 60.0  # seconds; reached only by a program that hangs
@@ -56,7 +56,7 @@ def printed(terminals: Path) -> str:
 @pytest.mark.needs("uv")
 @pytest.mark.e2e
 async def test_programs_run_twice(server: str, install: Callable[[str], Environment], tmp_path: Path) -> None:
-    environment = install(installations("client/README.md")[0])
+    environment = install(installations(CLIENT_GUIDE)[0])
 
     async def run_twice(program: Path) -> None:
         for terminals in (tmp_path / f"{program.stem}-{number}" for number in (1, 2)):

@@ -17,6 +17,7 @@ from coord.sim.timing import scheduler
 from coord.tree.machine import Machine
 from coord_client import Client
 from coord_protocol.errors import ConnectionLost, LockLost, OperationTimeout
+from tests.docs.reader import TESTING_GUIDE, shell_blocks
 
 ROOT = Path(__file__).parents[2]
 
@@ -172,7 +173,8 @@ def test_example_finds_the_double_execution_and_its_command_repeats_it() -> None
         command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *shlex.split(arguments)]
         return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=100, check=False).stdout
 
-    found = run("examples/testing/test_job_runner.py --coord-seeds 3")
+    (documented,) = re.findall(r"^pytest (.*)", "".join(shell_blocks(TESTING_GUIDE)), re.MULTILINE)
+    found = run(documented)
     again = run(re.findall(r"repeat it with: pytest (.*)", found)[0])
 
     assert set(re.findall(r"FAILED .*?((?:un)?fenced)", found)) == {"unfenced"}

@@ -1,0 +1,53 @@
+"""The functions in the guide to connecting reach a server that requires TLS certificates and has SASL users."""
+
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from coord.local.ports import LOOPBACK, free_ports
+from tests.certificates import Authority
+from tests.conftest import serving
+from tests.docs.reader import CLIENT_GUIDE, examples_in
+
+pytestmark = [pytest.mark.e2e, pytest.mark.ci]
+
+
+@pytest.fixture
+def address(tmp_path: Path) -> Iterator[str]:
+    """Address of the server. The files that the guide names are in `tmp_path`."""
+    authority, address = Authority(tmp_path), f"{LOOPBACK}:{free_ports(1)[0]}"
+    papers = authority.issue(LOOPBACK)
+    authority.issue("client", "ann")
+    (tmp_path / "users.json").write_text('{"ann": "secret"}')
+    (tmp_path / "login").write_text("ann:secret\n")
+    (tmp_path / "coord.toml").write_text(f'[production]\nservers = "{address}"\nauth = ["digest:bob:secret"]\n')
+    (tmp_path / "coord.toml").chmod(0o600)
+    command = [
+        *(sys.executable, "-m", "coord", "serve", "--data", str(tmp_path / "data"), "--client", address),
+        *("--tls-cert", str(papers.cert), "--tls-key", str(papers.key), "--tls-ca", str(authority.pem)),
+        *("--sasl-users", str(tmp_path / "users.json")),
+    ]
+    with serving(command, address, tmp_path):
+        yield address
+
+
+def test_each_function_connects_with_its_identity(
+    address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    guide: dict[str, Any] = {}
+    for example in examples_in(CLIENT_GUIDE):
+        if "def connect_with_" in example.text:
+            exec(example.text, guide)
+
+    with guide.pop("connect_with_tls")(address) as client:
+        assert ("x509", "CN=ann,OU=ops,O=Example") in client.who_am_i()
+    with guide.pop("connect_with_sasl")(address) as client:
+        assert ("sasl", "ann") in client.who_am_i()
+    with guide.pop("connect_with_profile")() as client:
+        assert ("digest", "bob") in client.who_am_i()
+    assert [name for name in guide if name.startswith("connect_with_")] == []
