@@ -171,7 +171,10 @@ class BaseClient:
         ttl: float | None = None,
         include_stat: bool = False,
     ) -> str | tuple[str, Stat]:
-        """Create a znode and return its path, with the sequence number if `sequence`. Raises `NodeExists`, `NoNode`.
+        """Create the znode `path` with `data`, and return its path. Raises `NodeExists`, `NoNode`.
+
+        `sequence` appends a unique, increasing number of ten digits to the name. `include_stat` returns a tuple of the
+        path and the znode's `Stat`.
 
         Without `acl`, the znode gets the client's `default_acl`. `make_parents` first creates missing parents, as
         persistent znodes with the same ACL.
@@ -206,7 +209,7 @@ class BaseClient:
         return (created, response.stat) if include_stat else created
 
     async def ensure_path(self, path: str, *, acl: Sequence[ACL] | None = None) -> None:
-        """Create `path` and its missing parents.
+        """Create `path` and its missing parents, with `acl` or the client's `default_acl`. Existing znodes are kept.
 
         A znode that a recipe has created as a parent stays temporary: the servers delete it after its last child.
         """
@@ -253,7 +256,9 @@ class BaseClient:
         return self.default_acl if acl is None else tuple(acl)
 
     async def delete(self, path: str, version: int = ANY_VERSION, *, recursive: bool = False) -> None:
-        """Delete a znode. Raises `NoNode`, `NotEmpty`, `BadVersion`.
+        """Delete the znode `path`. Raises `NoNode`, `NotEmpty`, `BadVersion`.
+
+        `version`: the `Stat.version` that the znode must have; -1 accepts any version.
 
         `recursive` first deletes the znode's descendants, from the leaves up, in transactions of up to 500 znodes. Each
         transaction checks `version`. So the deletion is not atomic: after an error that is not `definite`, a part of
@@ -268,7 +273,10 @@ class BaseClient:
         await self.session.call(Request(OpCode.DELETE, DeleteRequest(full, version).encode(), full))
 
     async def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Stat:
-        """Write the data of a znode. Raises `NoNode`, `BadVersion`."""
+        """Write `data` to the znode `path`, and return its new `Stat`. Raises `NoNode`, `BadVersion`.
+
+        `version`: the `Stat.version` that the znode must have; -1 accepts any version.
+        """
         full = self.session.chroot.to_server(path)
         answer = await self.session.call(Request(OpCode.SET_DATA, SetDataRequest(full, data, version).encode(), full))
         return SetDataResponse.decode(answer.frame, ANSWER_OFFSET).stat
@@ -276,7 +284,10 @@ class BaseClient:
     async def put(
         self, path: str, data: bytes, *, acl: Sequence[ACL] | None = None, make_parents: bool = False
     ) -> Stat:
-        """Write the data of a znode, or `create` it if it does not exist. Raises `NoNode` for a missing parent."""
+        """Write `data` to the znode `path`, or create the znode if it does not exist. Return its new `Stat`.
+
+        `acl` and `make_parents` apply to a creation, as in `create`. Raises `NoNode` for a missing parent.
+        """
         while True:
             with suppress(NoNode):
                 return await self.set(path, data)
@@ -284,7 +295,10 @@ class BaseClient:
                 return (await self.create(path, data, acl=acl, make_parents=make_parents, include_stat=True))[1]
 
     async def set_acl(self, path: str, acl: Sequence[ACL], version: int = ANY_VERSION) -> Stat:
-        """Replace the ACL; `version` is compared with `Stat.aversion`. Raises `NoNode`, `BadVersion`, `InvalidAcl`."""
+        """Replace the ACL of the znode `path` by `acl`. Raises `NoNode`, `BadVersion`, `InvalidAcl`.
+
+        `version`: the `Stat.aversion` that the znode must have; -1 accepts any version.
+        """
         full = self.session.chroot.to_server(path)
         answer = await self.session.call(
             Request(OpCode.SET_ACL, SetACLRequest(full, tuple(acl), version).encode(), full)
@@ -295,11 +309,13 @@ class BaseClient:
         """Start a transaction: either all of its operations are applied, or none. See `coord_client.transaction`.
 
         `async with client.transaction() as transaction: …` commits at the end of the block, unless the block raises.
+
+        `first`: operations with which the transaction begins, such as `held.fence()`.
         """
         return Transaction(self.multi, *first)
 
     async def multi(self, operations: list[Op]) -> list[OpResult]:
-        """Apply all operations or none, and return one result for each.
+        """Apply all `operations` or none, and return one result for each.
 
         Raises the error of the operation that was refused, with its `op_index`.
         """
@@ -321,11 +337,11 @@ class BaseClient:
     # Reads.
 
     async def get(self, path: str) -> Znode:
-        """Return the data and the `Stat` of a znode. Raises `NoNode`."""
+        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`."""
         return await self._get(path, None)
 
     async def get_and_watch(self, path: str) -> tuple[Znode, Change]:
-        """Like `get`, and watch for the next write or the deletion. No watch is set if `NoNode` is raised."""
+        """Like `get`, and watch `path` for the next write or the deletion. No watch is set if `NoNode` is raised."""
         return await self._watching(lambda change: self._get(path, change))
 
     async def _get(self, path: str, change: Change | None) -> Znode:
@@ -336,11 +352,11 @@ class BaseClient:
         return Znode(response.data or b"", response.stat)
 
     async def exists(self, path: str) -> Stat | None:
-        """Return the `Stat` of a znode, or None if it does not exist."""
+        """Return the `Stat` of the znode `path`, or None if it does not exist."""
         return await self._exists(self.session.chroot.to_server(path), None)
 
     async def exists_and_watch(self, path: str) -> tuple[Stat | None, Change]:
-        """Like `exists`, and watch for the next write, the deletion or the creation."""
+        """Like `exists`, and watch `path` for the next write, the deletion or the creation."""
         full = self.session.chroot.to_server(path)
         return await self._watching(lambda change: self._exists(full, change))
 
@@ -353,18 +369,18 @@ class BaseClient:
         return ExistsResponse.decode(answer.frame, ANSWER_OFFSET).stat
 
     async def get_children(self, path: str) -> list[str]:
-        """Return the names of the children, in no defined order. Raises `NoNode`."""
+        """Return the names of the children of `path`, in no defined order. Raises `NoNode`."""
         return (await self._get_children(path, None)).children
 
     async def list_children(self, path: str) -> list[str]:
-        """Like `get_children`, but read the names in pages, so that the list can have any length.
+        """Like `get_children`, but read the children of `path` in pages, so that the list can have any length.
 
         The pages may show different states of the tree. A ZooKeeper has no pages, and sends the whole list at once.
         """
         return await self.children_in_pages(path).read_all()
 
     def children_in_pages(self, path: str) -> ChildPages:
-        """Iterate over the names of the children in pages: `async for names in client.children_in_pages(path): …`.
+        """Iterate over the children of `path` in pages: `async for names in client.children_in_pages(path): …`.
 
         A page has at most 1,000 names, so a list of any length takes little memory. The newest children come first.
         Each child that exists during the whole iteration is listed, and may be listed again after deletions of other
@@ -380,7 +396,7 @@ class BaseClient:
         return GetAllChildrenNumberResponse.decode(answer.frame, ANSWER_OFFSET).total_number
 
     async def get_children_and_stat(self, path: str) -> tuple[list[str], Stat]:
-        """Return the names of the children, and the `Stat` of `path`."""
+        """Return the names of the children, and the `Stat` of `path`. Raises `NoNode`."""
         response = await self._get_children(path, None)
         return response.children, response.stat
 
@@ -404,7 +420,7 @@ class BaseClient:
             raise
 
     async def get_acl(self, path: str) -> tuple[tuple[ACL, ...], Stat]:
-        """Return ACL and `Stat` of a znode. Raises `NoNode`, `NoAuth`."""
+        """Return ACL and `Stat` of the znode `path`. Raises `NoNode`, `NoAuth`."""
         full = self.session.chroot.to_server(path)
         answer = await self.session.call(
             Request(OpCode.GET_ACL, GetACLRequest(full).encode(), full, is_repeatable=True)
@@ -415,6 +431,13 @@ class BaseClient:
     def reads(self, consistency: ReadConsistency = "session", *, max_age: float | None = None) -> Reads:
         """Choose a consistency for reads: `await client.reads("linearizable").get(path)`; see `coord_client.reads`.
 
+        `consistency` is one of:
+
+        - "session": the client sees its own writes, and never an older state than before. Other reads do the same.
+        - "any": the state that the server has. With `connect(read_only=True)`, the server needs no quorum.
+        - "linearizable": everything that was committed before the call.
+        - "leader": only the leader answers. The client moves its connection to the leader.
+
         `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server.
         """
         return Reads(self.session, consistency, max_age)
@@ -424,6 +447,8 @@ class BaseClient:
 
         `at_least`: the `token()` of another client. The call then waits only if this client has not seen that state
         yet.
+
+        `path` is sent to the server, as in ZooKeeper. The call covers the writes to all paths.
         """
         require_type("at_least", at_least, int, optional=True)
         if at_least is None or self.token() < at_least:
@@ -441,7 +466,7 @@ class BaseClient:
     # Identity.
 
     async def add_auth(self, scheme: str, auth: str | bytes) -> None:
-        """Add an identity, such as ("digest", "user:password"), now and after each reconnect.
+        """Add an identity, now and after each reconnect: for example `scheme` "digest" with `auth` "user:password".
 
         Raises `AuthFailed`; the server then closes the connection, and the client reconnects without the identity.
         """
@@ -538,7 +563,7 @@ class BaseClient:
     # Background tasks.
 
     def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
-        """Run a function in the background until the client is closed. Do nothing if the client is closed already.
+        """Run `function` with `args` in the background until the client is closed. Do nothing if it is closed.
 
         The function must handle its own errors. It belongs to the client, and not to the `with` block of a lock.
         """

@@ -39,6 +39,7 @@ class ZnodeEvent(NamedTuple):
     """CREATED, DATA_CHANGED or DELETED."""
 
     path: str
+    """Path of the znode."""
 
     data: bytes | None
     """None for a deletion."""
@@ -104,6 +105,7 @@ class ChangeStream:
 
     def __init__(self, session: Session, path: str, after: int, *, recursive: bool) -> None:
         self.path = path
+        """Path of the watched znode."""
         self._session = session
         full = session.chroot.to_server(path)
         self._cursor = HistoryCursor(session, full, after, is_recursive=recursive, omits_data=False)

@@ -69,7 +69,10 @@ class Client(BaseClient):
     # Extensions. They raise `ExtensionUnavailable` if the server is a ZooKeeper.
 
     async def status(self) -> ServerStatus:
-        """Return the server's status: its own state and its cluster's state."""
+        """Return the server's status: its own state and its cluster's state.
+
+        The result is a `coord_protocol.status.ServerStatus`. Raises `ExtensionUnavailable` on ZooKeeper.
+        """
         return await read_status(self.session)
 
     async def head(self) -> HistoryHead:
@@ -101,7 +104,8 @@ class Client(BaseClient):
     def resume_lease(self, key: LeaseKey) -> AbstractAsyncContextManager[Lease]:
         """Take over a lease: `async with client.resume_lease(LeaseKey.parse(text)) as lease: …`.
 
-        Use this for a lease that was detached, or whose holder has died. Raises `NoLease` if the lease has ended.
+        `key` is the `Lease.key` of a lease that was detached, or whose holder has died. Raises `NoLease` if the lease
+        has ended.
         """
         return self._lease_keeper.resume(key)
 
@@ -119,13 +123,13 @@ class Client(BaseClient):
         return found
 
     async def lease_info(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
-        """Return one lease or session, as `leases` does. Raises `NoLease`."""
+        """Return the lease or session `lease_id`. `with_znodes` is the same as in `leases`. Raises `NoLease`."""
         info = await read_lease(self.session, lease_id, with_znodes=with_znodes)
         await add_older_znodes(self.session, info)
         return info
 
     async def revoke_lease(self, key: LeaseKey) -> None:
-        """End a lease now and delete its znodes.
+        """End the lease with this `key` now, and delete its znodes.
 
         Raises `NoLease` if the lease has ended already. The cause may be an earlier attempt of this call whose answer
         was lost.
@@ -133,7 +137,7 @@ class Client(BaseClient):
         await revoke(self.session, key)
 
     async def end_lease(self, lease_id: int) -> None:
-        """End any lease or session and delete its znodes. Requires operator rights. Raises `NoLease`.
+        """End the lease or session `lease_id`, and delete its znodes. Requires operator rights. Raises `NoLease`.
 
         Operators are clients with the credentials of `super`, and processes on the server's machine that run as the
         server's user or as root. Other clients get `NotOperator`.
@@ -203,9 +207,9 @@ class Client(BaseClient):
     ) -> None:
         """Set the policy of a subtree for all clients: `await client.set_policy("/totals", "kind=crdt type=counter")`.
 
-        Requires ADMIN permission on `path`. For `kind=crdt` and `kind=chain`, a missing `path` is created with `acl`,
-        as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised. A policy that
-        conflicts with a policy above or below `path` raises `BadArguments`.
+        `policy` is a `Policy` or its text. Requires ADMIN permission on `path`. For `kind=crdt` and `kind=chain`, a
+        missing `path` is created with `acl`, as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is
+        raised. A policy that conflicts with a policy above or below `path` raises `BadArguments`.
 
         The call waits for all members in a new cluster, and also when it replaces a CRDT policy (see `clear_policy`).
         After `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy. If the server is
@@ -232,22 +236,22 @@ class Client(BaseClient):
     # Data types of CRDT subtrees (`coord_client.crdt`).
 
     def counter(self, path: str) -> CrdtCounter:
-        """Return a CRDT counter, in a subtree with `kind=crdt type=counter`: `await client.counter(path).add(5)`.
+        """Return the CRDT counter at `path`, in a subtree with `kind=crdt type=counter`.
 
         The ordinary counter, which needs no policy and gives unique values, is `coord_client.recipes.Counter`.
         """
         return CrdtCounter(self._additions, self.session, self.session.chroot.to_server(path))
 
     def max_register(self, path: str) -> CrdtMaxRegister:
-        """Return a max-register, in a subtree with `kind=crdt type=max`: `await client.max_register(path).write(7)`."""
+        """Return the max-register at `path`, in a subtree with `kind=crdt type=max`."""
         return CrdtMaxRegister(self.session, self.session.chroot.to_server(path))
 
     def register(self, path: str) -> CrdtRegister:
-        """Return a register, in a subtree with `kind=crdt type=register`: `await client.register(path).write("on")`."""
+        """Return the register at `path`, in a subtree with `kind=crdt type=register`."""
         return CrdtRegister(self.session, self.session.chroot.to_server(path))
 
     def grow_only_set(self, path: str) -> CrdtSet:
-        """Return a set, in a subtree with `kind=crdt type=set`: `await client.grow_only_set(path).add("name")`."""
+        """Return the set at `path`, in a subtree with `kind=crdt type=set`."""
         return CrdtSet(self.session, self.session.chroot.to_server(path))
 
     # Recipes.
@@ -262,7 +266,10 @@ class Client(BaseClient):
         layout: Layout = "kazoo",
         extra_patterns: tuple[str, ...] = (),
     ) -> Lock:
-        """Return a lock: `async with client.lock(path) as held: …`; see `coord_client.recipes.lock`."""
+        """Return a lock: `async with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
+
+        `Lock` explains `path`, `name`, `timeout`, `margin`, `layout` and `extra_patterns`.
+        """
         from coord_client.recipes.lock import Lock  # noqa: PLC0415  (few programs need it)
 
         return Lock(self, path, name=name, timeout=timeout, margin=margin, layout=layout, extra_patterns=extra_patterns)
@@ -276,7 +283,10 @@ class Client(BaseClient):
         margin: float = 0.0,
         layout: Layout = "kazoo",
     ) -> Election:
-        """Return an election: `async with client.election(path) as …`; see `coord_client.recipes.election`."""
+        """Return an election: `async with client.election(path) as …`; see `coord_client.recipes.election`.
+
+        `Election` explains `path`, `name`, `timeout`, `margin` and `layout`.
+        """
         from coord_client.recipes.election import Election  # noqa: PLC0415  (few programs need it)
 
         return Election(self, path, name=name, timeout=timeout, margin=margin, layout=layout)
@@ -284,7 +294,8 @@ class Client(BaseClient):
     def once_per(self, path: str, interval: float, *, wait: bool = False) -> AbstractAsyncContextManager[Held | None]:
         """Run a job on one worker per `interval` seconds: `async with client.once_per(path, 60) as run: if run: …`.
 
-        The other workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
+        All workers pass the same `path`, where the recipe keeps its znodes. The chosen worker gets a `Held`. The other
+        workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
         """
         from coord_client.recipes.once import once_per  # noqa: PLC0415  (few programs need it)
 
@@ -302,9 +313,10 @@ class Client(BaseClient):
     ) -> AbstractAsyncContextManager[Replicated[S]]:
         """Open a replicated state machine: `async with client.replicated("/bank", Bank) as bank: …`.
 
-        `initial` is a class with a method `apply(command)`, or a function that returns such an object. It creates the
-        state before the first command. `coord_client.recipes.replicated` has the rules for `apply`. The scope begins
-        when the state has all commands that were submitted before.
+        The log and the snapshots are stored below `path`. `initial` is a class with a method `apply(command)`, or a
+        function that returns such an object. It creates the state before the first command.
+        `coord_client.recipes.replicated` has the rules for `apply`. The scope begins when the state has all commands
+        that were submitted before.
 
         `commands` and `snapshots` convert commands and states to bytes. By default, cattrs converts them to JSON, by
         the annotations of `apply` and of the state's fields. `snapshots` must give equal states the same bytes.

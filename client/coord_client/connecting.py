@@ -83,6 +83,8 @@ async def connect(
     - `max_request_bytes`: the setting `jute.maxbuffer` of ZooKeeper servers; coord announces its own limit. Larger
       requests raise `RequestTooLarge`.
 
+    Raises `OperationTimeout` if no server accepts the session in time, and `AuthFailed` if a login is refused.
+
     For tests:
 
     - `dial`: function that opens a connection, in place of TCP.

@@ -154,7 +154,7 @@ class CrdtMaxRegister:
 
 
 class Texts(NamedTuple):
-    """The current texts of a register. Pass `seen` to `CrdtRegister.write` to replace exactly these texts."""
+    """The current `texts` of a register. Pass `seen` to `CrdtRegister.write` to replace exactly these texts."""
 
     texts: tuple[str, ...]
     seen: bytes
@@ -197,7 +197,7 @@ class CrdtSet:
         self._full = full
 
     async def add(self, element: str) -> None:
-        """Add an element, which must be a valid name of a znode. Adding it again has no effect."""
+        """Add `element`, which must be a valid name of a znode. Adding it again has no effect."""
         path = self._path_of(element)
         try:
             await _write(self._session, path, DataType.SET, b"")
@@ -206,7 +206,7 @@ class CrdtSet:
             await _write(self._session, path, DataType.SET, b"")
 
     async def contains(self, element: str) -> bool:
-        """Return whether this server has the element."""
+        """Return whether this server has `element`."""
         return await _read(self._session, self._path_of(element), DataType.SET) is not None
 
     async def elements(self) -> frozenset[str]:

@@ -48,7 +48,7 @@ class FileFence:
 
     @contextmanager
     def admit(self, token: int) -> Iterator[None]:
-        """Run the body, unless a newer token was admitted before. Only one body runs at a time.
+        """Run the body, unless a newer token than `token` was admitted before. Only one body runs at a time.
 
         Raises `StaleToken`. Blocks while another body runs: in async code, use a worker thread.
         """
@@ -80,7 +80,7 @@ class Cursor(Protocol):
 
 
 def admit_in_sql(cursor: Cursor, resource: str, token: int, *, placeholder: str = "?") -> None:
-    """Raise `StaleToken` if the resource has seen a newer token.
+    """Raise `StaleToken` if `resource` has seen a newer token than `token`. `cursor` is a cursor of PEP 249.
 
     Call this function first in the transaction that writes, and roll back if it raises. The row stays locked until the
     commit: a newer holder waits for the commit, and an older holder is refused after it. Requires `FENCES_TABLE` and a
@@ -102,7 +102,7 @@ class Headers(Protocol):
 
 
 def token_of(headers: Headers) -> int:
-    """Return the token of an HTTP request. Raises `LocalProtocolError` if the header is missing or invalid.
+    """Return the token in the `headers` of an HTTP request. Raises `LocalProtocolError` if it is missing or invalid.
 
     Answer that error with status 400, and `StaleToken` with status 409.
 

@@ -10,7 +10,7 @@ from coord_protocol.extensions import LEASE_SECRET_BYTES
 
 @dataclass(frozen=True, slots=True, repr=False)
 class LeaseKey:
-    """Id and secret of a lease, which are needed to keep the lease alive, create znodes under it and end it.
+    """The `id` and `secret` of a lease, which are needed to keep it alive, create znodes under it and end it.
 
     `str` returns the key as text for storage, and `parse` reads that text. `repr` hides the secret.
 
@@ -26,7 +26,7 @@ class LeaseKey:
 
     @classmethod
     def parse(cls, text: str) -> LeaseKey:
-        """Read a key from text. Raises `LocalProtocolError` if the text is invalid; the message hides the text."""
+        """Read a key from `text`. Raises `LocalProtocolError` if the text is invalid; the message hides the text."""
         number, _, secret = text.strip().partition("-")
         try:
             key = cls(int(number, 16), bytes.fromhex(secret))

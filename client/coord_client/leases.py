@@ -89,8 +89,11 @@ class Lease:
         self.key = key
         """Key to take over the lease with `Client.resume_lease`."""
         self.id: int = key.id
+        """Id of the lease, as in `LeaseInfo.lease_id`."""
         self.name = name
+        """Name that is shown in the list of leases."""
         self.ttl = ttl
+        """Seconds after the last keep-alive at which the lease ends."""
         self._client = client
         self._confirmed_at = confirmed_at
         """Time at which the latest confirmed keep-alive, or the grant, was sent."""
@@ -169,7 +172,11 @@ class Lease:
         make_parents: bool = False,
         include_stat: bool = False,
     ) -> str | tuple[str, Stat]:
-        """Create a znode that is deleted at the end of the lease. Like `Client.create`, but also raises `NoLease`."""
+        """Create the znode `path` with `data`. The znode is deleted at the end of the lease.
+
+        `Client.create` explains `sequence`, `acl`, `make_parents`, `include_stat` and the errors. This method also
+        raises `NoLease`.
+        """
         created, stat = await self._client.create(
             path, data, sequence=sequence, acl=acl, make_parents=make_parents, lease=self.key, include_stat=True
         )

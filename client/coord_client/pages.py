@@ -24,7 +24,7 @@ from coord_protocol.requests import GetChildren2Response, GetChildrenRequest, Op
 
 
 class ChildPages:
-    """An iterator over the names of a znode's children, one list for each page. `full` is a path on the server."""
+    """An iterator over the names of a znode's children, one list for each page. See `Client.children_in_pages`."""
 
     def __init__(self, session: Session, full: str) -> None:
         self._session = session

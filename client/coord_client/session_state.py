@@ -17,8 +17,11 @@ class SessionState(Enum):
     """State of a session. `coord_client.session` describes what happens to requests in each state."""
 
     CONNECTED = "connected"
+    """The client has a connection, and sends requests."""
     SUSPENDED = "suspended"
+    """The client has no connection, and looks for a server. The session may still be alive."""
     LOST = "lost"
+    """The session has ended, with its ephemeral znodes, locks and watches. The client starts a new session."""
 
 
 class StateBroadcast:

@@ -78,7 +78,10 @@ def creation(
 
 
 class Check(NamedTuple):
-    """Refuse the transaction unless `path` exists and has `version`."""
+    """Refuse the transaction unless `path` exists and has `version`.
+
+    A `version` of -1 accepts any version.
+    """
 
     path: str
     version: int = ANY_VERSION
@@ -89,7 +92,7 @@ class Check(NamedTuple):
 
 
 class Create(NamedTuple):
-    """Create the znode `path`."""
+    """Create the znode `path` with `data`. `ephemeral` and `sequence` are the same as in `Client.create`."""
 
     path: str
     data: bytes = b""
@@ -110,7 +113,10 @@ class Create(NamedTuple):
 
 
 class Set(NamedTuple):
-    """Write the data of `path`. Refuse the transaction if the znode has another `version`."""
+    """Write `data` to `path`. Refuse the transaction if the znode has another `version`.
+
+    A `version` of -1 accepts any version.
+    """
 
     path: str
     data: bytes
@@ -122,7 +128,10 @@ class Set(NamedTuple):
 
 
 class Delete(NamedTuple):
-    """Delete `path`. Refuse the transaction if the znode has another `version`."""
+    """Delete `path`. Refuse the transaction if the znode has another `version`.
+
+    A `version` of -1 accepts any version.
+    """
 
     path: str
     version: int = ANY_VERSION
@@ -149,6 +158,7 @@ class Transaction(MustBeUsed):
     def __init__(self, send: Callable[[list[Op]], Awaitable[list[OpResult]]], *first: Op) -> None:
         self._send = send
         self.operations: list[Op] = list(first)
+        """The operations that were added so far."""
         self._results: list[OpResult] | None = None
         self._handled = 0
         """Number of operations at the latest commit, or when a block has discarded them."""
@@ -156,7 +166,10 @@ class Transaction(MustBeUsed):
 
     @property
     def results(self) -> list[OpResult]:
-        """One result for each operation. Raises `LocalProtocolError` until the transaction is committed."""
+        """One result for each operation. Raises `LocalProtocolError` until the transaction is committed.
+
+        The result is the znode's path for a `Create`, its `Stat` for a `Set`, and None for other operations.
+        """
         if self._results is None:
             raise LocalProtocolError(f"{self!r} has no results: read them after its block, or after `commit`")
         return self._results
@@ -174,15 +187,15 @@ class Transaction(MustBeUsed):
         sequence: bool = False,
         acl: Sequence[ACL] | None = None,
     ) -> Self:
-        """Create `path`, with the client's `default_acl` unless `acl` is given."""
+        """Create `path` with `data`. `ephemeral`, `sequence` and `acl` are the same as in `Client.create`."""
         return self._add(Create(path, data, ephemeral, sequence, acl))
 
     def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Self:
-        """Write the data of `path`."""
+        """Write `data` to `path`. Refuse the transaction if the znode has another `version`; -1 accepts any."""
         return self._add(Set(path, data, version))
 
     def delete(self, path: str, version: int = ANY_VERSION) -> Self:
-        """Delete `path`."""
+        """Delete `path`. Refuse the transaction if the znode has another `version`; -1 accepts any."""
         return self._add(Delete(path, version))
 
     async def commit(self) -> list[OpResult]:

@@ -31,7 +31,7 @@ DEFAULT_STREAM_SIZE = 1024  # events that a stream keeps for a slow reader
 
 
 class WatchEvent(NamedTuple):
-    """A change of a znode. The event does not contain the znode's new state."""
+    """A change of the kind `type` to the znode `path`. The event does not contain the znode's new state."""
 
     type: EventType
     path: str
@@ -133,6 +133,7 @@ class WatchStream:
 
     def __init__(self, path: str, mode: AddWatchMode, size: int) -> None:
         self.path = path
+        """Path of the watched znode."""
         self.mode = mode
         self.disconnected_at = 0
         """Zxid up to which the stream had got its events when the latest connection ended; 0 before that."""

@@ -6,7 +6,7 @@ from coord_protocol.records import Stat
 
 
 class Znode(NamedTuple):
-    """Data and `Stat` of a znode, as read together."""
+    """The `data` and the `stat` of a znode, as read together."""
 
     data: bytes
     stat: Stat

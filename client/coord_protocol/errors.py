@@ -5,13 +5,16 @@
     │   ├── NoNode  NodeExists  BadVersion  NotEmpty  InvalidAcl  BadArguments
     │   ├── RequestTooLarge             a BadArguments from the client itself: nothing was sent
     │   ├── NoAuth                      an ACL forbids it; NotOperator: requires operator rights, see the text
-    │   ├── NoChildrenForEphemerals  NotReadOnly  NoWatcher  AuthFailed  QuotaExceeded
+    │   ├── NoChildrenForEphemerals  NotReadOnly  NoWatcher  AuthFailed  QuotaExceeded  InvalidCallback
     │   ├── MarshallingError            invalid bytes; raised by every decoder
+    │   │   └── TooManyItems            a request has more elements than a server decodes
     │   ├── SessionMoved  UnknownSession  EphemeralOnLocalSession  SessionRequiresSasl
     │   ├── Unimplemented  ThrottledOp  RequestTimeout (not definite)
     │   ├── ReconfigDisabled  ReconfigInProgress  NewConfigNoQuorum
     │   ├── SystemFault  RuntimeInconsistency  DataInconsistency
     │   └── ExtensionError              answers to extension requests: NotLeader  NoLease  ChangeRefused
+    │       ├── ProofUnavailable        the log that a proof of the history needs is deleted
+    │       ├── StaleState              the server's state is older than the read allows
     │       └── HistoryCompacted        a watch cannot resume, because its position is too old
     ├── ConnectionLost(not definite)    it may have been applied: read before you retry
     ├── OperationTimeout(not definite)  no answer within the caller's timeout
@@ -19,6 +22,7 @@
     ├── ClientClosed                    the client was closed before or during the call
     ├── ExtensionUnavailable            the server is a plain ZooKeeper, without this request
     ├── WatchOverflow                   events came faster than they were read; some are lost
+    ├── HistoryChanged                  entries of the cluster's log were changed or removed
     ├── LockError
     │   ├── LockTimeout                 not acquired within the timeout; the queue entry is deleted
     │   ├── NoCandidate                 no candidate of the election has this name
@@ -129,6 +133,7 @@ class ApiError(CoordError):
         text = f"{summary}: {detail}" if detail else summary
         super().__init__(f"{path}: {text}" if path else text)
         self.path = path
+        """Path of the znode that the error is about; "" if there is no such znode."""
 
 
 class SystemFault(ApiError):
@@ -170,6 +175,7 @@ class TooManyItems(MarshallingError):
         """`limit`: name and value of the exceeded limit."""
         super().__init__(detail=limit)
         self.limit = limit
+        """Name and value of the exceeded limit."""
 
 
 class Unimplemented(ApiError):
@@ -518,6 +524,7 @@ class StaleToken(CoordError):
         seen = f"token {newest}" if newest is not None else "a newer token"
         super().__init__(f"{resource}: token {token} is refused, since {seen} was seen: the lock has a new holder")
         self.token = token
+        """Token that was refused."""
         self.newest = newest
         """Newest token that the resource has seen; None if unknown."""
 
@@ -568,6 +575,7 @@ class ResultLost(CoordError):
             " has continued from a later snapshot; do not submit the command again"
         )
         self.position = position
+        """Position of the log entry that has the command."""
 
 
 class ReplicaStopped(CoordError):
@@ -634,7 +642,7 @@ class RemoteProtocolError(ProtocolError):
 
 
 class FrameTooLarge(RemoteProtocolError):
-    """The length of a frame is negative or above the limit."""
+    """The `length` of a frame is negative or above the `limit`. Both are in bytes."""
 
     def __init__(self, length: int, limit: int, frames: list[bytes]) -> None:
         super().__init__(f"a frame of {length} bytes, where 0 to {limit} are allowed")

@@ -129,6 +129,9 @@ class LeaseInfoRequest(Record):
 class LeaseInfo(Record):
     """A lease or session, as far as the client may see it.
 
+    `lease_id`: id of the lease or session. `ttl_ms`: its time to live. `remaining_ms`: time until it ends without a
+    further keep-alive.
+
     `kind`: "lease" or "session". `address`: IP address from which the session's client has connected, "" for a lease.
 
     `znode_count`: number of the znodes that are deleted at its end. `znodes`: their paths, the oldest first.
@@ -270,7 +273,11 @@ class SnapshotResponse(Record):
 
 
 class JoiningMember(Record):
-    """A new or changed member. `address`: HOST:PORT for other members; "" keeps the address of a present member."""
+    """A new or changed member: `JoiningMember(member, address, is_learner)`.
+
+    `member`: its id. `address`: HOST:PORT for other members; "" keeps the address of a present member. `is_learner`:
+    whether the member only receives the log, and does not vote.
+    """
 
     member: int32
     address: ustring

@@ -57,7 +57,10 @@ class HistoryHead(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> HistoryHead:
-        """Read a head from its text. Raises `LocalProtocolError`."""
+        """Read a head from its text. Raises `LocalProtocolError`.
+
+        `text` is the result of `str(head)`.
+        """
         parts = text.strip().split(":")
         try:
             zxid, size, root = int(parts[0]), int(parts[1]), bytes.fromhex(parts[2])

@@ -77,6 +77,7 @@ class Policy(NamedTuple):
     """Policy of a subtree."""
 
     reads: SubtreeConsistency = SubtreeConsistency.SESSION
+    """Consistency of the reads in the subtree."""
     type: DataType | None = None
     """Type of a CRDT subtree; None for all other subtrees."""
     is_chain: bool = False

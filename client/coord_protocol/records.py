@@ -31,7 +31,9 @@ class Stat(NamedTuple):
     ephemeral_owner: int
     """Id of the session or lease at whose end the znode is deleted; 0 if none."""
     data_length: int
+    """Size of the data in bytes."""
     num_children: int
+    """Number of children."""
     pzxid: int
     """zxid of the last create or delete of a child."""
 
@@ -44,11 +46,17 @@ class Permission(IntFlag):
     """Permissions in an `ACL`. They apply to one znode, not to its children."""
 
     READ = 1
+    """Read the znode's data, and list its children."""
     WRITE = 2
+    """Write the znode's data."""
     CREATE = 4
+    """Create children."""
     DELETE = 8
+    """Delete children."""
     ADMIN = 16
+    """Set the znode's ACL."""
     ALL = 31
+    """All five permissions."""
 
 
 class Id(NamedTuple):
@@ -59,7 +67,10 @@ class Id(NamedTuple):
 
 
 class ACL(NamedTuple):
-    """One entry of an ACL: permissions for an identity."""
+    """One entry of an ACL: permissions for an identity.
+
+    `perms` is a combination of `Permission` flags. `scheme` and `id` name the identity, such as "world" and "anyone".
+    """
 
     perms: int
     scheme: str
@@ -141,8 +152,14 @@ RequestAclsField = Annotated[tuple[ACL, ...], Custom(encode_acls, decode_few_acl
 
 
 class EventType(IntEnum):
-    """Type of a watch event. NONE and the `…_WATCH_REMOVED` types are created only by clients; servers never send
-    them. `HISTORY_GREW` is coord's own type, for the watch that a `ReadChangesRequest` sets."""
+    """Type of a watch event.
+
+    - `CREATED`, `DELETED`, `DATA_CHANGED`: the znode was created, deleted or written.
+    - `CHILDREN_CHANGED`: a child was created or deleted.
+    - `NONE`, `DATA_WATCH_REMOVED`, `CHILD_WATCH_REMOVED`, `PERSISTENT_WATCH_REMOVED`: created only by clients; servers
+      never send them.
+    - `HISTORY_GREW`: coord's own type, for the watch that a `ReadChangesRequest` sets.
+    """
 
     NONE = -1
     CREATED = 1

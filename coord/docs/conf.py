@@ -16,10 +16,14 @@ sys.path.insert(0, str(Path(__file__).parent / "_extensions"))
 project = "coord"
 release = __version__
 
-extensions = ["myst_parser", "sphinx_copybutton", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
-extensions += ["repository_links"]
+extensions = ["myst_parser", "sphinx_copybutton"]
+extensions += ["api_reference", "repository_links"]
 exclude_patterns = ["_build"]
 default_role = "literal"  # docstrings mark names with single backticks, as Markdown does
+
+python_maximum_signature_line_length = 80
+python_use_unqualified_type_names = True
+toc_object_entries_show_parents = "hide"
 
 myst_heading_anchors = 4  # the same anchors as on GitHub, so that links work in both places
 

@@ -22,7 +22,7 @@ from coord.local.loop_thread import LoopThread
 def open_cluster(directory: Path, size: int = 3, options: Sequence[str] = ()) -> Iterator["Cluster"]:
     """Run a cluster for the duration of the scope. Data and logs are below `directory`. Raises `MemberEnded`.
 
-    `options`: more flags of `coord serve`, for all members.
+    `size`: number of members. `options`: more flags of `coord serve`, for all members.
     """
 
     async def run(thread: LoopThread[LocalCluster]) -> None:
@@ -40,7 +40,10 @@ def open_cluster(directory: Path, size: int = 3, options: Sequence[str] = ()) ->
 
 
 class Cluster:
-    """Members 1, 2, …, each in its own process. Created by `open_cluster`, or by pytest's fixture `coord_cluster`."""
+    """Members 1, 2, …, each in its own process. Created by `open_cluster`, or by pytest's fixture `coord_cluster`.
+
+    Methods take the id of a member.
+    """
 
     def __init__(self, thread: LoopThread[LocalCluster]) -> None:
         """Wait until the members serve."""
@@ -50,13 +53,14 @@ class Cluster:
         """Client addresses of all members, as the comma-separated list that clients accept."""
 
         self.members: Final[Sequence[int]] = cluster.members
+        """Ids of the members."""
 
     def address(self, member: int) -> str:
-        """Client address of the member."""
+        """Client address of `member`, as `host:port`."""
         return self._cluster.address(member)
 
     def pid(self, member: int) -> int:
-        """Process id of a running member."""
+        """Process id of `member`, which must be running."""
         return self._cluster.processes[member].pid
 
     def leader(self) -> int:
@@ -69,32 +73,32 @@ class Cluster:
     # Actions on members.
 
     def kill(self, member: int) -> None:
-        """Kill a member, as a crash would. Data that its disk has acknowledged is kept."""
+        """Kill `member`, as a crash would. Data that its disk has acknowledged is kept."""
         self._thread.run(self._cluster.kill, member)
 
     def stop(self, member: int) -> None:
-        """Stop a member with SIGTERM, as an operator would: a leader first transfers leadership."""
+        """Stop `member` with SIGTERM, as an operator would: a leader first transfers leadership."""
         self._thread.run(self._cluster.stop, member)
 
     def start(self, *members: int) -> None:
-        """Start the given members, or all stopped members, with their existing data. Wait until they accept sessions.
+        """Start `members`, or all stopped members, with their existing data. Wait until they accept sessions.
 
         A member accepts sessions only if a majority of the members runs. Raises `MemberEnded`.
         """
         self._thread.run(self._cluster.start, *members)
 
     def pause(self, member: int) -> None:
-        """Suspend a member's process, as when a virtual machine is moved: its connections stay open."""
+        """Suspend the process of `member`, as when a virtual machine is moved: its connections stay open."""
         self._thread.run_sync(self._cluster.pause, member)
 
     def resume(self, member: int) -> None:
-        """Resume a paused member."""
+        """Resume `member` after `pause`."""
         self._thread.run_sync(self._cluster.resume, member)
 
     # Actions on the network between the members. Clients can always reach all members.
 
     def partition(self, *sides: Collection[int], one_way: bool = False) -> None:
-        """Partition the network: members on different sides no longer reach each other. Other members are unaffected.
+        """Partition the network: members on different `sides` no longer reach each other. Other members are unaffected.
 
         No connection is reset: sent data is held back and arrives after `heal`. With `one_way`, only the data from each
         side to the sides after it in the arguments is held back.
@@ -102,7 +106,7 @@ class Cluster:
         self._thread.run_sync(lambda: self._cluster.network.partition(*sides, one_way=one_way))
 
     def isolate(self, member: int) -> None:
-        """Cut one member off from all others."""
+        """Cut `member` off from all other members."""
         self._thread.run_sync(self._cluster.network.isolate, member)
 
     def heal(self) -> None:
@@ -116,9 +120,9 @@ class Cluster:
         self._thread.run_sync(self._cluster.check)
 
     def log(self, member: int) -> Path:
-        """Path of the member's log file."""
+        """Path of the log file of `member`."""
         return self._cluster.log(member)
 
     def log_tail(self, member: int, lines: int = LOG_TAIL_LINES) -> str:
-        """The last lines of the member's log."""
+        """Return the end of the log of `member`; `lines` is the number of lines."""
         return self._cluster.log_tail(member, lines)

@@ -83,8 +83,15 @@ def embedded(
     """Create an embedded server, to be started with `with` or `async with`.
 
     `data` is the server's data directory; any state in it is loaded. With None, the server keeps its state in memory,
-    and loses it at the end. With `port` 0, the kernel chooses a free port. The other parameters are the flags of
-    `coord serve` with the same names. Times are in seconds.
+    and loses it at the end. With `port` 0, the kernel chooses a free port. The other arguments are the flags of `coord
+    serve` with the same names:
+
+    - `min_session`, `max_session`: range of the session timeouts that clients get, in seconds.
+    - `tick`: interval in seconds at which the server processes the keep-alives of sessions.
+    - `max_frame_bytes`: size limit of a request.
+    - `max_connections`: limit for the number of client connections.
+    - `max_output_bytes`: unread output above which a client is disconnected.
+    - `super_digest`: digest of the password of `super`, the identity that ACLs do not restrict.
 
     Raises `ConfigError` for invalid settings. Entering the scope raises `CannotListen` or a `StorageError`.
     """

@@ -40,6 +40,8 @@ def coord_server() -> Iterator["EmbeddedServer"]:
 
     Each test gets its own server, so no znode, session, watch or counter of another test remains. Starting the server
     takes five milliseconds.
+
+    The value of the fixture is an `EmbeddedServer`.
     """
     from coord.local.embedded import embedded  # noqa: PLC0415 (the import takes a quarter of a second)
 
@@ -69,7 +71,12 @@ def coord_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator["C
 async def coord_world(coord_seed: int) -> AsyncIterator["SimulatedWorld"]:
     """Three servers in virtual time (`coord.simulated`). The test runs once for each seed of `--coord-seeds`.
 
+    The test needs the mark `trio` of pytest-trio. `--coord-seeds N` sets the number of runs (default: 1), and
+    `--coord-seed SEED` the seed of the first run (default: 0).
+
     For another cluster, a test takes the argument `coord_seed`, and passes it to `coord.simulated`.
+
+    The value of the fixture is a `SimulatedWorld`.
     """
     from coord.sim.simulated import simulated  # noqa: PLC0415 (as above)
 

@@ -59,12 +59,14 @@ async def simulated(
 class SimulatedWorld:
     """Servers 1, 2, …, their clients, and the network between them. Faults begin at once, and last until `heal`.
 
-    Methods raise `ValueError` for a server or a client that does not exist.
+    A `target` is the number of a server, a client, or the name of a client. Methods raise `ValueError` for a server or
+    a client that does not exist.
     """
 
     def __init__(self, cluster: SimulatedCluster, scheduler: Scheduler) -> None:
         """Start the servers of `cluster`. Tests get their world from `coord.simulated()`."""
         self.seed = cluster.profile.seed
+        """Seed of this run."""
         self.random = Random(f"test {self.seed}")
         """Random numbers for the test. Other sources make a run unrepeatable."""
         self.servers: tuple[int, ...] = cluster.initial_members
@@ -122,9 +124,9 @@ class SimulatedWorld:
     # -- network
 
     def partition(self, *sides: Collection[Target]) -> None:
-        """Block all traffic between different sides. A server or client on no side still reaches all sides.
+        """Block all traffic between different `sides`. A server or client on no side still reaches all sides.
 
-        Data is not lost: it arrives after `heal`, as with TCP.
+        Each side is a set of targets. Data is not lost: it arrives after `heal`, as with TCP.
         """
         if len(sides) < 2 or any(isinstance(side, Target) for side in sides):
             raise ValueError('a partition has two or more sets, such as partition({"worker 1"}, {1, 2, 3})')
@@ -142,7 +144,7 @@ class SimulatedWorld:
                     self._links.cut(peer.member, server.member, holds=True)
 
     def delay(self, target: Target, seconds: float) -> None:
-        """Delay everything that a server or client sends or receives from now on. 0 ends the delay."""
+        """Delay everything that `target` sends or receives from now on by `seconds`. 0 ends the delay."""
         if not 0 <= seconds < inf:
             raise ValueError(f"a delay of {seconds} s: it is 0 or more, and finite; `partition` blocks all traffic")
         found = self._find(target)
@@ -152,7 +154,7 @@ class SimulatedWorld:
             self._streams.server_delays[found.member] = self._links.delays[found.member] = seconds
 
     def drop(self, target: Target) -> None:
-        """Break the connections of a server or client once. Requests and replies on their way are lost."""
+        """Break the connections of `target` once. Requests and replies on their way are lost."""
         found = self._find(target)
         if isinstance(found, Host):
             self._streams.break_connections(found.number, tells_client=True, tells_server=True)
@@ -172,15 +174,15 @@ class SimulatedWorld:
         return leader
 
     def kill(self, server: int) -> None:
-        """Cut the power of a server. Its disk may lose data that was not synced."""
+        """Cut the power of `server`. Its disk may lose data that was not synced."""
         self._server(server).kill(loses_power=True)
 
     def start(self, server: int) -> None:
-        """Start a server that was killed."""
+        """Start `server` again after it was killed."""
         self._server(server).start()
 
     def pause(self, target: Target) -> None:
-        """Stop a server or client, as SIGSTOP or a long garbage collection does. Its clock keeps running.
+        """Stop `target`, as SIGSTOP or a long garbage collection does. Its clock keeps running.
 
         The tasks that have sent a request through a paused client stop too, and so do their children. A stopped task
         continues if its nursery is cancelled. The task that calls this method does not stop, and neither do its
@@ -193,7 +195,7 @@ class SimulatedWorld:
             found.process.freeze()
 
     def resume(self, target: Target) -> None:
-        """Let a paused server or client continue."""
+        """Let `target` continue after `pause`."""
         found = self._find(target)
         if isinstance(found, Host):
             found.resume()

@@ -34,7 +34,7 @@ PAGES = {  # and the pages that say what to install for them
     **{
         str(module.relative_to(ROOT)): CLIENT_GUIDE
         for module in sorted((ROOT / "client" / "coord_client").rglob("*.py"))
-        if examples_in(str(module))
+        if examples_in(str(module)) and "recipes" not in module.parts  # `test_api_reference.py` runs the recipes
     },
     **{f"coord/docs/guides/{name}.md": CLIENT_GUIDE for name in NEED_ONLY_THE_CLIENT},
     "client/README.md": CLIENT_GUIDE,

@@ -26,7 +26,8 @@ from coord_protocol.errors import NoAuth, NodeExists, NoNode
 class Barrier:
     """A znode for whose removal clients wait; see the module docstring.
 
-    Methods that do not wait for the barrier raise `ConnectionLost` if no server is reached in time.
+    `client` is an open client, and `path` is the barrier's znode. Methods that do not wait for the barrier raise
+    `ConnectionLost` if no server is reached in time.
     """
 
     def __init__(self, client: BaseClient, path: str) -> None:

@@ -8,7 +8,10 @@ V = TypeVar("V")
 
 
 class Codec(NamedTuple, Generic[V]):
-    """Converts values to bytes and back. Both functions may raise any exception for invalid input."""
+    """Converts values to bytes with `encode`, and back with `decode`.
+
+    Both functions may raise any exception for invalid input.
+    """
 
     encode: Callable[[V], bytes]
     decode: Callable[[bytes], V]
@@ -19,5 +22,8 @@ def _encode_json(value: Any) -> bytes:
 
 
 BYTES: Final[Codec[bytes]] = Codec(bytes, bytes)
+"""Stores bytes unchanged."""
 STR: Final[Codec[str]] = Codec(str.encode, bytes.decode)
+"""Stores text as UTF-8."""
 JSON: Final[Codec[Any]] = Codec(_encode_json, json.loads)
+"""Stores a value as JSON in UTF-8."""

@@ -1,10 +1,14 @@
 """A watched value: the parsed data of one znode, kept up to date in memory.
 
+    import json
+
     async with ConfigCache(client, "/config/app", parse=json.loads, default={}) as config:
         limit = config.value.get("limit", 10)              # from memory, at any time
+        await client.put("/config/app", b'{"limit": 20}', make_parents=True)
         async with config.changes() as changes:
             async for state in changes:                    # the current state, then each newer one
-                apply(state.value)
+                if state.value.get("limit") == 20:
+                    break
 
 If `parse` raises an error, `value` keeps the last valid value, and `refused` holds the rejected data and the error
 until a valid value is read. If the znode is deleted, `value` is the default again; without a default, the last valid
@@ -53,7 +57,10 @@ class RejectedData(NamedTuple):
 
 
 class ConfigState(NamedTuple, Generic[T]):
-    """The value of a `ConfigCache` and its status at one time."""
+    """The value of a `ConfigCache` and its status at one time.
+
+    `value`, `refused` and `is_live` are the same as in `ConfigCache`.
+    """
 
     value: T
     stat: Stat | None
@@ -66,7 +73,8 @@ class ConfigState(NamedTuple, Generic[T]):
 class ConfigCache(Generic[T]):
     """The parsed data of one znode, kept up to date; see the module docstring.
 
-    Without `parse`, the value is the data as bytes. `parse` may raise any exception.
+    `client` is an open client, and `path` is the znode. `parse` converts its data to the value. Without `parse`, the
+    value is the data as bytes. `parse` may raise any exception.
 
     Without a `default`, the znode must have a valid value when the scope is entered. Outside of the scope, each read
     raises `LocalProtocolError`.

@@ -46,7 +46,7 @@ LONGEST_PAUSE: Final = 0.1
 
 
 class Added(NamedTuple, Generic[Number]):
-    """Result of `add`. No other addition happened between the two values."""
+    """Result of `add`: the new `value` and the `previous` value. No other addition happened between the two values."""
 
     value: Number
     previous: Number
@@ -55,7 +55,8 @@ class Added(NamedTuple, Generic[Number]):
 class Counter(Generic[Number]):
     """A number in a znode, with exactly-once additions; see the module docstring.
 
-    `default` is the initial value; its type is the type of the number.
+    `client` is an open client, and `path` is the counter's znode. `default` is the initial value; its type is the type
+    of the number. `ttl`: seconds without an addition after which the servers delete the znode; None: never.
     """
 
     @overload

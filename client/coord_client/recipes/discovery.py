@@ -2,12 +2,12 @@
 
     registry = ServiceRegistry(client, "/services")
     async with registry.register(Service("mail", address="10.0.0.7", port=25, metadata={"zone": "b"})) as registration:
-        ...                                                # visible to other clients until the scope is left
         await registration.update(metadata={"zone": "b", "load": 0.7})
 
-    async with registry.watch("mail") as changes:
-        async for instances in changes:                    # the current list, then each newer one
-            use([each for each in instances if each.enabled])
+        async with registry.watch("mail") as changes:      # usually in another process
+            async for instances in changes:                # the current list, then each newer one
+                print([each.address for each in instances if each.enabled])
+                break
 
 The layout and the JSON format are those of Curator's x-discovery: `<base>/<service name>/<instance id>`, an ephemeral
 znode with a `ServiceInstance` as data. So services in Java and in Python find each other. Curator's `payload` is called
@@ -65,7 +65,11 @@ DYNAMIC: Final = "DYNAMIC"
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """One instance of a service. All fields except the name and the id are optional."""
+    """One instance of a service. All fields except the name and the id are optional.
+
+    `address`, `port` and `ssl_port` say where the instance listens. `type` is Curator's `ServiceType`; only "DYNAMIC"
+    instances can be registered.
+    """
 
     name: str
     """Name of the service; must be a valid znode name."""
@@ -147,6 +151,7 @@ class Registration:
 
     def __init__(self, client: BaseClient, path: str, service: Service) -> None:
         self.path = path
+        """Path of the instance's znode."""
         self._client = client
         self._service = service
         self._is_registered = False
@@ -168,7 +173,7 @@ class Registration:
         return self._is_registered
 
     async def update(self, metadata: Any = ..., *, enabled: bool | None = None) -> None:
-        """Change the metadata or `enabled`; an argument that is not given keeps its value.
+        """Change `metadata` or `enabled`; an argument that is not given keeps its value.
 
         If the service is not registered now, its next registration uses the new values. Raises `ConnectionLost` if the
         outcome is unknown; later registrations use the new values in any case. Raises `LocalProtocolError` after the
@@ -272,7 +277,10 @@ class Registration:
 
 
 class ServiceRegistry:
-    """Registers and finds instances of services; see the module docstring. `base` is Curator's base path."""
+    """Registers and finds instances of services; see the module docstring.
+
+    `client` is an open client. `base` is the path below which the services are stored: Curator's base path.
+    """
 
     def __init__(self, client: BaseClient, base: str) -> None:
         self.base = base
@@ -282,8 +290,8 @@ class ServiceRegistry:
     async def register(self, service: Service) -> AsyncIterator[Registration]:
         """`async with registry.register(Service(…)) as registration: …`: register until the scope is left.
 
-        An existing registration of the same id is replaced, because it is assumed to be from an earlier run of this
-        process. Raises `ConnectionLost`, `SessionExpired`.
+        `service` describes the instance. An existing registration of the same id is replaced, because it is assumed to
+        be from an earlier run of this process. Raises `ConnectionLost`, `SessionExpired`.
         """
         if service.type != DYNAMIC:
             raise LocalProtocolError(f"{service.name}: only services of type {DYNAMIC} end with their scope")
@@ -303,7 +311,7 @@ class ServiceRegistry:
             return []
 
     async def instances(self, name: str) -> list[Service]:
-        """All current instances, sorted by id, including disabled ones.
+        """All current instances of the service `name`, sorted by id, including disabled ones.
 
         This costs one read per instance, so use `watch` instead of polling.
         """
@@ -311,7 +319,7 @@ class ServiceRegistry:
         return [service for service in found if service is not None]
 
     async def refused(self, name: str) -> dict[str, bytes]:
-        """Data of the znodes that are not valid instances, by id."""
+        """Data of the znodes that are not valid instances of the service `name`, by id."""
         return {each: data for each, data in (await self._read(name)).items() if service_of(data) is None}
 
     async def _read(self, name: str) -> dict[str, bytes]:
@@ -332,8 +340,8 @@ class ServiceRegistry:
     async def watch(self, name: str) -> AsyncIterator[AsyncIterator[list[Service]]]:
         """`async with registry.watch(name) as changes: async for instances in changes: …`
 
-        Yields the current instances, as `instances` returns them, and again after each change. Raises `ConnectionLost`
-        on entry; after that, the watch continues through connection loss and session expiry.
+        Yields the current instances of the service `name`, as `instances` returns them, and again after each change.
+        Raises `ConnectionLost` on entry; after that, the watch continues through connection loss and session expiry.
         """
         changes: Mailbox[None] = Mailbox(1)
         path = join(self.base, name)

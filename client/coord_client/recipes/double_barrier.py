@@ -1,7 +1,14 @@
 """A double barrier: participants start a computation together and finish it together.
 
-    async with DoubleBarrier(client, "/rounds/7", 5):
-        ...                                    # starts when 5 participants have entered; ends when all 5 have finished
+    import anyio
+
+    async def take_part():                         # usually in five processes
+        async with DoubleBarrier(client, "/rounds/7", 5):
+            ...                                    # starts when all 5 have entered; ends when all 5 have finished
+
+    async with anyio.create_task_group() as tasks:
+        for _ in range(5):
+            tasks.start_soon(take_part)
 
 `count` is the number of participants; each must pass the same number. The layout and the rules are the same as in
 kazoo's `DoubleBarrier`, so kazoo's participants count as well. Each participant has an ephemeral znode with a name of
@@ -60,7 +67,11 @@ READY: Final = "ready"
 class DoubleBarrier:
     """One participant of a computation that starts and ends together; see the module docstring.
 
-    `timeout`: seconds to wait for the start; 0: start only if all other participants wait already; None: no limit.
+    - `client`: an open client.
+    - `path`: the znode below which the participants meet.
+    - `count`: number of participants.
+    - `name`: shown to other clients; by default the client's name.
+    - `timeout`: seconds to wait for the start; 0: start only if all other participants wait already; None: no limit.
     """
 
     def __init__(

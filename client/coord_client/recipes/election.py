@@ -2,12 +2,13 @@
 
     election = client.election("/workers/leader", name="worker 7")
     async with election as leadership:
-        ...                                     # we are the leader; cancelled before another candidate can lead
-        await leadership.hand_over("worker 2")  # or resign(): the body ends, then another candidate leads
+        print(leadership.token)                 # we are the leader; cancelled before another candidate can lead
+        leadership.resign()                     # or `await leadership.hand_over("worker 2")`: the body ends
 
     async with election.watch_leader() as leaders:
         async for leader in leaders:            # other clients see the current leader and its token
-            ...
+            if leader is None:
+                break
 
 Fairness: candidates wait in a queue, as for a `Lock` (`coord_client.recipes.queueing`). kazoo's `Election` uses the
 same layout, so its candidates can take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector` can
@@ -74,7 +75,10 @@ class Leadership(Held):
 class Election(Lockable[Leadership]):
     """A candidate in a leader election, or an observer of it; see the module docstring.
 
-    `async with` and `acquire` return when we are the leader. `timeout` and `margin` are the same as for `Lock`.
+    `async with` and `acquire` return when we are the leader.
+
+    `client` is an open client, and `path` is the election's znode. `name`, `timeout`, `margin` and `layout` are the
+    same as for `Lock`.
     """
 
     def __init__(

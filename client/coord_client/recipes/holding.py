@@ -4,6 +4,8 @@ Lock, read/write lock, semaphore and election return a `Held`. The grant is lost
 the server (`Client.session_deadline`), or when another client deletes or changes the holder's znode. There are two ways
 to hold a grant:
 
+    lock = client.lock("/locks/report")
+
     async with lock as held:       # a loss cancels the block, and refuses its writes (`coord_client.blocks`)
         ...
 
@@ -139,9 +141,11 @@ class Held:
         node = claim.node
         assert node.znode is not None, "a holder has a znode"
         self.path: str = claim.path
+        """Path of the lock."""
         self.name: str = node.name
         """Name of this client, as other clients see it."""
         self.znode: str = node.znode
+        """Path of this client's own znode, which is below the lock's path."""
         self.token: int = node.token
         """Fencing token: the zxid at which our znode was created. It is higher than every earlier holder's token."""
         self._version = node.version
@@ -245,10 +249,13 @@ class Lockable(Generic[T]):
     ) -> None:
         """`permits`: number of holders at a time. `is_shared`: whether any number of tasks can hold one permit each."""
         self.path = path
+        """Path of the lock."""
         self.name = name if name is not None else client.name
+        """Name of this client, as other clients see it."""
         self.timeout = timeout
         """Seconds to wait for the grant; 0: take it only if it is free; None: no limit."""
         self.margin = margin
+        """Seconds before the deadline at which the block is cancelled."""
         self._client = client
         self._contest = contest
         self._make_held = make_held
@@ -260,7 +267,7 @@ class Lockable(Generic[T]):
     async def acquire(self, *, timeout: float | None = None) -> T:
         """Acquire the grant without a scope, and hold it until any task or thread calls `release`.
 
-        A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
+        Returns a `Held`. A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
 
         `timeout`: seconds to wait. None uses the object's timeout, and `math.inf` waits without a limit. With 0, the
         call waits for no other holder, and at most 1 s for the server.

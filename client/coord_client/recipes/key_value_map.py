@@ -1,12 +1,15 @@
 """A mapping whose entries are the children of one znode. Reads are from memory, writes go to the servers.
 
+    from coord_client.recipes.codec import JSON
+
     async with KeyValueMap(client, "/limits", codec=JSON) as limits:
         await limits.set("mail/hour", 100)
         assert limits["mail/hour"] == 100                  # own writes are visible at once
-        if await limits.compare_and_set("mail/hour", 100, 200): ...
+        assert await limits.compare_and_set("mail/hour", 100, 200)
         async with limits.changes() as changes:
             async for change in changes:                   # first the existing entries, then LIVE, then changes
                 print(change.kind, change.key, change.old, change.new)
+                break
 
 Any `str` is a valid key: `escape` converts it to a valid znode name. Values are bytes, or what a codec converts to
 bytes: `STR` or `JSON` of `coord_client.recipes.codec`, or your own. Znodes that the codec cannot decode, or whose names
@@ -68,7 +71,7 @@ entries."""
 
 
 class MapChange(NamedTuple, Generic[V]):
-    """A change of a `KeyValueMap`.
+    """A change of a `KeyValueMap`; `kind` is its `ChangeKind`.
 
     `key` is "" for LIVE and STALE. `old` is None for ADDED. `new` is None except for ADDED and CHANGED.
     """
@@ -85,6 +88,7 @@ class RejectedEntry(NamedTuple):
     znode: Znode | None
     """None if the client may not read the znode."""
     reason: str
+    """Why the znode is not a valid entry."""
 
 
 class _Undecodable(NamedTuple):
@@ -133,6 +137,9 @@ def unescape(name: str) -> str | None:
 @async_only
 class KeyValueMap(Generic[V]):
     """A mapping that is stored in the children of a znode; see the module docstring.
+
+    `client` is an open client, and `path` is the parent of the entries. `codec` converts the values to bytes. The map
+    supports `map[key]`, `in`, `len` and iteration.
 
     Outside of the scope (`async with`), reads and writes raise `LocalProtocolError`. Do not modify values that were
     read from the map.
@@ -225,7 +232,7 @@ class KeyValueMap(Generic[V]):
     # Writes.
 
     async def set(self, key: str, value: V) -> None:
-        """Write the entry, and create it if it does not exist."""
+        """Write `value` to the entry `key`, and create the entry if it does not exist."""
         path, data = self._path(key), self._codec.encode(value)
         while True:
             try:
@@ -237,7 +244,7 @@ class KeyValueMap(Generic[V]):
         await self._wait_until_visible(path)
 
     async def delete(self, key: str) -> bool:
-        """Delete the entry. Return False if it did not exist."""
+        """Delete the entry `key`. Return False if it did not exist."""
         path = self._path(key)
         is_deleted = True
         try:
@@ -248,7 +255,7 @@ class KeyValueMap(Generic[V]):
         return is_deleted
 
     async def update(self, entries: Mapping[str, V]) -> None:
-        """Create or overwrite all entries in one transaction. Their total size must be below 1 MiB."""
+        """Create or overwrite all `entries` in one transaction. Their total size must be below 1 MiB."""
         data_of = {self._path(key): self._codec.encode(value) for key, value in entries.items()}
         existing = {self._path(key) for key in entries if key in self._values}
         while data_of:
@@ -270,7 +277,7 @@ class KeyValueMap(Generic[V]):
     async def compare_and_set(
         self, key: str, expected: V | Literal[Absent.ABSENT], value: V | Literal[Absent.ABSENT]
     ) -> bool:
-        """Write `value` if the current value equals `expected` (compared with `==`). Return False if it differs.
+        """Write `value` to `key` if the current value equals `expected` (by `==`). Return False if it differs.
 
         `ABSENT` means no entry, for both arguments. The comparison uses the value on the servers, not the value in the
         map: False means that the value differed from `expected` at some time during this call.

@@ -1,7 +1,7 @@
 """A distributed lock. Its holder is stopped before another client can get the lock.
 
     async with client.lock("/locks/report", name="worker 7", timeout=30) as held:
-        await client.transaction(held.fence()).set("/report", b"...").commit()
+        await client.transaction(held.fence()).create("/report", b"...").commit()
 
 `acquire()` and `release()` hold the lock without a block, across tasks and threads.
 
@@ -25,11 +25,14 @@ from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue,
 class Lock(Lockable[Held]):
     """A fair, exclusive lock; see the module docstring. Tasks and threads may share the object. It is not re-entrant.
 
-    `name`: shown to other clients; by default the client's name.
-    `timeout`: seconds to wait before `LockTimeout` is raised; 0: take the lock only if it is free; None: no limit.
-    `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
-    `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
-    `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders.
+    - `client`: an open client.
+    - `path`: the lock's znode. It is created if it does not exist.
+    - `name`: shown to other clients; by default the client's name.
+    - `timeout`: seconds to wait before `LockTimeout` is raised; 0: take the lock only if it is free; None: no limit.
+    - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
+    - `layout`: "kazoo" or "curator", the library whose locks can use the same path.
+    - `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
+      `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders.
     """
 
     def __init__(

@@ -4,7 +4,7 @@
     await queue.put(b"resize 7.jpg", priority=50)     # 0 is taken first, 999 last
 
     async with queue.take() as item:                  # waits for an item that no consumer holds
-        await resize(item.value)                      # deleted when the body ends; returned to the queue if it raises
+        print(item.value)                             # deleted when the body ends; returned to the queue if it raises
 
 The layout and the rules are the same as in kazoo's `LockingQueue`, so kazoo's clients can use the same queue. Items are
 znodes `entries/entry-<priority>-<number>`. The consumer of an item has an ephemeral znode of the same name in `taken`.
@@ -67,9 +67,11 @@ class Item:
         self, client: BaseClient, path: str, value: bytes, node: ContenderNode, validity: ValidityScope
     ) -> None:
         self.path = path
+        """Path of the item's znode."""
         _, self.name = split(path)
         """Znode name `entry-<priority>-<number>`; the name stays the same if the item is returned and taken again."""
         self.value = value
+        """Data of the item."""
         self.token = node.token
         """Fencing token: the zxid at which we took the item. It is higher than every earlier holder's token."""
         self.is_over = False
@@ -157,7 +159,10 @@ class _Search:
 
 
 class LockingQueue:
-    """A queue with at-least-once delivery; see the module docstring. One object can serve several takes at once."""
+    """A queue with at-least-once delivery; see the module docstring. One object can serve several takes at once.
+
+    `client` is an open client, and `path` is the queue's znode.
+    """
 
     def __init__(self, client: BaseClient, path: str) -> None:
         self.path = path
@@ -169,11 +174,17 @@ class LockingQueue:
     # Producers.
 
     async def put(self, value: bytes, priority: int = DEFAULT_PRIORITY) -> None:
-        """Add an item. Returns when it is committed. Creates missing parents."""
+        """Add an item with the data `value`. Returns when it is committed. Creates missing parents.
+
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number.
+        """
         await self.put_all([value], priority)
 
     async def put_all(self, values: Iterable[bytes], priority: int = DEFAULT_PRIORITY) -> None:
-        """Add all items in one transaction of at most 1 MB: either all are added or none."""
+        """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
+
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number.
+        """
         prefix = join(self._entries, entry_prefix(priority))
         creates = [Create(prefix, value, sequence=True) for value in values]
         while creates:

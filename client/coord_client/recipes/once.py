@@ -2,11 +2,11 @@
 
     async with client.once_per("/jobs/report", 60) as run:      # called by a scheduler on each machine
         if run:                                                 # None on all workers but one
-            await write_report()
+            print("writing the report")
 
-    while True:                                                 # without a scheduler
-        async with client.once_per("/jobs/report", 60, wait=True):
-            await write_report()
+    for _ in range(3):                                          # without a scheduler, usually `while True`
+        async with client.once_per("/jobs/poll", 5, wait=True):
+            print("polling")
 
 A lock is not enough: a job of 0.3 s has already released the lock when a machine whose clock is a second late asks for
 it. So a worker also claims a period of `interval` seconds. Only the wall clock of the cluster's leader is used.

@@ -1,12 +1,11 @@
 """Group membership: clients join and leave a group, and any client can watch the current members.
 
     party = Party(client, "/workers", name="worker 7")
-    async with party.join():
-        ...                                            # we are a member
-
-    async with party.watch_members() as views:
-        async for members in views:                    # the current members, then again after each change
-            print(sorted(member.name for member in members))
+    async with party.join():                               # we are a member until the end of the block
+        async with party.watch_members() as views:
+            async for members in views:                    # the current members, then again after each change
+                print(sorted(member.name for member in members))
+                break
 
 Each member has an ephemeral znode below the path. The two layouts are the same as in kazoo. By default, as in kazoo's
 `Party`, the znode's data is the member's name. With `shallow=True`, as in `ShallowParty`, the znode's name contains the
@@ -40,7 +39,7 @@ PARTY_PATTERN: Final = "__party__"  # suffix of the znode names of kazoo's `Part
 
 
 class Member(NamedTuple):
-    """A member of the group. Several members may have the same name, but each has its own znode."""
+    """A member of the group. Several members may have the same `name`, but each has its own `znode`."""
 
     name: str
     znode: str
@@ -49,7 +48,10 @@ class Member(NamedTuple):
 class Party:
     """A group that clients join and watch; see the module docstring.
 
-    `shallow`: store the member's name in the znode's name.
+    - `client`: an open client.
+    - `path`: the group's znode.
+    - `name`: shown to other clients; by default the client's name.
+    - `shallow`: store the member's name in the znode's name.
     """
 
     def __init__(self, client: BaseClient, path: str, *, name: str | None = None, shallow: bool = False) -> None:

@@ -68,7 +68,10 @@ def in_order(names: list[str]) -> list[str]:
 
 
 class Queue:
-    """A queue with priorities and at-most-once delivery; see the module docstring."""
+    """A queue with priorities and at-most-once delivery; see the module docstring.
+
+    `client` is an open client, and `path` is the queue's znode.
+    """
 
     def __init__(self, client: BaseClient, path: str) -> None:
         validate_path(path)
@@ -77,7 +80,10 @@ class Queue:
         self._receipts_home = parent_of(path)  # kazoo's consumers would take a receipt below `path` for an item
 
     async def put(self, value: bytes, priority: int = DEFAULT_PRIORITY) -> None:
-        """Add an item. Returns when it is committed. Creates missing parents."""
+        """Add an item with the data `value`. Returns when it is committed. Creates missing parents.
+
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number.
+        """
         entry = Create(join(self.path, entry_prefix(priority)), value, sequence=True)
         while True:
             try:

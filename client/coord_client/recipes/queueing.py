@@ -42,7 +42,10 @@ READER_INFIXES: Final = ("__rlock__", "__READ__")
 
 
 class Contender(NamedTuple):
-    """A client in the queue, as other clients see it."""
+    """A client in the queue, as other clients see it.
+
+    `name` is the name that the client has given, `znode` is its znode in the queue, and `session_id` is its session.
+    """
 
     name: str
     token: int

@@ -26,7 +26,10 @@ class ReadWriteLock:
     """A lock for several readers or one writer; see the module docstring.
 
     Tasks and threads may share the object. The lock is not re-entrant, not even for a reader, because a writer may wait
-    between its two requests. A read lock cannot be upgraded. `timeout` and `margin` are the same as for `Lock`.
+    between its two requests. A read lock cannot be upgraded.
+
+    `client` is an open client, and `path` is the lock's znode. `name`, `timeout`, `margin` and `layout` are the same as
+    for `Lock`.
     """
 
     def __init__(

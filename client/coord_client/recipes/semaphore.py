@@ -45,8 +45,10 @@ class Semaphore(Lockable[Held]):
     """A limited number of permits; see the module docstring.
 
     Tasks and threads may share the object, and each gets its own permit. A task or thread that holds all permits and
-    asks for another gets `LocalProtocolError`. `timeout` and `margin` have the same meaning as for `Lock`. Acquiring
-    also raises `PermitsDiffer`.
+    asks for another gets `LocalProtocolError`. Acquiring also raises `PermitsDiffer`.
+
+    `client` is an open client, and `path` is the semaphore's znode. `permits` is the number of holders at a time, and
+    must be the same for all clients. `name`, `timeout` and `margin` are the same as for `Lock`.
     """
 
     def __init__(

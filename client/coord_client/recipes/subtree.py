@@ -18,8 +18,11 @@ class ChangeKind(Enum):
     """The kind of a change event of a cache."""
 
     ADDED = "added"
+    """The znode is new in the cache."""
     CHANGED = "changed"
+    """The cached znode has changed."""
     REMOVED = "removed"
+    """The znode was deleted."""
     UNREADABLE = "unreadable"
     """The znode is left out, but not deleted: the client may not read it, or a map cannot decode it. ADDED follows
     when the znode becomes readable, or REMOVED without an old value when it is deleted."""
@@ -30,7 +33,10 @@ class ChangeKind(Enum):
 
 
 class TreeChange(NamedTuple):
-    """The change of one znode. For LIVE and STALE, `path` is the root of the cache."""
+    """The change of one znode. For LIVE and STALE, `path` is the root of the cache.
+
+    `kind` says what has happened. `old` and `new` are the znode before and after the change, or None.
+    """
 
     kind: ChangeKind
     path: str

@@ -1,11 +1,15 @@
 """An in-memory copy of a subtree, kept up to date by one watch.
 
+    await client.create("/app/limits", b"10", make_parents=True)
+
     async with TreeCache(client, "/app") as cache:         # returns when everything is read
         znode = cache.get("/app/limits")                   # from memory: Znode(data, stat), or None
-        for path in cache: ...                             # parents before children, siblings by name
+        for path in cache:                                 # parents before children, siblings by name
+            print(path)
         async with cache.changes() as changes:
             async for change in changes:                   # first the existing znodes, then LIVE, then changes
                 print(change.kind, change.path, change.old, change.new)
+                break
 
 Consistency: after entry, the cache includes at least all writes committed before. From then on, a path never returns to
 an older state, the parent of each znode is present, and the final state of each znode is always reached; intermediate
@@ -83,8 +87,9 @@ class TreeCache:
     A cache can be entered repeatedly, but not while it is already entered. Outside of its scope, each read raises
     `LocalProtocolError`. A lookup of an invalid path, such as a relative path, raises `BadArguments`.
 
-    `depth`: number of levels below `path` to include; None: all. `on_change` is called for each change before the
-    readers of `changes` receive it. `on_change` runs in the cache's own task, so it must neither raise nor block.
+    `client` is an open client, and `path` is the root of the subtree. `depth`: number of levels below `path` to
+    include; None: all. `on_change` is called for each change before the readers of `changes` receive it. `on_change`
+    runs in the cache's own task, so it must neither raise nor block.
     """
 
     def __init__(
@@ -119,12 +124,12 @@ class TreeCache:
     # Reads.
 
     def get(self, path: str) -> Znode | None:
-        """Return the cached znode, or None if it is not cached. Raises `NoAuth` if the znode is unreadable."""
+        """Return the cached znode `path`, or None if it is not cached. Raises `NoAuth` if the znode is unreadable."""
         self._require_known(path)
         return self._subtree.get(path)
 
     def children(self, path: str) -> list[str]:
-        """Names of the readable children, sorted; empty if the cache has no such znode. Raises `NoAuth` as `get`."""
+        """Names of the readable children of `path`, sorted; empty if it is not cached. Raises `NoAuth` as `get`."""
         self._require_known(path)
         return self._subtree.children(path)
 

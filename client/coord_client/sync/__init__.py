@@ -63,7 +63,7 @@ __all__ = coord_client.__all__ + ["ScopeEnded"]  # noqa: RUF005  (linters unders
 
 
 def connect(hosts: str | None = None, **options: Any) -> ClientFacade:
-    """Open a client. Options are those of `coord_client.connect`.
+    """Open a client. `hosts` and `options` are the arguments of `coord_client.connect`.
 
     The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
     """

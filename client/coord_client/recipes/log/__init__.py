@@ -5,6 +5,8 @@
 
     async for entry in log.follow(1):          # the existing entries, and then each new entry
         print(entry.position, entry.data)
+        if entry.position == position:
+            break
 
 Positions begin at 1 and have no gaps and no upper limit. Entries stay until a client calls `truncate`. The servers keep
 them in memory, so a log that grows must be truncated. `coord_client.recipes.replicated` does that by itself.

@@ -21,8 +21,8 @@ DELETED_ENTRIES = 500
 class Log:
     """A sequence of entries that all clients see in the same order; see `coord_client.recipes.log`.
 
-    Any number of tasks may use one object. Keep the object for further appends: its first append takes three more round
-    trips.
+    `client` is an open client, and `path` is the log's znode. Any number of tasks may use one object. Keep the object
+    for further appends: its first append takes three more round trips.
     """
 
     def __init__(self, client: BaseClient, path: str) -> None:
@@ -34,7 +34,7 @@ class Log:
     async def append(
         self, data: bytes, *, after: int | None = None, fence: Check | None = None, timeout: float | None = None
     ) -> int:
-        """Append an entry exactly once, and return its position. The first append creates the log and its parents.
+        """Append `data` exactly once, and return its position. The first append creates the log and its parents.
 
         `after`: append only if this is the log's last position (0 for an empty log). Raises `AppendConflict` otherwise.
         `fence`: append only while a lock is held; pass `held.fence()`. Raises `LockLost` otherwise.

@@ -30,7 +30,7 @@ READ_AHEAD = 32
 
 
 class LogEntry(NamedTuple):
-    """One entry of a log."""
+    """One entry of a log, with the `data` that was appended."""
 
     position: int
     """Place of the entry in its log: 1 for the first entry, and 1 more for each further entry."""

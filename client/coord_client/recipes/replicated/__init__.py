@@ -1,10 +1,19 @@
 """A replicated state machine: an object of your own class, with the same state in every process that opens it.
 
+    from dataclasses import dataclass, field
+
+    @dataclass
+    class Deposit:
+        account: str
+        amount: int
+
     @dataclass
     class Bank:
         balances: dict[str, int] = field(default_factory=dict)
 
-        def apply(self, command: Deposit | Withdraw) -> int: ...
+        def apply(self, command: Deposit) -> int:
+            self.balances[command.account] = self.balances.get(command.account, 0) + command.amount
+            return self.balances[command.account]
 
     async with client.replicated("/bank", Bank) as bank:
         balance = await bank.submit(Deposit("ann", 5))

@@ -110,6 +110,7 @@ class Replicated(Generic[S_co]):
 
     def __init__(self, path: str, machine: Machine, commands: Codec[Any], tasks: _Tasks) -> None:
         self.path = path
+        """Path below which the log and the snapshots are stored."""
         self._machine = machine
         self._commands = commands
         self._tasks = tasks
@@ -135,7 +136,7 @@ class Replicated(Generic[S_co]):
         return read(self.state)
 
     async def submit(self: Replicated[StateMachine[C, R]], command: C, *, timeout: float | None = None) -> R:
-        """Let all replicas apply a command exactly once. Return the result of `apply`, or raise its exception.
+        """Let all replicas apply `command` exactly once. Return the result of `apply`, or raise its exception.
 
         The call returns when this replica has applied the command. It continues through lost connections and expired
         sessions. After `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may

@@ -1,0 +1,126 @@
+"""The reference of the Python API is complete, its checks can fail, and the examples of the recipes run."""
+
+import ast
+import inspect
+import os
+import pkgutil
+import re
+import sys
+import textwrap
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
+from typing import NamedTuple
+
+import pytest
+import trio
+
+import coord
+import coord_client
+from coord_client import recipes
+from coord_protocol import errors
+from tests.docs.reader import ROOT, run
+
+PAGES = ROOT / "coord" / "docs" / "reference"
+ERRORS = [name for name in coord_client.__all__ if isinstance(getattr(errors, name, None), type)]
+EXAMPLE = re.compile(r"\n\n((?: {4}.*\n|\n)+)")
+
+
+def names_on(page: str) -> list[str]:
+    """Return the names in the `api` directives of a page."""
+    return re.findall(r"^ {3}(coord[\w.]*)$", (PAGES / f"{page}.md").read_text(), re.MULTILINE)
+
+
+RECIPES = [name for name in names_on("recipes") if inspect.ismodule(pkgutil.resolve_name(name))]
+
+
+class Careless:
+    """Keeps a `path`."""
+
+    def __init__(self, path: str, timeout: float) -> None:
+        self.path = path
+        self.count = 0
+        self.total = timeout
+        """Seconds."""
+
+    def silent(self) -> None:
+        pass
+
+    @property
+    def size(self) -> int:
+        return 0
+
+    def write(self, data: bytes, *, version: int) -> None:
+        """Write `data` with a version."""
+
+    def _private(self) -> None:
+        pass
+
+
+class Pair(NamedTuple):
+    left: int
+
+
+@pytest.fixture
+def extension() -> ModuleType:
+    """The extension. It is imported late, because it needs Sphinx."""
+    return import_module("coord.docs._extensions.api_reference")
+
+
+@pytest.mark.needs("site")
+def test_missing_docstrings_and_arguments_are_reported(extension: ModuleType) -> None:
+    defects = [each for name in ("Careless", "Pair", "ERRORS") for each in extension.defects_of(f"{__name__}.{name}")]
+
+    assert [each.replace(f"{__name__}.", "") for each in defects] == [
+        "the docstring of Careless does not explain the argument `timeout`",
+        "Careless.count has no docstring",
+        "Careless.silent has no docstring",
+        "Careless.size has no docstring",
+        "the docstring of Careless.write does not explain the argument `version`",
+        "Pair has no docstring",
+        "Pair.left has no docstring",
+        "ERRORS has no docstring",
+    ]
+
+
+@pytest.mark.needs("site")
+def test_build_fails_for_missing_name_and_for_missing_docstring(tmp_path: Path) -> None:
+    settings = f"import sys\nsys.path[:0] = [{str(PAGES.parent / '_extensions')!r}, {str(tmp_path)!r}]\n"
+    (tmp_path / "conf.py").write_text(settings + "extensions = ['api_reference']\n")
+    (tmp_path / "careless.py").write_text("def silent(): pass\n")
+    (tmp_path / "index.rst").write_text(".. api::\n\n   careless.silent\n   coord_client.Stat\n")
+
+    code, output = run([sys.executable, "-m", "sphinx", "-q", "-W", ".", "html"], dict(os.environ), tmp_path)
+
+    assert code != 0
+    assert "careless.silent has no docstring" in output
+    missing = set(re.findall(r"(\S+) is public, but not in the reference", output))
+    assert {"coord.local.pytest_plugin.coord_world", "coord.embedded", "coord_client.recipes.Lock"} <= missing
+    assert "coord_client.Stat" not in missing
+
+
+def test_tree_of_errors_has_every_error() -> None:
+    assert set(ERRORS) - set(re.findall(r"\w+", errors.__doc__ or "")) == set()
+
+
+def test_each_recipe_has_its_example_on_the_page() -> None:
+    """A recipe is a class that takes a client."""
+    classes = [getattr(recipes, name) for name in recipes.__all__]
+    homes = {kind.__module__ for kind in classes if "client" in inspect.signature(kind).parameters}
+
+    assert {".".join(home.split(".")[:3]) for home in homes} <= set(RECIPES)
+
+
+@pytest.mark.parametrize("module", RECIPES)
+def test_example_of_recipe_runs(module: str) -> None:
+    """The example is the first indented block of the module's docstring. The simulator fails an example that hangs."""
+    example = EXAMPLE.search(pkgutil.resolve_name(module).__doc__)
+    assert example is not None
+    code = compile(textwrap.dedent(example[1]), module, "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+
+    async def main() -> None:
+        async with coord.simulated(servers=1, time_limit=300) as world:
+            names = {name: getattr(recipes, name) for name in recipes.__all__}
+            await eval(code, {"__name__": __name__, "client": await world.connect(), **names})
+
+    trio.run(main)
