@@ -71,7 +71,7 @@ class Client(BaseClient):
     async def status(self) -> ServerStatus:
         """Return the server's status: its own state and its cluster's state.
 
-        The result is a `coord_protocol.status.ServerStatus`. Raises `ExtensionUnavailable` on ZooKeeper.
+        Raises `ExtensionUnavailable` on ZooKeeper.
         """
         return await read_status(self.session)
 

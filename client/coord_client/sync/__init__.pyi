@@ -226,7 +226,7 @@ def connect(
     host_provider: HostProvider | None = None,
     rng: Random | None = None,
 ) -> Client:
-    """Open a client. Options are those of `coord_client.connect`.
+    """Open a client. `hosts` and `options` are the arguments of `coord_client.connect`.
 
     The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
     """
@@ -285,7 +285,7 @@ class ChangeStream:
         """Fetch the next page, without retries. The iteration does this by itself."""
 
 class ChildPages:
-    """An iterator over the names of a znode's children, one list for each page. `full` is a path on the server."""
+    """An iterator over the names of a znode's children, one list for each page. See `Client.children_in_pages`."""
 
     def __iter__(self) -> Self: ...
     def __next__(self) -> list[str]: ...
@@ -296,7 +296,9 @@ class Client(_BaseClient):
     """All operations of one session. `connect` creates a client, which is unusable after the end of that scope."""
 
     def status(self) -> ServerStatus:
-        """Return the server's status: its own state and its cluster's state."""
+        """Return the server's status: its own state and its cluster's state.
+
+        Raises `ExtensionUnavailable` on ZooKeeper."""
 
     def head(self) -> HistoryHead:
         """Return the head of the cluster's history: a hash of everything committed before this call.
@@ -319,7 +321,8 @@ class Client(_BaseClient):
     def resume_lease(self, key: LeaseKey) -> AbstractContextManager[Lease]:
         """Take over a lease: `with client.resume_lease(LeaseKey.parse(text)) as lease: …`.
 
-        Use this for a lease that was detached, or whose holder has died. Raises `NoLease` if the lease has ended."""
+        `key` is the `Lease.key` of a lease that was detached, or whose holder has died. Raises `NoLease` if the lease
+        has ended."""
 
     def leases(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
         """List the leases and sessions, or only those of one `kind`, with their names, znodes and remaining times.
@@ -329,16 +332,16 @@ class Client(_BaseClient):
         znodes are only counted."""
 
     def lease_info(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
-        """Return one lease or session, as `leases` does. Raises `NoLease`."""
+        """Return the lease or session `lease_id`. `with_znodes` is the same as in `leases`. Raises `NoLease`."""
 
     def revoke_lease(self, key: LeaseKey) -> None:
-        """End a lease now and delete its znodes.
+        """End the lease with this `key` now, and delete its znodes.
 
         Raises `NoLease` if the lease has ended already. The cause may be an earlier attempt of this call whose answer
         was lost."""
 
     def end_lease(self, lease_id: int) -> None:
-        """End any lease or session and delete its znodes. Requires operator rights. Raises `NoLease`.
+        """End the lease or session `lease_id`, and delete its znodes. Requires operator rights. Raises `NoLease`.
 
         Operators are clients with the credentials of `super`, and processes on the server's machine that run as the
         server's user or as root. Other clients get `NotOperator`.
@@ -385,9 +388,9 @@ class Client(_BaseClient):
     ) -> None:
         """Set the policy of a subtree for all clients: `client.set_policy("/totals", "kind=crdt type=counter")`.
 
-        Requires ADMIN permission on `path`. For `kind=crdt` and `kind=chain`, a missing `path` is created with `acl`,
-        as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is raised. A policy that
-        conflicts with a policy above or below `path` raises `BadArguments`.
+        `policy` is a `Policy` or its text. Requires ADMIN permission on `path`. For `kind=crdt` and `kind=chain`, a
+        missing `path` is created with `acl`, as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is
+        raised. A policy that conflicts with a policy above or below `path` raises `BadArguments`.
 
         The call waits for all members in a new cluster, and also when it replaces a CRDT policy (see `clear_policy`).
         After `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy. If the server is
@@ -406,18 +409,18 @@ class Client(_BaseClient):
         silent, the call raises `OperationTimeout`."""
 
     def counter(self, path: str) -> _CrdtCounter:
-        """Return a CRDT counter, in a subtree with `kind=crdt type=counter`: `client.counter(path).add(5)`.
+        """Return the CRDT counter at `path`, in a subtree with `kind=crdt type=counter`.
 
         The ordinary counter, which needs no policy and gives unique values, is `coord_client.recipes.Counter`."""
 
     def max_register(self, path: str) -> _CrdtMaxRegister:
-        """Return a max-register, in a subtree with `kind=crdt type=max`: `client.max_register(path).write(7)`."""
+        """Return the max-register at `path`, in a subtree with `kind=crdt type=max`."""
 
     def register(self, path: str) -> _CrdtRegister:
-        """Return a register, in a subtree with `kind=crdt type=register`: `client.register(path).write("on")`."""
+        """Return the register at `path`, in a subtree with `kind=crdt type=register`."""
 
     def grow_only_set(self, path: str) -> _CrdtSet:
-        """Return a set, in a subtree with `kind=crdt type=set`: `client.grow_only_set(path).add("name")`."""
+        """Return the set at `path`, in a subtree with `kind=crdt type=set`."""
 
     def lock(
         self,
@@ -429,7 +432,9 @@ class Client(_BaseClient):
         layout: Layout = "kazoo",
         extra_patterns: tuple[str, ...] = (),
     ) -> Lock:
-        """Return a lock: `with client.lock(path) as held: …`; see `coord_client.recipes.lock`."""
+        """Return a lock: `with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
+
+        `Lock` explains `path`, `name`, `timeout`, `margin`, `layout` and `extra_patterns`."""
 
     def election(
         self,
@@ -440,12 +445,15 @@ class Client(_BaseClient):
         margin: float = 0.0,
         layout: Layout = "kazoo",
     ) -> Election:
-        """Return an election: `with client.election(path) as …`; see `coord_client.recipes.election`."""
+        """Return an election: `with client.election(path) as …`; see `coord_client.recipes.election`.
+
+        `Election` explains `path`, `name`, `timeout`, `margin` and `layout`."""
 
     def once_per(self, path: str, interval: float, *, wait: bool = False) -> AbstractContextManager[Held | None]:
         """Run a job on one worker per `interval` seconds: `with client.once_per(path, 60) as run: if run: …`.
 
-        The other workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee."""
+        All workers pass the same `path`, where the recipe keeps its znodes. The chosen worker gets a `Held`. The other
+        workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee."""
 
     def replicated(
         self,
@@ -459,9 +467,10 @@ class Client(_BaseClient):
     ) -> AbstractContextManager[Replicated[S]]:
         """Open a replicated state machine: `with client.replicated("/bank", Bank) as bank: …`.
 
-        `initial` is a class with a method `apply(command)`, or a function that returns such an object. It creates the
-        state before the first command. `coord_client.recipes.replicated` has the rules for `apply`. The scope begins
-        when the state has all commands that were submitted before.
+        The log and the snapshots are stored below `path`. `initial` is a class with a method `apply(command)`, or a
+        function that returns such an object. It creates the state before the first command.
+        `coord_client.recipes.replicated` has the rules for `apply`. The scope begins when the state has all commands
+        that were submitted before.
 
         `commands` and `snapshots` convert commands and states to bytes. By default, cattrs converts them to JSON, by
         the annotations of `apply` and of the state's fields. `snapshots` must give equal states the same bytes.
@@ -560,7 +569,9 @@ class Transaction(_MustBeUsed):
     def __init__(self, send: Callable[[list[Op]], Awaitable[list[OpResult]]], *first: Op) -> None: ...
     @property
     def results(self) -> list[OpResult]:
-        """One result for each operation. Raises `LocalProtocolError` until the transaction is committed."""
+        """One result for each operation. Raises `LocalProtocolError` until the transaction is committed.
+
+        The result is the znode's path for a `Create`, its `Stat` for a `Set`, and None for other operations."""
 
     def check(self, path: str, version: int = ...) -> Self:
         """Refuse the transaction unless `path` exists and has `version`."""
@@ -574,13 +585,13 @@ class Transaction(_MustBeUsed):
         sequence: bool = False,
         acl: Sequence[ACL] | None = None,
     ) -> Self:
-        """Create `path`, with the client's `default_acl` unless `acl` is given."""
+        """Create `path` with `data`. `ephemeral`, `sequence` and `acl` are the same as in `Client.create`."""
 
     def set(self, path: str, data: bytes, version: int = ...) -> Self:
-        """Write the data of `path`."""
+        """Write `data` to `path`. Refuse the transaction if the znode has another `version`; -1 accepts any."""
 
     def delete(self, path: str, version: int = ...) -> Self:
-        """Delete `path`."""
+        """Delete `path`. Refuse the transaction if the znode has another `version`; -1 accepts any."""
 
     def commit(self) -> list[OpResult]:
         """Apply all operations and return their results, or raise the error of the operation that was refused."""
@@ -660,10 +671,10 @@ class _CrdtSet:
     """A set of names that only grows. Each element is a child of the set's znode. `Client.grow_only_set` returns it."""
 
     def add(self, element: str) -> None:
-        """Add an element, which must be a valid name of a znode. Adding it again has no effect."""
+        """Add `element`, which must be a valid name of a znode. Adding it again has no effect."""
 
     def contains(self, element: str) -> bool:
-        """Return whether this server has the element."""
+        """Return whether this server has `element`."""
 
     def elements(self) -> frozenset[str]:
         """Return the elements that this server has. The set is empty if its znode does not exist."""
@@ -731,12 +742,14 @@ class _BaseClient:
         include_stat: Literal[True],
     ) -> tuple[str, Stat]: ...
     def ensure_path(self, path: str, *, acl: Sequence[ACL] | None = None) -> None:
-        """Create `path` and its missing parents.
+        """Create `path` and its missing parents, with `acl` or the client's `default_acl`. Existing znodes are kept.
 
         A znode that a recipe has created as a parent stays temporary: the servers delete it after its last child."""
 
     def delete(self, path: str, version: int = ..., *, recursive: bool = False) -> None:
-        """Delete a znode. Raises `NoNode`, `NotEmpty`, `BadVersion`.
+        """Delete the znode `path`. Raises `NoNode`, `NotEmpty`, `BadVersion`.
+
+        `version`: the `Stat.version` that the znode must have; -1 accepts any version.
 
         `recursive` first deletes the znode's descendants, from the leaves up, in transactions of up to 500 znodes. Each
         transaction checks `version`. So the deletion is not atomic: after an error that is not `definite`, a part of
@@ -744,46 +757,54 @@ class _BaseClient:
         As in kazoo, a recursive deletion of a missing znode does nothing."""
 
     def set(self, path: str, data: bytes, version: int = ...) -> Stat:
-        """Write the data of a znode. Raises `NoNode`, `BadVersion`."""
+        """Write `data` to the znode `path`, and return its new `Stat`. Raises `NoNode`, `BadVersion`.
+
+        `version`: the `Stat.version` that the znode must have; -1 accepts any version."""
 
     def put(self, path: str, data: bytes, *, acl: Sequence[ACL] | None = None, make_parents: bool = False) -> Stat:
-        """Write the data of a znode, or `create` it if it does not exist. Raises `NoNode` for a missing parent."""
+        """Write `data` to the znode `path`, or create the znode if it does not exist. Return its new `Stat`.
+
+        `acl` and `make_parents` apply to a creation, as in `create`. Raises `NoNode` for a missing parent."""
 
     def set_acl(self, path: str, acl: Sequence[ACL], version: int = ...) -> Stat:
-        """Replace the ACL; `version` is compared with `Stat.aversion`. Raises `NoNode`, `BadVersion`, `InvalidAcl`."""
+        """Replace the ACL of the znode `path` by `acl`. Raises `NoNode`, `BadVersion`, `InvalidAcl`.
+
+        `version`: the `Stat.aversion` that the znode must have; -1 accepts any version."""
 
     def transaction(self, *first: Op) -> Transaction:
         """Start a transaction: either all of its operations are applied, or none. See `coord_client.transaction`.
 
-        `with client.transaction() as transaction: …` commits at the end of the block, unless the block raises."""
+        `with client.transaction() as transaction: …` commits at the end of the block, unless the block raises.
+
+        `first`: operations with which the transaction begins, such as `held.fence()`."""
 
     def multi(self, operations: list[Op]) -> list[OpResult]:
-        """Apply all operations or none, and return one result for each.
+        """Apply all `operations` or none, and return one result for each.
 
         Raises the error of the operation that was refused, with its `op_index`."""
 
     def get(self, path: str) -> Znode:
-        """Return the data and the `Stat` of a znode. Raises `NoNode`."""
+        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`."""
 
     def get_and_watch(self, path: str) -> tuple[Znode, Change]:
-        """Like `get`, and watch for the next write or the deletion. No watch is set if `NoNode` is raised."""
+        """Like `get`, and watch `path` for the next write or the deletion. No watch is set if `NoNode` is raised."""
 
     def exists(self, path: str) -> Stat | None:
-        """Return the `Stat` of a znode, or None if it does not exist."""
+        """Return the `Stat` of the znode `path`, or None if it does not exist."""
 
     def exists_and_watch(self, path: str) -> tuple[Stat | None, Change]:
-        """Like `exists`, and watch for the next write, the deletion or the creation."""
+        """Like `exists`, and watch `path` for the next write, the deletion or the creation."""
 
     def get_children(self, path: str) -> list[str]:
-        """Return the names of the children, in no defined order. Raises `NoNode`."""
+        """Return the names of the children of `path`, in no defined order. Raises `NoNode`."""
 
     def list_children(self, path: str) -> list[str]:
-        """Like `get_children`, but read the names in pages, so that the list can have any length.
+        """Like `get_children`, but read the children of `path` in pages, so that the list can have any length.
 
         The pages may show different states of the tree. A ZooKeeper has no pages, and sends the whole list at once."""
 
     def children_in_pages(self, path: str) -> ChildPages:
-        """Iterate over the names of the children in pages: `for names in client.children_in_pages(path): …`.
+        """Iterate over the children of `path` in pages: `for names in client.children_in_pages(path): …`.
 
         A page has at most 1,000 names, so a list of any length takes little memory. The newest children come first.
         Each child that exists during the whole iteration is listed, and may be listed again after deletions of other
@@ -793,16 +814,23 @@ class _BaseClient:
         """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
 
     def get_children_and_stat(self, path: str) -> tuple[list[str], Stat]:
-        """Return the names of the children, and the `Stat` of `path`."""
+        """Return the names of the children, and the `Stat` of `path`. Raises `NoNode`."""
 
     def get_children_and_watch(self, path: str) -> tuple[list[str], Change]:
         """Like `get_children`, and watch for the next child created or deleted, or the deletion of `path`."""
 
     def get_acl(self, path: str) -> tuple[tuple[ACL, ...], Stat]:
-        """Return ACL and `Stat` of a znode. Raises `NoNode`, `NoAuth`."""
+        """Return ACL and `Stat` of the znode `path`. Raises `NoNode`, `NoAuth`."""
 
     def reads(self, consistency: ReadConsistency = "session", *, max_age: float | None = None) -> _Reads:
         """Choose a consistency for reads: `client.reads("linearizable").get(path)`; see `coord_client.reads`.
+
+        `consistency` is one of:
+
+        - "session": the client sees its own writes, and never an older state than before. Other reads do the same.
+        - "any": the state that the server has. With `connect(read_only=True)`, the server needs no quorum.
+        - "linearizable": everything that was committed before the call.
+        - "leader": only the leader answers. The client moves its connection to the leader.
 
         `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server."""
 
@@ -810,13 +838,15 @@ class _BaseClient:
         """Wait until the server has applied all writes committed before this call, so that later reads see them.
 
         `at_least`: the `token()` of another client. The call then waits only if this client has not seen that state
-        yet."""
+        yet.
+
+        `path` is sent to the server, as in ZooKeeper. The call covers the writes to all paths."""
 
     def token(self) -> int:
         """Return the zxid of the newest state that this client has seen. Another client can pass it to `sync`."""
 
     def add_auth(self, scheme: str, auth: str | bytes) -> None:
-        """Add an identity, such as ("digest", "user:password"), now and after each reconnect.
+        """Add an identity, now and after each reconnect: for example `scheme` "digest" with `auth` "user:password".
 
         Raises `AuthFailed`; the server then closes the connection, and the client reconnects without the identity."""
 
@@ -830,7 +860,7 @@ class _BaseClient:
         self, path: str, *, recursive: bool = ..., after: int | Literal["now"]
     ) -> AbstractContextManager[ChangeStream]: ...
     def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
-        """Run a function in the background until the client is closed. Do nothing if the client is closed already.
+        """Run `function` with `args` in the background until the client is closed. Do nothing if it is closed.
 
         The function must handle its own errors. It belongs to the client, and not to the `with` block of a lock."""
 
@@ -866,10 +896,10 @@ class _Reads:
     """Reads of one consistency. `Client.reads` returns it."""
 
     def get(self, path: str) -> Answer[Znode]:
-        """Return the data and the `Stat` of a znode. Raises `NoNode`, `StaleState`, `NotLeader`."""
+        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`, `StaleState`, `NotLeader`."""
 
     def exists(self, path: str) -> Answer[Stat | None]:
-        """Return the `Stat` of a znode, or None if it does not exist. Raises `StaleState`, `NotLeader`."""
+        """Return the `Stat` of the znode `path`, or None if it does not exist. Raises `StaleState`, `NotLeader`."""
 
     def get_children(self, path: str) -> Answer[list[str]]:
-        """Return the names of the children, in no defined order. Raises `NoNode`, `StaleState`, `NotLeader`."""
+        """Return the names of the children of `path`, in any order. Raises `NoNode`, `StaleState`, `NotLeader`."""

@@ -51,7 +51,8 @@ __all__ = [
 class Barrier:
     """A znode for whose removal clients wait; see the module docstring.
 
-    Methods that do not wait for the barrier raise `ConnectionLost` if no server is reached in time."""
+    `client` is an open client, and `path` is the barrier's znode. Methods that do not wait for the barrier raise
+    `ConnectionLost` if no server is reached in time."""
 
     path: str
 
@@ -71,7 +72,8 @@ class Barrier:
 class ConfigCache(Generic[T]):
     """The parsed data of one znode, kept up to date; see the module docstring.
 
-    Without `parse`, the value is the data as bytes. `parse` may raise any exception.
+    `client` is an open client, and `path` is the znode. `parse` converts its data to the value. Without `parse`, the
+    value is the data as bytes. `parse` may raise any exception.
 
     Without a `default`, the znode must have a valid value when the scope is entered. Outside of the scope, each read
     raises `LocalProtocolError`."""
@@ -127,7 +129,8 @@ class ConfigCache(Generic[T]):
 class Counter(Generic[Number]):
     """A number in a znode, with exactly-once additions; see the module docstring.
 
-    `default` is the initial value; its type is the type of the number."""
+    `client` is an open client, and `path` is the counter's znode. `default` is the initial value; its type is the type
+    of the number. `ttl`: seconds without an addition after which the servers delete the znode; None: never."""
 
     path: str
     default: Number
@@ -151,7 +154,11 @@ class Counter(Generic[Number]):
 class DoubleBarrier:
     """One participant of a computation that starts and ends together; see the module docstring.
 
-    `timeout`: seconds to wait for the start; 0: start only if all other participants wait already; None: no limit."""
+    - `client`: an open client.
+    - `path`: the znode below which the participants meet.
+    - `count`: number of participants.
+    - `name`: shown to other clients; by default the client's name.
+    - `timeout`: seconds to wait for the start; 0: start only if all other participants wait already; None: no limit."""
 
     path: str
     count: int
@@ -173,7 +180,10 @@ class DoubleBarrier:
 class Election(_Lockable[Leadership]):
     """A candidate in a leader election, or an observer of it; see the module docstring.
 
-    `with` and `acquire` return when we are the leader. `timeout` and `margin` are the same as for `Lock`."""
+    `with` and `acquire` return when we are the leader.
+
+    `client` is an open client, and `path` is the election's znode. `name`, `timeout`, `margin` and `layout` are the
+    same as for `Lock`."""
 
     def __init__(
         self,
@@ -260,6 +270,9 @@ class Item:
 class KeyValueMap(Generic[V]):
     """A mapping that is stored in the children of a znode; see the module docstring.
 
+    `client` is an open client, and `path` is the parent of the entries. `codec` converts the values to bytes. The map
+    supports `map[key]`, `in`, `len` and iteration.
+
     Outside of the scope (`with`), reads and writes raise `LocalProtocolError`. Do not modify values that were
     read from the map."""
 
@@ -308,18 +321,18 @@ class KeyValueMap(Generic[V]):
         changes behind gets `WatchOverflow`; it can then call `changes` again."""
 
     def set(self, key: str, value: V) -> None:
-        """Write the entry, and create it if it does not exist."""
+        """Write `value` to the entry `key`, and create the entry if it does not exist."""
 
     def delete(self, key: str) -> bool:
-        """Delete the entry. Return False if it did not exist."""
+        """Delete the entry `key`. Return False if it did not exist."""
 
     def update(self, entries: Mapping[str, V]) -> None:
-        """Create or overwrite all entries in one transaction. Their total size must be below 1 MiB."""
+        """Create or overwrite all `entries` in one transaction. Their total size must be below 1 MiB."""
 
     def compare_and_set(
         self, key: str, expected: V | Literal[Absent.ABSENT], value: V | Literal[Absent.ABSENT]
     ) -> bool:
-        """Write `value` if the current value equals `expected` (compared with `==`). Return False if it differs.
+        """Write `value` to `key` if the current value equals `expected` (by `==`). Return False if it differs.
 
         `ABSENT` means no entry, for both arguments. The comparison uses the value on the servers, not the value in the
         map: False means that the value differed from `expected` at some time during this call."""
@@ -348,11 +361,14 @@ class Leadership(Held):
 class Lock(_Lockable[Held]):
     """A fair, exclusive lock; see the module docstring. Tasks and threads may share the object. It is not re-entrant.
 
-    `name`: shown to other clients; by default the client's name.
-    `timeout`: seconds to wait before `LockTimeout` is raised; 0: take the lock only if it is free; None: no limit.
-    `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
-    `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
-    `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders."""
+    - `client`: an open client.
+    - `path`: the lock's znode. It is created if it does not exist.
+    - `name`: shown to other clients; by default the client's name.
+    - `timeout`: seconds to wait before `LockTimeout` is raised; 0: take the lock only if it is free; None: no limit.
+    - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
+    - `layout`: "kazoo" or "curator", the library whose locks can use the same path.
+    - `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
+      `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders."""
 
     def __init__(
         self,
@@ -372,16 +388,22 @@ class Lock(_Lockable[Held]):
         """Return the current holder, or None if the lock is free."""
 
 class LockingQueue:
-    """A queue with at-least-once delivery; see the module docstring. One object can serve several takes at once."""
+    """A queue with at-least-once delivery; see the module docstring. One object can serve several takes at once.
+
+    `client` is an open client, and `path` is the queue's znode."""
 
     path: str
 
     def __init__(self, client: _BaseClient, path: str) -> None: ...
     def put(self, value: bytes, priority: int = ...) -> None:
-        """Add an item. Returns when it is committed. Creates missing parents."""
+        """Add an item with the data `value`. Returns when it is committed. Creates missing parents.
+
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number."""
 
     def put_all(self, values: Iterable[bytes], priority: int = ...) -> None:
-        """Add all items in one transaction of at most 1 MB: either all are added or none."""
+        """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
+
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number."""
 
     def size(self) -> int:
         """Number of items, including those that consumers hold."""
@@ -396,8 +418,8 @@ class LockingQueue:
 class Log:
     """A sequence of entries that all clients see in the same order; see `coord_client.recipes.log`.
 
-    Any number of tasks may use one object. Keep the object for further appends: its first append takes three more round
-    trips."""
+    `client` is an open client, and `path` is the log's znode. Any number of tasks may use one object. Keep the object
+    for further appends: its first append takes three more round trips."""
 
     path: str
 
@@ -405,7 +427,7 @@ class Log:
     def append(
         self, data: bytes, *, after: int | None = None, fence: Check | None = None, timeout: float | None = None
     ) -> int:
-        """Append an entry exactly once, and return its position. The first append creates the log and its parents.
+        """Append `data` exactly once, and return its position. The first append creates the log and its parents.
 
         `after`: append only if this is the log's last position (0 for an empty log). Raises `AppendConflict` otherwise.
         `fence`: append only while a lock is held; pass `held.fence()`. Raises `LockLost` otherwise.
@@ -452,7 +474,10 @@ class LogReader:
 class Party:
     """A group that clients join and watch; see the module docstring.
 
-    `shallow`: store the member's name in the znode's name."""
+    - `client`: an open client.
+    - `path`: the group's znode.
+    - `name`: shown to other clients; by default the client's name.
+    - `shallow`: store the member's name in the znode's name."""
 
     path: str
     name: str
@@ -475,13 +500,17 @@ class Party:
         through connection loss and session expiry."""
 
 class Queue:
-    """A queue with priorities and at-most-once delivery; see the module docstring."""
+    """A queue with priorities and at-most-once delivery; see the module docstring.
+
+    `client` is an open client, and `path` is the queue's znode."""
 
     path: str
 
     def __init__(self, client: _BaseClient, path: str) -> None: ...
     def put(self, value: bytes, priority: int = ...) -> None:
-        """Add an item. Returns when it is committed. Creates missing parents."""
+        """Add an item with the data `value`. Returns when it is committed. Creates missing parents.
+
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number."""
 
     def get(self, timeout: float | None = None) -> bytes | None:
         """Take the first item; wait if the queue is empty. Return None after `timeout` seconds, which may be 0.
@@ -496,7 +525,10 @@ class ReadWriteLock:
     """A lock for several readers or one writer; see the module docstring.
 
     Tasks and threads may share the object. The lock is not re-entrant, not even for a reader, because a writer may wait
-    between its two requests. A read lock cannot be upgraded. `timeout` and `margin` are the same as for `Lock`."""
+    between its two requests. A read lock cannot be upgraded.
+
+    `client` is an open client, and `path` is the lock's znode. `name`, `timeout`, `margin` and `layout` are the same as
+    for `Lock`."""
 
     path: str
     name: str
@@ -543,7 +575,7 @@ class Replicated(Generic[S_co]):
         """Return `read(state)`. No command is applied meanwhile, so `read` should return a copy of what it needs."""
 
     def submit(self: Replicated[StateMachine[C, R]], command: C, *, timeout: float | None = None) -> R:
-        """Let all replicas apply a command exactly once. Return the result of `apply`, or raise its exception.
+        """Let all replicas apply `command` exactly once. Return the result of `apply`, or raise its exception.
 
         The call returns when this replica has applied the command. It continues through lost connections and expired
         sessions. After `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may
@@ -568,8 +600,10 @@ class Semaphore(_Lockable[Held]):
     """A limited number of permits; see the module docstring.
 
     Tasks and threads may share the object, and each gets its own permit. A task or thread that holds all permits and
-    asks for another gets `LocalProtocolError`. `timeout` and `margin` have the same meaning as for `Lock`. Acquiring
-    also raises `PermitsDiffer`."""
+    asks for another gets `LocalProtocolError`. Acquiring also raises `PermitsDiffer`.
+
+    `client` is an open client, and `path` is the semaphore's znode. `permits` is the number of holders at a time, and
+    must be the same for all clients. `name`, `timeout` and `margin` are the same as for `Lock`."""
 
     permits: int
 
@@ -590,7 +624,9 @@ class Semaphore(_Lockable[Held]):
         """Clients that wait for a permit, in queue order."""
 
 class ServiceRegistry:
-    """Registers and finds instances of services; see the module docstring. `base` is Curator's base path."""
+    """Registers and finds instances of services; see the module docstring.
+
+    `client` is an open client. `base` is the path below which the services are stored: Curator's base path."""
 
     base: str
 
@@ -598,25 +634,25 @@ class ServiceRegistry:
     def register(self, service: Service) -> AbstractContextManager[_Registration]:
         """`with registry.register(Service(…)) as registration: …`: register until the scope is left.
 
-        An existing registration of the same id is replaced, because it is assumed to be from an earlier run of this
-        process. Raises `ConnectionLost`, `SessionExpired`."""
+        `service` describes the instance. An existing registration of the same id is replaced, because it is assumed to
+        be from an earlier run of this process. Raises `ConnectionLost`, `SessionExpired`."""
 
     def names(self) -> list[str]:
         """Names of all services in the registry, sorted. A name stays for some time after its last instance."""
 
     def instances(self, name: str) -> list[Service]:
-        """All current instances, sorted by id, including disabled ones.
+        """All current instances of the service `name`, sorted by id, including disabled ones.
 
         This costs one read per instance, so use `watch` instead of polling."""
 
     def refused(self, name: str) -> dict[str, bytes]:
-        """Data of the znodes that are not valid instances, by id."""
+        """Data of the znodes that are not valid instances of the service `name`, by id."""
 
     def watch(self, name: str) -> AbstractContextManager[Iterator[list[Service]]]:
         """`with registry.watch(name) as changes: for instances in changes: …`
 
-        Yields the current instances, as `instances` returns them, and again after each change. Raises `ConnectionLost`
-        on entry; after that, the watch continues through connection loss and session expiry."""
+        Yields the current instances of the service `name`, as `instances` returns them, and again after each change.
+        Raises `ConnectionLost` on entry; after that, the watch continues through connection loss and session expiry."""
 
 class TreeCache:
     """An in-memory copy of a subtree; see the module docstring.
@@ -624,8 +660,9 @@ class TreeCache:
     A cache can be entered repeatedly, but not while it is already entered. Outside of its scope, each read raises
     `LocalProtocolError`. A lookup of an invalid path, such as a relative path, raises `BadArguments`.
 
-    `depth`: number of levels below `path` to include; None: all. `on_change` is called for each change before the
-    readers of `changes` receive it. `on_change` runs in the cache's own task, so it must neither raise nor block."""
+    `client` is an open client, and `path` is the root of the subtree. `depth`: number of levels below `path` to
+    include; None: all. `on_change` is called for each change before the readers of `changes` receive it. `on_change`
+    runs in the cache's own task, so it must neither raise nor block."""
 
     path: str
     depth: int | None
@@ -639,10 +676,10 @@ class TreeCache:
         on_change: Callable[[TreeChange], None] | None = None,
     ) -> None: ...
     def get(self, path: str) -> Znode | None:
-        """Return the cached znode, or None if it is not cached. Raises `NoAuth` if the znode is unreadable."""
+        """Return the cached znode `path`, or None if it is not cached. Raises `NoAuth` if the znode is unreadable."""
 
     def children(self, path: str) -> list[str]:
-        """Names of the readable children, sorted; empty if the cache has no such znode. Raises `NoAuth` as `get`."""
+        """Names of the readable children of `path`, sorted; empty if it is not cached. Raises `NoAuth` as `get`."""
 
     def __iter__(self) -> Iterator[str]:
         """Iterate over the current paths, parents before children, siblings by name."""
@@ -699,7 +736,7 @@ class _Lockable(Generic[T]):
     def acquire(self, *, timeout: float | None = None) -> T:
         """Acquire the grant without a scope, and hold it until any task or thread calls `release`.
 
-        A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
+        Returns a `Held`. A loss interrupts nothing and refuses no write: use `check()` and `fence()` of the result.
 
         `timeout`: seconds to wait. None uses the object's timeout, and `math.inf` waits without a limit. With 0, the
         call waits for no other holder, and at most 1 s for the server.
@@ -738,7 +775,7 @@ class _Registration:
         the same id."""
 
     def update(self, metadata: Any = ..., *, enabled: bool | None = None) -> None:
-        """Change the metadata or `enabled`; an argument that is not given keeps its value.
+        """Change `metadata` or `enabled`; an argument that is not given keeps its value.
 
         If the service is not registered now, its next registration uses the new values. Raises `ConnectionLost` if the
         outcome is unknown; later registrations use the new values in any case. Raises `LocalProtocolError` after the

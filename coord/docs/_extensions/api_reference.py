@@ -61,6 +61,7 @@ CREATED_BY_COORD: Final = {
     *("Held", "Item", "Leadership", "Lockable", "LogReader", "Registration", "Replicated"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
     *("JoiningMember", "LeaseInfo", "SnapshotResponse"),  # the constructor of a record is compiled at its first use
+    "ServerStatus",
 }
 """Classes whose constructors are left out, like the constructors of exceptions and enums."""
 
@@ -203,7 +204,7 @@ class Api(SphinxDirective):  # type: ignore[misc]  # mypy does not read Sphinx
         for name in names:
             for defect in defects_of(name):
                 log.warning(defect, location=self.get_location())
-        return self.parse_text_to_nodes("\n\n".join(part for name in names for part in source_for(name)))
+        return list(self.parse_text_to_nodes("\n\n".join(part for name in names for part in source_for(name))))
 
 
 def missing_from(documented: Container[str]) -> list[str]:
