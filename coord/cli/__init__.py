@@ -127,7 +127,10 @@ class LazyGroup(click.Group):
 
     @_exiting_on_interruption()
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Move the `CONNECTION_OPTIONS` that precede the command's name behind that name, and parse the result.
+        return super().parse_args(ctx, self.reordered(ctx, args))
+
+    def reordered(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Return the arguments, with the `CONNECTION_OPTIONS` that precede the command's name moved behind that name.
 
         A command that uses no cluster ignores them, so that an alias such as `coord --profile test` fits all commands.
         """
@@ -145,7 +148,7 @@ class LazyGroup(click.Group):
         if options and names == ["serve"] and not ctx.resilient_parsing:  # an ignored --tls-cert would be dangerous
             ctx.fail(f"{options[0].partition('=')[0]} before `serve` is an option of clients; see `coord serve --help`")
         connects = any("--servers" in parameter.opts for parameter in command.params)
-        return super().parse_args(ctx, [*names, *(options if connects else ()), *args])
+        return [*names, *(options if connects else ()), *args]
 
     @_exiting_on_interruption()
     def invoke(self, ctx: click.Context) -> Any:

@@ -182,7 +182,7 @@ def test_promtool_objects_only_to_the_names_of_zookeeper(seen: Seen) -> None:
 
 @pytest.mark.needs("prometheus")
 def test_promtool_accepts_the_documented_configuration_and_the_dashboard(tmp_path: Path) -> None:
-    (example,) = [example for example in examples_in("coord/MONITORING.md") if example.language == "yaml"]
+    (example,) = [each for each in examples_in("coord/docs/guides/monitoring.md") if each.language == "yaml"]
     rules = [{"record": f"query{number}", "expr": query} for number, query in enumerate(queries_of_dashboard())]
     (tmp_path / "prometheus.yml").write_text(example.text)
     (tmp_path / ALERTS.name).write_text(f"{ALERTS.read_text()}  - {json.dumps({'name': 'panels', 'rules': rules})}\n")

@@ -28,7 +28,7 @@ async def leader(cluster: LocalCluster) -> int:
     return int((await run(cluster, "list", "--json")).document["leader"])
 
 
-@pytest.mark.slow  # `.ci/run` runs the same commands from the README (`tests/docs/test_operations.py`)
+@pytest.mark.slow  # `.ci/run` runs the same commands from the guide (`tests/docs/test_operations.py`)
 async def test_members_are_added_moved_replaced_and_removed(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         fourth = await cluster.add()

@@ -1,4 +1,4 @@
-"""Run the commands of coord/README.md that start, change and replace servers.
+"""Run the commands of the guides that start, change, restore and recover servers.
 
 They run once, because the members would remember the changes of the first run in the second.
 """
@@ -9,43 +9,53 @@ from pathlib import Path
 import pytest
 
 from tests.docs.reader import MARKDOWN, ROOT, Environment, blocks, examples_in, installations, run_script
-from tests.zookeeper_import.writing import OPEN, SnapshotFile, log_file
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(360)]
 
-PAGE = "coord/README.md"
+GUIDES = "coord/docs/guides"
+PAGE = f"{GUIDES}/cluster.md"
 
-# Checks to run after each part. A failed command ends the script.
+FUNCTIONS = """
+has_kept() { until [ "$(coord get /kept --servers 127.0.0.1:$1)" = before ]; do sleep 0.1; done; }
+is_voter() { coord member list --json > list.json; grep -q "\\"$1\\": {[^}]*\\"part\\": \\"voter\\"" list.json; }
+is_gone() { coord member list --json > list.json; ! grep -q "\\"$1\\": {" list.json; }
+has_two_followers() { until coord status --servers $1 | grep -c follower | grep -qx 2; do sleep 0.1; done; }
+"""
+
+# Each section with shell blocks, in the order of the script, and the commands to run after it. A failed command ends
+# the script.
 CHECKS = {
-    "": """
+    ("cluster", "A cluster for practice"): """
 until coord create /kept 'before' 2>/dev/null; do sleep 0.1; done
 coord create -p /queue/n- --sequence > first
 """,
-    "Grow": """
-coord member list --json | grep -q '"4": {[^}]*"part": "voter"'
-coord get /kept --servers 127.0.0.1:6004 | grep -qx before
+    ("members", "Replace a failed member"): "is_gone 2; has_kept 6004\n",
+    ("members", "Add a member"): "is_voter 5; has_kept 6005\n",
+    ("members", "Remove a member"): "is_gone 5\n",
+    ("members", "Move the leadership"): """
+is_voter 4
+grep -q '"leader": 3' list.json
 """,
-    "Replace": """
-coord member list --json > members
-grep -q '"5": {[^}]*"part": "voter"' members
-if grep -q '"[24]": {' members; then false; fi
-grep -q '"leader": 3' members
-""",
-    "Back up": """
-coord create -p /queue/n- --sequence > second
-until [ "$(coord get /kept --servers 127.0.0.1:6011)" = before ]; do sleep 0.1; done
+    ("backup", "Take a backup"): "coord create -p /queue/n- --sequence > second\n",
+    ("backup", "Check a backup"): "",
+    ("backup", "Restore a single server"): """
+has_kept 6011
 coord create /queue/n- --sequence --servers 127.0.0.1:6011 > third
 [[ $(cat first) < $(cat second) && $(cat second) < $(cat third) ]]
 """,
-    "Prove": """
+    ("backup", "Restore a cluster"): "has_kept 6031; has_two_followers 127.0.0.1:6031\n",
+    ("history", "Store a head and check it later"): """
 coord prove "$(cat next-head)" --zxid "$(coord stat /kept --json | grep -o '"mzxid": [0-9]*' | cut -d' ' -f2)"
 { coord prove "$(cat head)" --servers 127.0.0.1:6011 2>&1 || true; } | grep 'Error: the history up to'
+for server in $(jobs -p); do kill -9 $server; done; wait || true
 """,
-    "Recover": """
-until [ "$(coord get /kept --servers 127.0.0.1:6021)" = before ]; do sleep 0.1; done
-""",
+    ("recovery", "A majority is lost"): "has_kept 6021; has_two_followers 127.0.0.1:6021\n",
 }
-BEFORE = {"Recover": "for server in $(jobs -p); do kill -9 $server; done; wait || true\n"}
+
+
+def commands_of(guide: str, section: str) -> list[str]:
+    """Return the text of each shell block in a section of a guide."""
+    return [text for _, text in blocks(f"{GUIDES}/{guide}.md", section)]
 
 
 @pytest.mark.needs("uv")
@@ -65,33 +75,16 @@ def test_cluster_of_three_machines(install: Callable[[str], Environment], networ
 
 @pytest.mark.needs("uv")
 def test_operations(install: Callable[[str], Environment], network: str, tmp_path: Path) -> None:
-    found = blocks(PAGE, "Operations")
-    assert [title for title, _ in found] == list(CHECKS)
-    assert all(text.count("\n") <= 10 for _, text in found), "ten lines each"
-    script = "".join(f"{BEFORE.get(title, '')}{text}{CHECKS[title]}" for title, text in found)
+    assert all(commands_of(*section) for section in CHECKS)
+    script = FUNCTIONS + "".join("".join(commands_of(*section)) + checks for section, checks in CHECKS.items())
 
-    run_script(script.replace("127.0.0.1", f"{network}.1"), install(installations(PAGE)[0]), tmp_path)
-
-
-@pytest.mark.needs("uv")
-def test_import_from_zookeeper(install: Callable[[str], Environment], network: str, tmp_path: Path) -> None:
-    ((_, command),) = blocks(PAGE, "Moving from ZooKeeper")
-    snapshot = SnapshotFile(acls={1: OPEN}).znode("/", acl=1).znode("/kept", b"before", acl=1)
-    data = tmp_path / "zookeeper" / "version-2"
-    data.mkdir(parents=True)
-    (data / "snapshot.0").write_bytes(snapshot.finished())
-    (data / "log.1").write_bytes(log_file())
-    serve = f"coord serve --data coord --client {network}.1:2181 &\n"
-    check = f"""until [ "$(coord get /kept --servers {network}.1:2181)" = before ]; do sleep 0.1; done"""
-
-    run_script(command.replace("/var/lib/", "") + serve + check, install(installations(PAGE)[0]), tmp_path)
+    run_script(script.replace("127.0.0.1", f"{network}.1"), install(installations(PAGE)[0]), tmp_path, 300)
 
 
 def test_no_other_shell_block_is_left_out() -> None:
     """Commands with `uv run` are for developers: the tiers of tests, and what takes minutes."""
-    sections = ("A cluster of three", "Operations", "Moving from ZooKeeper")
-    tested = {text for section in sections for _, text in blocks(PAGE, section)}
-    tested |= {example.text for example in examples_in("coord/PRODUCTION.md")}  # see `test_production.py`
+    tested = {text for section in (("cluster", "A cluster of three"), *CHECKS) for text in commands_of(*section)}
+    tested |= {example.text for example in examples_in(f"{GUIDES}/production.md")}  # see `test_production.py`
     for name in ("security", "tls", "sasl"):  # see `test_security.py`
         tested |= {example.text for example in examples_in(f"coord/docs/guides/{name}.md")}
     for name in ("from-zookeeper", "zookeeper-settings", "deployment"):  # see `test_migration.py`, `test_deployment.py`

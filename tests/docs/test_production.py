@@ -1,4 +1,4 @@
-"""Run the shell blocks of coord/PRODUCTION.md as they stand, while a client writes and holds a lock."""
+"""Run the shell blocks of the production guide as they stand, while a client writes and holds a lock."""
 
 import os
 import shutil
@@ -12,7 +12,7 @@ from tests.docs.conftest import uv
 from tests.docs.reader import ROOT, blocks, examples_in, run_script
 from tests.packaging.processes import new_network
 
-PAGE = "coord/PRODUCTION.md"
+PAGE = "coord/docs/guides/production.md"
 TEST_TIMEOUT = 400  # seconds for the whole script
 NEXT_RELEASE = f"{__version__}.post1"
 
@@ -30,7 +30,8 @@ fails() { ! "$@"; }
 # Commands to run after each section. A failed command ends the script.
 CHECKS = {
     "Install": "export no_proxy='*'\n",
-    "Certificates and password": "",
+    "Create certificates and a password": "",
+    "Configure the members": "",
     "Start": """
 for n in 1 2 3; do grep 'linked to member .* under TLS' member$n.log; done
 fails coord ls / --servers $net.1 --timeout 1
@@ -73,7 +74,7 @@ grep 'BAD *member 2 .*Connection refused' findings
 coord status
 coord member list | grep 'no link to member 2'
 """,
-    "Replace it": """
+    "Replace the member": """
 prometheus_shows 'sum(coord_ready) == 3 and count(coord_info{member="4"}) and max(synced_followers) == 2'
 prometheus_shows 'absent(ALERTS{alertname=~"CoordDown|CoordMemberSilent"})'
 stop 1; writes_go_on  # the quorum needs the new member

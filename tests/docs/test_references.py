@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 import pytest
 
-from coord.cli import main
+from coord.cli import LazyGroup, main
 from coord.cli.common.parameters import TakesNegativeValue
 from tests.docs.reader import BLOCK, MARKDOWN, ROOT
 
@@ -37,6 +37,8 @@ def commands(text: str) -> Iterator[list[str]]:
 def parse(command: click.Command, arguments: list[str]) -> None:
     """Parse a command line without its values. Raises `UsageError` if a subcommand or an option does not exist."""
     context = click.Context(command)
+    if isinstance(command, LazyGroup):
+        arguments = command.reordered(context, arguments)
     if isinstance(command, TakesNegativeValue):
         arguments = command.reordered(arguments)
     _, rest, _ = command.make_parser(context).parse_args(arguments)
@@ -71,7 +73,18 @@ def test_commands_exist(page: Path) -> None:
         parse(main, arguments)
 
 
-@pytest.mark.parametrize("command", ["coord srve", "coord member ad 4", "coord serve --data db4 --clinet HOST:PORT"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "coord srve",
+        "coord member ad 4",
+        "coord serve --data db4 --clinet HOST:PORT",
+        "coord --profil test status",
+        "coord --profile test staus",
+        "coord --profile test member list --jsn",
+        "coord --profile test serve",
+    ],
+)
 def test_unknown_command_is_found(command: str) -> None:
     (arguments,) = commands(f"```sh\n{command} &\n```")
     with pytest.raises(click.UsageError):

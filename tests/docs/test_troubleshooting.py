@@ -22,6 +22,13 @@ def test_each_alert_links_to_the_section_that_names_it() -> None:
         assert f"`{name}`" in sections[link[1]], name
 
 
+def test_list_of_symptoms_links_to_each_section() -> None:
+    introduction = PAGE.partition("\n## ")[0]
+    headings = "\n".join(re.findall(r"^### .*", PAGE, re.MULTILINE))
+
+    assert set(re.findall(r"\]\(#(.*?)\)", introduction)) == anchors(headings)
+
+
 def test_each_quoted_message_is_in_the_code() -> None:
     quotes = re.findall(r"^> (.*)", PAGE, re.MULTILINE)
     sources = [file.read_text() for folder in ("coord", "client") for file in (ROOT / folder).rglob("*.py")]

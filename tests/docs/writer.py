@@ -1,4 +1,4 @@
-"""A client of the cluster in coord/PRODUCTION.md. It prints the name of each znode whose creation was acknowledged."""
+"""A client of the cluster in the production guide. It prints the name of each znode whose creation is acknowledged."""
 
 import itertools
 import ssl

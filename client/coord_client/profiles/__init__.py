@@ -4,5 +4,5 @@
     file       reads `~/.config/coord.toml`
     values     parses the text of each option
 
-coord/CLI.md describes the variables, the file and the rules for users.
+coord/docs/guides/command-line.md describes the variables, the file and the rules for users.
 """
