@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.admin.metrics import exposition
+from coord.admin.metrics import METRICS, exposition
 from coord.local.ports import LOOPBACK, free_ports
 from coord.raft.types import MemberId
 from coord.server.configuration.settings import Settings
@@ -169,6 +169,13 @@ def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
     exported = {name.partition("{")[0] for name in samples(seen.healthy + with_reader_and_tls())}
 
     assert used - exported == {"up"}  # from Prometheus itself
+
+
+def test_each_defined_metric_is_exported(seen: Seen) -> None:
+    """The reference lists the definitions. These servers have no chain subtree."""
+    exported = set(re.findall(r"^# TYPE (\w+)", seen.healthy + with_reader_and_tls(), re.MULTILINE))
+
+    assert METRICS.keys() - exported <= {"coord_chain_serving", "coord_chain_dirty_updates"}
 
 
 @pytest.mark.needs("prometheus")

@@ -10,9 +10,10 @@ import pytest
 from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
-from coord.cli.servers.serve import FLAGS, warn_of_readable_secrets
+from coord.cli.servers.serve import warn_of_readable_secrets
 from coord.local.ports import free_ports
 from coord.server.configuration.environment import VARIABLES
+from coord.server.configuration.keys import FORMS, KEYS
 from coord.server.configuration.loading import load_settings
 from coord.tree.acl import digest_of
 from tests.cli.commands import TEST_TIMEOUT, until
@@ -32,7 +33,7 @@ FILES_WITH_SECRETS = {
 def test_no_secret_is_a_flag() -> None:
     """A new setting with such a name must be listed above."""
     suspects = {key for key in VARIABLES.values() if re.search("secret|digest|password|key|user|token", key)}
-    forms = dict(usage.partition(" ")[::2] for usage in FLAGS)
+    forms = {key.name: FORMS[key.type] for key in KEYS.values() if key.flag}
 
     assert suspects == SECRETS | FILES_WITH_SECRETS | {"sasl_superusers"}
     assert not SECRETS & forms.keys()

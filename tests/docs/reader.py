@@ -17,6 +17,7 @@ CLIENT_GUIDE = "coord/docs/guides/connecting.md"
 TESTING_GUIDE = "coord/docs/guides/testing.md"
 MARKDOWN = [*ROOT.glob("*.md"), *ROOT.glob("[!.]*/**/*.md")]
 BLOCK = re.compile(r"^(?P<indent> *)```(?P<language>\w+)\n(?P<text>.*?)^(?P=indent)```$", re.MULTILINE | re.DOTALL)
+GENERATED = re.compile(r"<!-- generated: (?P<name>[\w ]+) -->.*?<!-- end -->", re.DOTALL)
 PROGRAM = re.compile(r"^ {4}(?:from|import) .*\n(?: {4}.*\n|\n)*", re.MULTILINE)
 
 Environment = dict[str, str]

@@ -4,31 +4,20 @@ The names and types follow from `Settings`, so a new setting needs no code here.
 """
 
 import logging
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import fields, is_dataclass
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from coord.server.configuration.durations import parse_duration
+from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import EXPECTED_VALUES, parse_members
-from coord.server.configuration.settings import ConfigError, Seconds, Settings
+from coord.server.configuration.settings import ConfigError, Seconds
 
 log = logging.getLogger("coord.server")
 
 SWITCHES: Final = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
 SIMILAR: Final = 0.9  # difflib's similarity above which a name counts as misspelled: about one letter in ten differs
 
-
-def _types(table: Any, prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """Yield the dotted key and the type of each setting in a table and its subtables."""
-    for field in fields(table):
-        if is_dataclass(field.type):
-            yield from _types(field.type, f"{field.name}.")
-        else:
-            yield prefix + field.name, field.type
-
-
-_TYPES: Final = dict(_types(Settings))
-VARIABLES: Final = {"COORD_" + key.upper().replace(".", "_"): key for key in _TYPES}
+VARIABLES: Final = {key.variable: key.name for key in KEYS.values()}
 """Dotted key of the setting for each variable."""
 
 
@@ -38,7 +27,7 @@ def parse_setting(key: str, text: str) -> Any:
     >>> parse_setting("tls.required", "True"), parse_setting("four_letter_words", "stat, mntr")
     (True, ['stat', 'mntr'])
     """
-    kind = _TYPES[key]
+    kind = KEYS[key].type
     if key in ("members", "member_clients"):
         return parse_members(text, key)
     if kind == Sequence[str]:

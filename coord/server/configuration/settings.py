@@ -1,10 +1,13 @@
-"""Types of the settings. `coord.server.configuration.loading` reads them from a file and flags."""
+"""The settings, with their types, defaults and meanings.
+
+`coord.server.configuration.loading` reads them from a file and flags.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 from coord.admin.four_letter_words import DEFAULT_WORDS, WORDS
 from coord.config import (
@@ -52,220 +55,324 @@ class ConfigError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
+class Meaning:
+    """The description of a setting, from which `coord serve --help` and the reference are generated."""
+
+    summary: str
+    """Help text of the flag, and first paragraph in the reference."""
+
+    details: str
+    """Further rules, which only the reference shows."""
+
+    default: str
+    """The default in words, where the default value alone would mislead; otherwise ""."""
+
+    is_secret: bool
+    """Whether the value is a secret. A secret has no flag, because other users can read the command line."""
+
+
+def setting(value: Any, summary: str, details: str = "", *, default: str = "", is_secret: bool = False) -> Any:
+    """Return a field with the default `value`, and with a `Meaning` that has the other arguments."""
+    metadata = {Meaning: Meaning(summary, details, default, is_secret)}
+    if isinstance(value, dict):
+        return field(default_factory=value.copy, metadata=metadata)
+    return field(default=value, repr=not is_secret, metadata=metadata)
+
+
+@dataclass(frozen=True, slots=True)
 class TimingSettings:
-    """Durations in seconds."""
+    """Timeouts and intervals of elections, sessions and background work."""
 
-    heartbeat: Seconds = 0.05
-    """Interval between the leader's heartbeats."""
-
-    election: Seconds = 0.5
-    """Election timeout. A new leader is elected when the leader is silent for one to two times this long, or at once
-    when the link to the leader breaks."""
-
-    lease_reads: bool = False
-    """Whether the leader answers linearizable reads (sync) without a round trip to a quorum.
-
-    Members then promise to elect no other leader for `election` seconds after each heartbeat. So a failed leader is not
-    replaced before that time has passed, and a clock that violates `max_clock_drift` may cause a stale read.
-
-    The setting is read only at the start. To turn it off, stop the member for longer than `election`."""
-
-    max_clock_drift: float = 0.1
-    """Maximum relative difference between the speeds of any two members' clocks. `lease_reads` relies on it."""
-
-    tick: Seconds = 0.1
-    """Interval at which keep-alives are collected into one log entry."""
-
-    min_session: Seconds = 2.0
-    max_session: Seconds = 60.0
-    """Range of the session timeouts that clients may negotiate."""
-
-    member_change_timeout: Seconds = 60.0
-    """Seconds without progress after which the leader gives up adding a new member."""
-
-    prune: Seconds = 10.0
-    """Interval at which empty containers and znodes with an expired TTL are deleted."""
+    heartbeat: Seconds = setting(0.05, "Seconds between heartbeats of the leader.")
+    election: Seconds = setting(
+        0.5,
+        "Seconds without a heartbeat before an election.",
+        "An election starts when the leader is silent for one to two times this long, or at once when the link to the "
+        "leader breaks. The value must be at least four times `timing.heartbeat`.",
+    )
+    lease_reads: bool = setting(
+        False,
+        "Serve linearizable reads from a leader lease, which relies on clocks, without a round trip.",
+        "Members then promise to elect no other leader for `timing.election` seconds after each heartbeat. So a "
+        "failed leader is not replaced before that time has passed, and a clock that violates "
+        "`timing.max_clock_drift` may cause a stale read. To turn the setting off, stop the member for longer than "
+        "`timing.election`.",
+    )
+    max_clock_drift: float = setting(
+        0.1,
+        "Maximum relative difference between the speeds of two members' clocks.",
+        "`timing.lease_reads` relies on this bound. The value is at least 0 and less than 1; 0.1 means 10 %.",
+    )
+    tick: Seconds = setting(0.1, "Seconds for which keep-alives are collected before they are logged together.")
+    min_session: Seconds = setting(
+        2.0, "Shortest session timeout, in seconds.", "A client that asks for a shorter timeout gets this one."
+    )
+    max_session: Seconds = setting(
+        60.0, "Longest session timeout, in seconds.", "A client that asks for a longer timeout gets this one."
+    )
+    member_change_timeout: Seconds = setting(
+        60.0, "Seconds without progress after which the leader gives up adding a member."
+    )
+    prune: Seconds = setting(
+        10.0, "Seconds between checks that delete empty containers and znodes with an expired TTL."
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The table [limits]: what clients may use of a server."""
+    """Limits for the memory and the connections that clients may use. Each value must be above 0."""
 
-    max_frame_bytes: int = MAX_FRAME_BYTES
-    """Size limit for a request; ZooKeeper's jute.maxbuffer."""
-
-    max_connections: int = 10_000
-    max_connections_per_address: int = 5_000
-    """Limit for the connections from one IP address, so that one program cannot use all connections."""
-
-    max_output_bytes: int = 8 * 1024 * 1024
-    """Unread output above which a client is disconnected, not counting the answer that is being sent. A client with
-    unread output is not served further requests, so in practice this setting limits watch events."""
-
-    max_waiting_bytes: int = MAX_WAITING_BYTES
-    """Limit for the requests of all clients that wait for earlier requests or are incomplete. Above the limit, the
-    clients with the most waiting bytes are disconnected."""
-
-    max_watch_bytes: int = MAX_WATCH_BYTES
-    """Memory limit for the watches of all clients. Above it, a client that has used its small reserve gets an error for
-    each further watch."""
-
-    watch_history_bytes: int = WATCH_HISTORY_BYTES
-    """Memory limit for the latest changes of znodes, in each process of the server. A watch can resume from a zxid as
-    long as the changes after that zxid are kept."""
-
-    max_state_bytes: int = MAX_STATE_BYTES
-    """Memory limit for all znodes and plain leases. Above it, writes that add memory are refused. The leader's value
-    applies to all members."""
-
-    max_total_output_bytes: int = 64 * 1024 * 1024
-    """Limit for the unread output of all clients. Above it, clients that do not read are disconnected
-    (`coord.server.network.unread`)."""
+    max_frame_bytes: int = setting(
+        MAX_FRAME_BYTES, "Maximum size of a request in bytes.", "ZooKeeper calls this setting `jute.maxbuffer`."
+    )
+    max_connections: int = setting(10_000, "Maximum number of client connections.")
+    max_connections_per_address: int = setting(
+        5_000,
+        "Maximum number of client connections from one IP address.",
+        "The limit keeps one program from using all connections.",
+    )
+    max_output_bytes: int = setting(
+        8 * 1024 * 1024,
+        "Maximum size in bytes of the replies that one client has not read.",
+        "Above the limit, the client is disconnected. The reply that is being sent does not count. The server serves "
+        "no further requests of a client with unread output, so in practice this setting limits watch events.",
+    )
+    max_waiting_bytes: int = setting(
+        MAX_WAITING_BYTES,
+        "Maximum size in bytes of the requests that wait to be served.",
+        "The limit counts the requests of all clients that are incomplete or wait for earlier requests. Above the "
+        "limit, the clients with the most waiting bytes are disconnected.",
+    )
+    max_watch_bytes: int = setting(
+        MAX_WATCH_BYTES,
+        "Maximum memory in bytes for the watches of all clients.",
+        "Above the limit, a client that has used its small reserve gets an error for each further watch.",
+    )
+    watch_history_bytes: int = setting(
+        WATCH_HISTORY_BYTES,
+        "Maximum memory in bytes for the changes from which watches resume.",
+        "Each process of the server keeps the latest changes of znodes. A watch can resume from a zxid as long as the "
+        "changes after that zxid are kept.",
+    )
+    max_state_bytes: int = setting(
+        MAX_STATE_BYTES,
+        "Maximum memory in bytes for all znodes and leases.",
+        "Above the limit, writes that add memory are refused. The leader's value applies to all members.",
+    )
+    max_total_output_bytes: int = setting(
+        64 * 1024 * 1024,
+        "Maximum size in bytes of the replies that all clients together have not read.",
+        "Above the limit, clients that do not read are disconnected.",
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotSettings:
-    """The table [snapshots]."""
+    """A snapshot is a copy of the whole state on disk. It allows the server to delete old parts of its log."""
 
-    log_bytes: int = SNAPSHOT_LOG_BYTES
-    """Bytes of new log entries after which a snapshot is written. If the last snapshot is larger, its size applies
-    instead. The log before the last two snapshots is then deleted."""
+    log_bytes: int = setting(
+        SNAPSHOT_LOG_BYTES,
+        "Bytes that are added to the log between snapshots.",
+        "If the last snapshot is larger than this value, the snapshot's size applies instead. After a snapshot, the "
+        "log before the last two snapshots is deleted.",
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
-    """TLS for clients. With a certificate, the `client` port accepts TLS as well as plain text. All files are in PEM
-    format."""
+    """TLS between clients and the server. All files are in PEM format."""
 
-    client: Address | None = None
-    """An additional port that accepts only TLS."""
-
-    ca: Path | None = None
-    """CA certificates. Clients must present a certificate signed by one of these CAs. The certificate's subject is the
-    client's identity in the ACL scheme `x509`."""
-
-    cert: Path | None = None
-    """The server's certificate, followed by the intermediate certificates up to one that clients trust."""
-
-    key: Path | None = None
-    """Private key of `cert`, without a password."""
-
-    required: bool = False
-    """Whether clients that use plain text are disconnected, also at the `client` port and for all requests."""
+    client: Address | None = setting(None, "Additional client address that accepts only TLS.")
+    ca: Path | None = setting(
+        None,
+        "Accept TLS only from clients with a certificate of a CA in this file.",
+        "The subject of the client's certificate is the client's identity in the ACL scheme `x509`.",
+    )
+    cert: Path | None = setting(
+        None,
+        "The server's certificate. The address `client` then accepts TLS as well as plain text.",
+        "The file also has the intermediate certificates, up to one that clients trust. All other TLS settings need "
+        "this setting.",
+    )
+    key: Path | None = setting(None, "Private key of the server's certificate, without a password.")
+    required: bool = setting(
+        False, "Refuse clients that use plain text.", "The rule holds for all requests, also at the address `client`."
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class PeerTls:
-    """TLS for links between members, used if both members have these files. All files are in PEM format, and read again
-    when they change."""
+    """TLS between members, which a link uses if both of its members have these three files. The files are in PEM
+    format, and are read again when they change."""
 
-    ca: Path | None = None
-    """CA certificates. Any certificate that one of these CAs has signed proves membership, so use a CA that signs only
-    members' certificates."""
-
-    cert: Path | None = None
-    """This member's certificate, used for incoming and outgoing links."""
-
-    key: Path | None = None
-    """Private key of `cert`, without a password."""
+    ca: Path | None = setting(
+        None,
+        "TLS between members: CA of their certificates.",
+        "Any certificate that a CA in this file has signed proves membership. So use a CA that signs only the "
+        "certificates of members.",
+    )
+    cert: Path | None = setting(None, "This member's certificate, for incoming and outgoing links to other members.")
+    key: Path | None = setting(None, "Private key of this member's certificate, without a password.")
 
 
 @dataclass(frozen=True, slots=True)
 class KerberosSettings:
-    """The table [kerberos]: SASL logins with Kerberos tickets, which need the extra `kerberos`."""
+    """SASL logins with Kerberos tickets. They need coord's extra `kerberos`."""
 
-    keytab: Path | None = None
-    """File with the server's keys; `keyTab` in ZooKeeper's JAAS file. It is read again for each login. None turns
-    Kerberos off."""
-
-    principal: str = ""
-    """The server's principal, such as `zookeeper/HOST@REALM`. If it is empty, a ticket for any principal in the keytab
-    is accepted, as with `principal="*"` in a JAAS file."""
-
-    remove_host: bool = False
-    """Whether user names omit the host of the principal; ZooKeeper's kerberos.removeHostFromPrincipal."""
-
-    remove_realm: bool = False
-    """Whether user names omit the realm of the principal; ZooKeeper's kerberos.removeRealmFromPrincipal."""
-
-    auth_to_local: str = "DEFAULT"
-    """Rules for the short name of a principal (`coord.server.security.principals`); ZooKeeper's
-    security.auth_to_local."""
+    keytab: Path | None = setting(
+        None,
+        "The server's Kerberos keys. Clients can then log in with SASL GSSAPI.",
+        "The file is read again for each login. ZooKeeper's JAAS file calls this setting `keyTab`.",
+    )
+    principal: str = setting(
+        "", "The server's principal, such as zookeeper/HOST@REALM.", default="any principal in the keytab"
+    )
+    remove_host: bool = setting(
+        False,
+        "Remove the host from the principals of clients.",
+        "ZooKeeper calls this setting `kerberos.removeHostFromPrincipal`.",
+    )
+    remove_realm: bool = setting(
+        False,
+        "Remove the realm from the principals of clients.",
+        "ZooKeeper calls this setting `kerberos.removeRealmFromPrincipal`.",
+    )
+    auth_to_local: str = setting(
+        "DEFAULT",
+        "Rules for the short names of principals.",
+        "A rule looks like `RULE:[1:$1@$0](.*@REALM)s/@.*//`. ZooKeeper calls this setting `security.auth_to_local`.",
+    )
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
     """All settings of a server. Each field is a key or a table of the configuration file."""
 
-    id: int = 1
-    """Member id of this server."""
-    data: Path = Path("coord-data")
-    """The data directory."""
-    client: Address = DEFAULT_CLIENT_ADDRESS
-    """Address at which the server listens for clients."""
-    peer: Address | None = None
-    """Address at which the server listens for other members; by default its own address in `members`."""
-    members: Mapping[int, Address] = field(default_factory=dict)
-    """Initial members of a new cluster. An existing cluster uses its own configuration."""
-    join: Address | None = None
-    """Peer address of any member of a cluster to join."""
-    peer_secret_file: Path | None = None
-    """File with secrets, one per line, with which members authenticate each other. This member uses the first secret,
-    and accepts all of them."""
-    peer_secret: str = field(default="", repr=False)
-    """Secrets in the format of `peer_secret_file`, from the environment variable COORD_PEER_SECRET. The file takes
-    precedence."""
-    peer_auth_required: bool = True
-    """Whether a member with a secret or certificates refuses links to members that have neither. Set it to False only
-    while credentials are introduced, one member at a time."""
-    advertise_client: Address | None = None
-    """Address that this member publishes in /zookeeper/config, which Curator then uses instead of its connection
-    string. A wildcard stands for the host of the member's peer address. By default the member's own address in
-    `member_clients`; without either, the member publishes no address."""
-    member_clients: Mapping[int, Address] = field(default_factory=dict)
-    """Addresses to publish for all `members`, like the `;` part of ZooKeeper's server lines. With this table, the
-    znode of a new cluster is complete although some members have not started yet."""
-    super_digest: str = ""
-    """`NAME:BASE64`, the digest of `NAME:PASSWORD`: clients with that password pass every ACL and are operators."""
-    super_digest_file: Path | None = None
-    """File that contains the super digest, instead of `super_digest`."""
-    closed_root: bool = False
-    """Whether a new cluster begins with ACLs that leave the root and the system znodes to the operators. All its
-    initial members need the setting. It has no effect on an existing cluster."""
-    sasl_users: Path | None = None
-    """File with the users that may authenticate with SASL: see `coord.server.security.users`."""
-    sasl_passwords: str = field(default="", repr=False)
-    """Users in the format of `sasl_users`, from the environment variable COORD_SASL_PASSWORDS. The file takes
-    precedence."""
-    sasl_superusers: Sequence[str] = ()
-    """SASL users that pass every ACL and are operators; ZooKeeper's superUser and superUser.SUFFIX."""
-    sasl_allow_failed: bool = False
-    """Whether a client stays connected, without a SASL identity, after a failed SASL login; ZooKeeper's
-    allowSaslFailedClients. It has no effect if `required_auth` contains `sasl`."""
-    required_auth: Sequence[str] = ()
-    """Schemes of which a client must have one identity before its first request; ZooKeeper's enforce.auth.schemes.
-    ZooKeeper's sessionRequireClientSASLAuth is `["sasl"]`. Empty: no identity is required."""
-    ensemble_names: Sequence[str] = ()
-    """Names of this cluster in the scheme `ensemble`; ZooKeeper's ensembleAuthName. A client that names another
-    cluster is disconnected. Empty: every name is accepted."""
-    reconfig: bool = False
-    """Whether operators may also change members with ZooKeeper's `reconfig`."""
-    read_only_mode: bool = False
-    """Whether this server serves reads while there is no leader, to clients that accept read-only mode."""
-    four_letter_words: Sequence[str] = DEFAULT_WORDS
-    """Four-letter words that are answered (`coord.admin.four_letter_words`); `*` means all."""
-    admin: Address | None = None
-    """Address for metrics, health probes and the commands of ZooKeeper's AdminServer (`coord.admin.http`), or None."""
-    admin_required: bool = True
-    """Whether the server refuses to start if it cannot listen at `admin`. Otherwise it logs a warning."""
-    metrics: Address | None = None
-    """Second address that answers like `admin`, because ZooKeeper's Prometheus exporter has a port of its own."""
-    readers: int = 0
-    """Number of reader processes (`coord.readers`)."""
-    log_level: str = "info"
-    log_format: str = "text"
-    audit_log: Path | None = None
-    """File that records which client changed what (`coord.server.logs.audit_log`), or None."""
+    id: int = setting(
+        1, "Id of this member.", "The id is a number from 1 to 4294967295.", default="as in the data directory, or 1"
+    )
+    data: Path = setting(
+        Path("coord-data"),
+        "Data directory of this member.",
+        "The server locks the directory, so only one process at a time can use it.",
+    )
+    client: Address = setting(
+        DEFAULT_CLIENT_ADDRESS,
+        "Address to listen on for clients.",
+        "As in ZooKeeper, a server that listens on `0.0.0.0` or `[::]` is reachable by IPv4 and by IPv6, so a "
+        "firewall needs rules for both.",
+    )
+    peer: Address | None = setting(
+        None, "Address to listen on for other members.", default="as in `members`, or in the data directory"
+    )
+    members: Mapping[int, Address] = setting(
+        {},
+        "Ids and peer addresses of the initial members of a new cluster.",
+        "Give the same value to each of these members. An existing cluster uses its own list of members instead.",
+    )
+    join: Address | None = setting(
+        None,
+        "Join a running cluster; the peer address of any of its members.",
+        "A server that joins needs `peer`, and must not have `members`.",
+    )
+    peer_secret_file: Path | None = setting(
+        None,
+        "File with secrets, one per line, with which members authenticate each other.",
+        "This member uses the first secret, and accepts all of them.",
+    )
+    peer_secret: str = setting(
+        "",
+        "Secrets in the format of `peer_secret_file`.",
+        "If both settings are given, the file takes precedence.",
+        is_secret=True,
+    )
+    peer_auth_required: bool = setting(
+        True,
+        "Refuse members that lack the configured secret or certificate.",
+        "Turn the setting off only while you introduce credentials, one member at a time.",
+    )
+    advertise_client: Address | None = setting(
+        None,
+        "Publish this client address in /zookeeper/config.",
+        "Curator then uses the published address instead of its connection string. A wildcard stands for the host of "
+        "the member's peer address.",
+        default="as in `member_clients`, or none",
+    )
+    member_clients: Mapping[int, Address] = setting(
+        {},
+        "Client addresses to publish in /zookeeper/config for all initial members.",
+        "With this setting, the znode of a new cluster is complete although some members have not started yet. It "
+        "corresponds to the part after `;` in ZooKeeper's server lines.",
+    )
+    super_digest: str = setting(
+        "",
+        "NAME:BASE64, the digest of the superuser's NAME:PASSWORD.",
+        "Clients with that password bypass all ACLs and are operators. `coord digest NAME` prints the digest.",
+        is_secret=True,
+    )
+    super_digest_file: Path | None = setting(
+        None,
+        "File with the digest of the superuser's password, which bypasses all ACLs.",
+        "Use this setting instead of `super_digest`.",
+    )
+    closed_root: bool = setting(
+        False,
+        "In a new cluster, only operators may change the root and the system znodes.",
+        "All initial members need the setting. It has no effect on an existing cluster.",
+    )
+    sasl_users: Path | None = setting(None, "JSON file with the passwords of SASL users by name.")
+    sasl_passwords: str = setting(
+        "",
+        "SASL users in the format of `sasl_users`.",
+        "If both settings are given, the file takes precedence.",
+        is_secret=True,
+    )
+    sasl_superusers: Sequence[str] = setting(
+        (), "SASL users that bypass all ACLs and are operators.", "ZooKeeper calls this setting `superUser`."
+    )
+    sasl_allow_failed: bool = setting(
+        False,
+        "Keep a client connected, without an identity, after its SASL login failed.",
+        "The setting has no effect if `required_auth` contains `sasl`. ZooKeeper calls it `allowSaslFailedClients`.",
+    )
+    required_auth: Sequence[str] = setting(
+        (),
+        "Serve only clients with an identity in one of these schemes: sasl, x509, digest, ip.",
+        "A client needs the identity before its first request. ZooKeeper calls this setting `enforce.auth.schemes`, "
+        "and its `sessionRequireClientSASLAuth` corresponds to the value `sasl`.",
+    )
+    ensemble_names: Sequence[str] = setting(
+        (),
+        "Names of this cluster. Clients that name another cluster in the scheme `ensemble` are disconnected.",
+        "Without this setting, every name is accepted. ZooKeeper calls it `ensembleAuthName`.",
+    )
+    reconfig: bool = setting(
+        False,
+        "Allow operators to change members with ZooKeeper's request reconfig.",
+        "`coord member` does not need this setting.",
+    )
+    read_only_mode: bool = setting(False, "Without a leader, serve possibly stale data to clients that accept it.")
+    four_letter_words: Sequence[str] = setting(
+        DEFAULT_WORDS,
+        "Enabled four-letter words, as in ZooKeeper's whitelist; * for all.",
+        "Four-letter words are ZooKeeper's text commands for monitoring. `srvr` is always enabled, and with "
+        "`read_only_mode` also `isro`.",
+    )
+    admin: Address | None = setting(None, "Address for HTTP: /metrics, health probes, and ZooKeeper's /commands.")
+    admin_required: bool = setting(
+        True,
+        "Refuse to start if the address `admin` cannot be used.",
+        "If the setting is off, the server logs a warning instead.",
+    )
+    metrics: Address | None = setting(
+        None,
+        "Second address that answers like `admin`.",
+        "Use it for scrapers that expect the separate port of ZooKeeper's Prometheus exporter.",
+    )
+    readers: int = setting(0, "Additional processes that serve clients, each with a copy of the tree: 0 to 32.")
+    log_level: str = setting("info", "Log level: debug, info, warning or error.")
+    log_format: str = setting("text", "Format of the log on stderr: text or json.")
+    audit_log: Path | None = setting(None, "File that records which client changed what, as lines of JSON.")
     timing: TimingSettings = TimingSettings()
     limits: Limits = Limits()
     snapshots: SnapshotSettings = SnapshotSettings()

@@ -1,0 +1,42 @@
+"""Generate the lists in coord/docs/reference from the code: `uv run --group ci python -m tests.docs.reference`.
+
+The result is committed, so that the pages are also complete in the repository. A page marks each generated part with
+`<!-- generated: NAME -->` and `<!-- end -->`; the other text is written by hand. `test_generated.py` fails if a part is
+out of date.
+"""
+
+import re
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Final
+
+from tests.docs.reader import GENERATED, SITE
+from tests.docs.reference import commands, monitoring, protocol, settings
+
+PAGES: Final = [SITE / "reference" / f"{name}.md" for name in ("commands", "settings", "metrics", "protocol")]
+
+PARTS: Final[dict[str, Callable[[], Iterable[str]]]] = {
+    "overview": commands.overview,
+    "connection options": commands.connection_options,
+    "exit codes": commands.exit_codes,
+    "commands": commands.commands,
+    "settings": settings.settings,
+    "metrics": monitoring.metrics,
+    "alerts": monitoring.alerts,
+    "opcodes": protocol.opcodes,
+    "error codes": protocol.error_codes,
+    "constants": protocol.constants,
+    "records": protocol.records,
+    "status": protocol.status,
+}
+"""The function that yields the paragraphs of each part."""
+
+
+def regenerated(page: Path) -> str:
+    """Return the text of a page with all its generated parts up to date."""
+
+    def part(found: re.Match[str]) -> str:
+        paragraphs = filter(None, PARTS[found["name"]]())
+        return "\n\n".join([f"<!-- generated: {found['name']} -->", *paragraphs, "<!-- end -->"])
+
+    return GENERATED.sub(part, page.read_text())

@@ -1,0 +1,36 @@
+"""The reference of the metrics and the alerts, from their definitions."""
+
+import os
+import re
+from collections.abc import Iterator
+
+from coord.admin.metrics import TOPICS
+from tests.docs.reader import ROOT, SITE
+from tests.docs.reference.markdown import listing, prose, table
+
+
+def metrics() -> Iterator[str]:
+    for topic, definitions in TOPICS.items():
+        yield f"## {topic}"
+        rows = [
+            (f"`{name}`", prose(metric.text), metric.kind, ", ".join(f"`{label}`" for label in metric.labels))
+            for name, metric in definitions.items()
+        ]
+        yield table(("Metric", "Meaning", "Type", "Labels"), rows)
+
+
+def alerts() -> Iterator[str]:
+    import yaml  # only the group `ci` has it
+
+    (group,) = yaml.safe_load((ROOT / "coord/packaging/monitoring/alerts.yml").read_text())["groups"]
+    for rule in group["rules"]:
+        notes = rule["annotations"]
+        summary = re.sub(r"\{\{ \$labels\.(\w+) \}\}", lambda label: f"`{label[1].upper()}`", notes["summary"])
+        runbook = os.path.relpath(ROOT / notes["runbook_url"], SITE / "reference")
+        delay = (
+            f"when this condition has held for {rule['for']}" if "for" in rule else "as soon as this condition holds"
+        )
+        yield f"### {rule['alert']}"
+        yield f"{prose(summary)}. {prose(notes['description'])} See the [steps to take]({runbook})."
+        yield f"The alert has the severity `{rule['labels']['severity']}`, and fires {delay}:"
+        yield listing(rule["expr"])

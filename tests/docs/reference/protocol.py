@@ -1,0 +1,150 @@
+"""The reference of the wire protocol, from the declarations of opcodes, error codes and records."""
+
+import re
+from collections.abc import Iterator
+from dataclasses import fields, is_dataclass
+from enum import Enum
+from types import ModuleType, NoneType, UnionType
+from typing import Any, Final, get_args, get_origin
+
+from coord.frontend.operations import OPERATIONS, Kind
+from coord_protocol import extensions, jute, requests
+from coord_protocol import records as values
+from coord_protocol import status as statuses
+from coord_protocol.errors import Code, error_for
+from coord_protocol.requests import OpCode
+from tests.docs.reference.markdown import docstrings, link, paragraphs, prose, table
+
+MODULES: Final = (requests, values, extensions)
+
+REPLIES: Final = {
+    OpCode.CREATE2: requests.Create2Response,
+    OpCode.CREATE_CONTAINER: requests.Create2Response,
+    OpCode.CREATE_TTL: requests.Create2Response,
+    OpCode.CREATE_WITH_LEASE: requests.Create2Response,
+    OpCode.GET_CHILDREN2: requests.GetChildren2Response,
+    OpCode.RECONFIG: requests.GetDataResponse,
+    OpCode.SASL: requests.SetSASLResponse,
+    OpCode.ADD_WATCH: requests.ErrorResponse,
+    OpCode.WHO_AM_I: requests.WhoAmIResponse,
+    OpCode.LEASE_INFO: extensions.LeaseInfo,
+    OpCode.READ_CHANGES: extensions.ChangesPage,
+    OpCode.HISTORY: extensions.HistoryProof,
+    OpCode.FRESHNESS: extensions.Freshness,
+    OpCode.CHILDREN_PAGE: extensions.ChildrenPage,
+}
+"""Replies that are not named after their requests, as `SyncResponse` is after `SyncRequest`."""
+
+WIRE_TYPES: Final[dict[Any, str]] = {
+    jute.boolean: "boolean",
+    jute.int32: "int",
+    jute.int64: "long",
+    jute.ustring: "string",
+    jute.pathname: "path",
+    jute.buffer: "buffer",
+    values.StatField: "[`Stat`](#stat)",
+    values.AclsField: "vector of [`ACL`](#permissions)",
+    values.RequestAclsField: "vector of [`ACL`](#permissions)",
+    requests.OptionalFlag: "boolean, optional",
+    extensions.Cursor: "long, optional",
+    extensions.OptionalDataType: "byte, optional",
+}
+JSON_TYPES: Final = {bool: "boolean", int: "integer", float: "number", str: "string", NoneType: "null"}
+
+
+def classes(*modules: ModuleType) -> list[type]:
+    """Return the classes that the modules define, in the order of their definition."""
+    return [
+        each
+        for module in modules
+        for each in vars(module).values()
+        if isinstance(each, type) and each.__module__ == module.__name__
+    ]
+
+
+def opcodes() -> Iterator[str]:
+    names = {kind.__name__ for kind in classes(*MODULES)}
+    rows = []
+    for opcode in sorted(OpCode):
+        operation = OPERATIONS[opcode]
+        if operation.kind is Kind.UNSERVED:
+            continue
+        request = operation.record.__name__ if operation.record else ""
+        reply = REPLIES[opcode].__name__ if opcode in REPLIES else request.removesuffix("Request") + "Response"
+        bodies = [link(name) if name in names else "none" for name in (request, reply)]
+        if opcode in (OpCode.MULTI, OpCode.MULTI_READ):
+            bodies = ["[operations](#transactions)", "[results](#transactions)"]
+        name = re.sub(r"_(.)", lambda letter: letter[1].upper(), opcode.name.lower())
+        rows.append((int(opcode), f"`{name.replace('Acl', 'ACL').replace('Ttl', 'TTL')}`", *bodies))
+    yield table(("Opcode", "Name", "Request", "Reply"), rows)
+    unserved = ", ".join(
+        f"{row.opcode} (`{row.opcode.name}`)" for row in OPERATIONS.values() if row.kind is Kind.UNSERVED
+    )
+    yield f"These opcodes are not requests, and the server answers them with the error -6: {unserved}."
+
+
+def error_codes() -> Iterator[str]:
+    errors = {code: type(error_for(code)) for code in Code if code}
+    rows = [(int(code), f"`{code.name}`", f"`{error.__name__}`") for code, error in errors.items()]
+    yield table(("Code", "Name", "Exception of coord's client"), rows)
+
+
+def enumeration(kind: type[Enum]) -> Iterator[str]:
+    texts = docstrings(kind)
+    yield f"### {kind.__name__}"
+    yield from paragraphs(texts[""])
+    rows = [(f"`{each.value}`", f"`{name}`", prose(texts.get(name, ""))) for name, each in kind.__members__.items()]
+    yield table(("Value", "Name", "Meaning"), rows)
+
+
+def constants() -> Iterator[str]:
+    for kind in classes(*MODULES):
+        if issubclass(kind, Enum) and kind is not OpCode:
+            yield from enumeration(kind)
+
+
+def wire_type(hint: Any) -> str:
+    if get_origin(hint) is list:
+        return f"vector of {wire_type(get_args(hint)[0])}"
+    return link(hint.__name__) if isinstance(hint, type) else WIRE_TYPES[hint]
+
+
+def records() -> Iterator[str]:
+    texts = docstrings(values.Stat)
+    types = [{"q": "long", "i": "int"}[code] for code in values.STAT_STRUCT.format[1:]]
+    rows = [
+        (f"`{name}`", kind, prose(texts.get(name, ""))) for name, kind in zip(values.Stat._fields, types, strict=True)
+    ]
+    yield from ("### Stat", f"Metadata of a znode, in {values.STAT_STRUCT.size} bytes.")
+    yield table(("Field", "Type", "Meaning"), rows)
+    for kind in classes(*MODULES):
+        if issubclass(kind, jute.Record):
+            texts = docstrings(kind)
+            yield f"### {kind.__name__}"
+            yield from paragraphs(texts[""])
+            rows = [
+                (f"`{name}`", wire_type(hint), prose(texts.get(name, ""))) for name, hint in kind.wire_fields.items()
+            ]
+            yield table(("Field", "Type", "Meaning"), rows) or "This record has no fields."
+
+
+def json_type(hint: Any) -> str:
+    if isinstance(hint, UnionType):
+        return " or ".join(map(json_type, get_args(hint)))
+    if get_origin(hint) is tuple:
+        return f"array of {json_type(get_args(hint)[0])}"
+    if get_origin(hint) is dict:
+        return f"object of {json_type(get_args(hint)[1])}"
+    return link(hint.__name__) if hint in classes(statuses) else JSON_TYPES[hint]
+
+
+def status() -> Iterator[str]:
+    for kind in reversed(classes(statuses)):  # from the whole document to its parts
+        if issubclass(kind, Enum):
+            yield from enumeration(kind)
+        elif is_dataclass(kind):
+            texts = docstrings(kind)
+            yield f"### {kind.__name__}"
+            yield from paragraphs(texts[""])
+            rows = [(f"`{each.name}`", json_type(each.type), prose(texts.get(each.name, ""))) for each in fields(kind)]
+            yield table(("Key", "Type", "Meaning"), rows)

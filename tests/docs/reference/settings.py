@@ -1,0 +1,41 @@
+"""The reference of the settings, from their definitions."""
+
+from collections.abc import Iterator
+from dataclasses import fields
+from itertools import groupby
+
+from coord.server.configuration.keys import FORMS, KEYS
+from coord.server.configuration.settings import Settings
+from tests.docs.reference.markdown import paragraphs, prose
+
+TYPES = {
+    "": "switch",
+    "INTEGER": "integer",
+    "FLOAT": "number",
+    "TEXT": "text",
+    "DURATION": "duration",
+    "DIRECTORY": "path",
+    "FILE": "path",
+    "HOST:PORT": "address",
+    "1=HOST:PORT,…": "addresses by member",
+    "NAME,…": "list",
+}
+"""The name of a type in the page, by its placeholder."""
+
+MIB = 1024 * 1024
+
+
+def settings() -> Iterator[str]:
+    tables = {field.name: field.type.__doc__ for field in fields(Settings)}
+    for name, keys in groupby(KEYS.values(), lambda key: key.name.rpartition(".")[0]):
+        yield from (f"## The table `{name}`", *paragraphs(tables[name])) if name else ("## General settings",)
+        for key in keys:
+            default = key.meaning.default or (f"`{key.default_text}`" if key.default_text else "none")
+            if key.name.endswith("_bytes") and key.default % MIB == 0:
+                default += f" ({key.default // MIB} MiB)"
+            flag = f"`{key.flag}`" if key.flag else "none, because the value is a secret"
+            yield f"### `{key.name}`"
+            yield prose(key.meaning.summary)
+            yield prose(key.meaning.details)
+            kind = TYPES[FORMS[key.type]]
+            yield f"* Type: {kind}\n* Default: {default}\n* Flag: {flag}\n* Variable: `{key.variable}`"
