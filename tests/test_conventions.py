@@ -174,8 +174,15 @@ def test_every_dependency_has_a_comment() -> None:
 
 
 def test_texts_name_the_actor() -> None:
-    """Docstrings and messages name the client, the leader or the operator. The licence is not ours."""
+    """Docstrings and messages name the client, the leader or the operator. The licence is not ours, and the page
+    about the style quotes these words."""
     vague = re.compile(rb"\b(nobody|somebody|anybody|whoever|whom)\b")
-    exempt = ("LICENSE", "tests/sim/histories/", "tests/test_conventions.py")
+    exempt = (
+        "LICENSE",
+        "client/LICENSE",
+        "coord/docs/contributing/style.md",
+        "tests/sim/histories/",
+        "tests/test_conventions.py",
+    )
     names = [name_of(path) for path in files("[!.]*") if vague.search(path.read_bytes().lower())]
     assert [name for name in names if not name.startswith(exempt)] == []

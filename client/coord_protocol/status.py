@@ -115,6 +115,7 @@ class RequestCounts:
     """Numbers of requests of all clients of the server."""
 
     received: int
+    """Number of requests."""
 
     sent: int
     """Number of replies and watch events."""
@@ -128,17 +129,28 @@ class DurationStatistics:
     """Statistics of a repeated duration, in milliseconds."""
 
     samples: int = 0
+    """Number of measured durations."""
+
     total_ms: float = 0.0
+    """Sum of the measured durations."""
 
     min_ms: float = 0.0
+    """Shortest duration since the start, or since the four-letter word `srst`."""
+
     max_ms: float = 0.0
-    """Extremes since the start, or since the four-letter word `srst`."""
+    """Longest duration since the start, or since the four-letter word `srst`."""
 
     p50_ms: float | None = None
+    """Median of the newest samples; None without samples."""
+
     p95_ms: float | None = None
+    """95th percentile of the newest samples; None without samples."""
+
     p99_ms: float | None = None
+    """99th percentile of the newest samples; None without samples."""
+
     p999_ms: float | None = None
-    """Percentiles of the newest samples; None without samples."""
+    """99.9th percentile of the newest samples; None without samples."""
 
     @property
     def mean_ms(self) -> float:
@@ -171,6 +183,7 @@ class MemberStatus:
     """`host:port` for other members; "" if unknown, or in a cluster of one."""
 
     part: Part
+    """Whether the member votes."""
 
     feature_level: int | None = None
     """Highest feature level that the member supports; None if unknown."""
@@ -210,6 +223,7 @@ class SubtreeStatus:
     """A subtree with a policy (`coord_protocol.policies`)."""
 
     path: str
+    """Path of the subtree's root."""
 
     policy: str
     """The policy as text, for example "kind=crdt type=counter"."""
@@ -249,11 +263,13 @@ class ReaderStatus:
     """Process id; None while the reader restarts."""
 
     state: ReaderState
+    """Whether the reader serves, lags or restarts."""
 
     lag_ms: int
     """Time by which the reader is behind the main process, in steps of 250 ms."""
 
     connections: int
+    """Number of connections of the reader's clients."""
 
     restarts: int
     """Number of the reader's processes that failed or could not be started. A replacement after a snapshot is not
@@ -267,6 +283,7 @@ class ReaderStatus:
     """Index of the last entry that the reader has applied; 0 before the first report of a process."""
 
     watches: int
+    """Number of watches of the reader's clients."""
 
     requests: int
     """Number of received requests."""
@@ -286,7 +303,10 @@ class ServerEvent:
     """Wall-clock time in ms: the leader's for ends of sessions and leases, otherwise the server's."""
 
     what: EventKind
+    """Kind of the event."""
+
     text: str
+    """Description of the event for people."""
 
     why: str
     """Cause of the event; "" if the server does not know it."""
@@ -336,7 +356,10 @@ class SettingWarning:
     """Table of the configuration file that has the setting, such as "timing"."""
 
     text: str
+    """Description of the problem."""
+
     remedy: str
+    """Advice for the operator."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -355,20 +378,31 @@ class ServerStatus:
     """Id of the server."""
 
     role: Role
+    """Role of the server in its cluster."""
 
     leader: int | None
     """Member id of the leader; None if the server knows none."""
 
     term: int
+    """Current Raft term."""
+
     commit_index: int
+    """Index of the last log entry that is known to be committed."""
+
     applied_index: int
+    """Index of the last log entry that the server has applied."""
+
     last_index: int
+    """Index of the last entry in the server's log."""
 
     log_start: int
     """Index of the last entry that is no longer in the log in memory."""
 
     snapshot: SnapshotStatus
+    """The server's newest snapshot."""
+
     sessions: int
+    """Number of sessions in the cluster."""
 
     leases: int
     """Number of leases without the sessions."""
@@ -377,6 +411,7 @@ class ServerStatus:
     """Number of znodes that are deleted at the end of a session or lease."""
 
     znodes: int
+    """Number of znodes."""
 
     state_bytes: int = 0
     """Memory of all znodes and plain leases, as the limit of the state counts it."""
@@ -388,12 +423,16 @@ class ServerStatus:
     """Number of client connections."""
 
     watches: int
+    """Number of watches of the server's clients."""
+
     uptime_s: float
+    """Seconds since the start of the server."""
 
     wall_ms: int
     """The server's wall clock, in ms since 1970."""
 
     requests: RequestCounts
+    """Numbers of the requests of the server's clients."""
 
     latency: DurationStatistics
     """Time from the arrival of a write to its reply."""
@@ -402,13 +441,16 @@ class ServerStatus:
     """Time for which a write to the log blocked its thread, mostly in the sync."""
 
     version: str
+    """Version of coord that the server runs."""
 
     feature_level: FeatureLevelStatus
+    """Feature levels of the server and its cluster."""
 
     cluster_id: str | None
     """Id of the cluster; None until the cluster has had a leader."""
 
     members: dict[int, MemberStatus]
+    """The members of the cluster, by id."""
 
     outgoing_voters: tuple[int, ...] = ()
     """The former voters while the voters are being changed. Decisions then also need a majority of these members."""
@@ -420,11 +462,13 @@ class ServerStatus:
     """Whether the server is the leader, but does not accept writes: leadership is being transferred."""
 
     change: ChangeStatus
+    """State of the latest change of members."""
 
     events: tuple[ServerEvent, ...]
     """The newest events, oldest first."""
 
     operator_socket: OperatorSocketAddress | None = None
+    """Address of the server's socket for operators; None if it has none."""
 
     subtrees: tuple[SubtreeStatus, ...] = ()
     """Subtrees with a policy, sorted by path. The list is incomplete if there are many policies, or if ACLs hide some

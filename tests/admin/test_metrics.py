@@ -172,10 +172,11 @@ def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
 
 
 def test_each_defined_metric_is_exported(seen: Seen) -> None:
-    """The reference lists the definitions. These servers have no chain subtree."""
+    """The reference lists the definitions. These servers have no chain subtree, and the reader has no process."""
     exported = set(re.findall(r"^# TYPE (\w+)", seen.healthy + with_reader_and_tls(), re.MULTILINE))
 
-    assert METRICS.keys() - exported <= {"coord_chain_serving", "coord_chain_dirty_updates"}
+    absent = {"coord_chain_serving", "coord_chain_dirty_updates", "coord_reader_resident_memory_bytes"}
+    assert METRICS.keys() - exported <= absent
 
 
 @pytest.mark.needs("prometheus")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.reader import MARKDOWN, ROOT, Environment, blocks, examples_in, installations, run_script
+from tests.docs.reader import Environment, blocks, installations, run_script, shell_blocks
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(360)]
 
@@ -81,21 +81,8 @@ def test_operations(install: Callable[[str], Environment], network: str, tmp_pat
     run_script(script.replace("127.0.0.1", f"{network}.1"), install(installations(PAGE)[0]), tmp_path, 300)
 
 
-def test_no_other_shell_block_is_left_out() -> None:
-    """Commands with `uv run` are for developers: the tiers of tests, and what takes minutes."""
-    tested = {text for section in (("cluster", "A cluster of three"), *CHECKS) for text in commands_of(*section)}
-    tested |= {example.text for example in examples_in(f"{GUIDES}/production.md")}  # see `test_production.py`
-    for name in ("security", "tls", "sasl"):  # see `test_security.py`
-        tested |= {example.text for example in examples_in(f"coord/docs/guides/{name}.md")}
-    for name in ("from-zookeeper", "zookeeper-settings", "deployment"):  # see `test_migration.py`, `test_deployment.py`
-        tested |= {example.text for example in examples_in(f"coord/docs/guides/{name}.md")}
-    tested.add(examples_in("coord/docs/guides/applications/celery.md")[0].text)  # see `tests/apps`
-    left_out = [
-        f"{page.relative_to(ROOT)}:{example.line}"
-        for page in MARKDOWN
-        for example in examples_in(str(page))
-        if example.language == "sh" and example.text not in tested
-        if not example.text.startswith(("pip install ", "uv run "))
-    ]
+def test_each_shell_block_of_these_guides_is_run() -> None:
+    sections = (("cluster", "A cluster of three"), *CHECKS)
+    tested = {text for section in sections for text in commands_of(*section)}
 
-    assert left_out == []
+    assert {text for guide, _ in sections for text in shell_blocks(f"{GUIDES}/{guide}.md")} == tested

@@ -50,7 +50,8 @@ def parse(command: click.Command, arguments: list[str]) -> None:
 
 @each_page
 def test_links_lead_somewhere(page: Path) -> None:
-    for target, anchor in re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", page.read_text()):
+    without_code = re.sub(r"`[^`]*`", "", BLOCK.sub("", page.read_text()))
+    for target, anchor in re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", without_code):
         file = page.parent / target if target else page
         assert file.exists(), target
         assert not anchor or anchor in anchors(file.read_text()), f"{target}#{anchor}"

@@ -7,17 +7,16 @@ import pytest
 from coord.cli.servers.serve import settings_of
 from coord.local.cluster import running
 from coord.server.configuration.environment import VARIABLES, settings_in, warn_of_misspelled
+from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.settings import ConfigError, Settings
-from tests.server.test_configuration_table import defaults
 
 
 def test_each_documented_setting_is_a_variable() -> None:
-    table = dict(defaults(Settings()))
-    variables = {"COORD_" + key.upper().replace(".", "_"): text.strip("–") for key, text in table.items()}
+    variables = {key.variable: key.default_text for key in KEYS.values()}
 
-    assert [VARIABLES[name] for name in variables] == list(table)
-    assert dict(defaults(load_settings(None, settings_in(variables)))) == table
+    assert [VARIABLES[name] for name in variables] == list(KEYS)
+    assert load_settings(None, settings_in(variables)) == Settings()
 
 
 def test_precedence_is_flag_variable_file_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
