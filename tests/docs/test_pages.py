@@ -51,9 +51,12 @@ import anyio
 from coord_client import *
 from coord_client.recipes import *
 
+async def example(client):
+{body}
+
 async def main():
     async with connect("{address}") as client:
-{body}
+        await example(client)
 
 anyio.run(main, backend="trio" if find_spec("trio") else "asyncio")
 """
@@ -64,7 +67,7 @@ def program_of(text: str) -> str:
     try:
         compile(text, "example", "exec")
     except SyntaxError:  # it awaits outside of a coroutine
-        return COROUTINE.format(address=ADDRESS, body=textwrap.indent(text, " " * 8))
+        return COROUTINE.format(address=ADDRESS, body=textwrap.indent(text, " " * 4))
     return text
 
 
