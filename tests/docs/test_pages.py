@@ -30,6 +30,7 @@ PAGES = {  # and the pages that say what to install for them
         for page in sorted(MARKDOWN)
         if any(example.language in ("python", "console") for example in examples_in(str(page)))
         and not page.is_relative_to(ROOT / "coord/docs/guides/applications")  # see `tests/apps`
+        and page != ROOT / "coord/docs/tutorial.md"  # see `test_tutorial.py`
     },
     **{
         str(module.relative_to(ROOT)): CLIENT_GUIDE

@@ -61,7 +61,8 @@ def test_links_lead_somewhere(page: Path) -> None:
 def test_files_and_modules_exist(page: Path) -> None:
     """The first folders of a file's path may be left out."""
     text = page.read_text()
-    files = re.findall(r"\w[\w/]*\.py\b", text)
+    saved_by_the_reader = re.findall(r"Save .* as `(.+)`", text)
+    files = [file for file in re.findall(r"\w[\w/]*\.py\b", text) if file not in saved_by_the_reader]
     modules = re.findall(r"python -m\s([\w.]+)|`(coord_(?:client|protocol)[a-z_.]*)`", text)
 
     assert [file for file in files if not any(each.endswith(f"/{file}") for each in FILES)] == []
