@@ -9,19 +9,21 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Final
 
 import click
 
 from coord.cli.bench.load import LoadError
 from tests.bench.callers import CALLERS, CONTENDERS, Work
-from tests.bench.compare import Figure, Results, Row, machine, markdown, plain, tell, with_unit
+from tests.bench.compare import Results, data_option, machine, publish, tell
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import Coord, ZooKeeper
 from tests.bench.machine import environment_with_bytecode, require_module
+from tests.bench.recorded.report import Figure, Report
 
 KAZOO: Final = "kazoo"
-COLUMNS: Final = {"trio": "ours, trio", KAZOO: "kazoo", "asyncio": "ours, asyncio", "threads": "ours, threads"}
+COLUMNS: Final = {"trio": "coord, trio", KAZOO: "kazoo", "asyncio": "coord, asyncio", "threads": "coord, threads"}
 """Column titles of the table; the first two columns are compared."""
 
 OPERATIONS: Final = {"get": "read", "set": "write"}
@@ -32,19 +34,16 @@ IMPORTS: Final = 5  # per round; the fastest counts
 EXTRA_TIMEOUT: Final = 60.0  # seconds beyond the measurement itself
 
 
-def _rows() -> Iterator[Row]:
+def _figures() -> Iterator[tuple[str, Figure]]:
     for what, title in OPERATIONS.items():
-        yield Row(f"{title}s/s, {CALLERS} callers", [Figure(f"{what} rate", 2.0, True, plain)])
-        yield Row(f"p99 of a {title}", [Figure(f"{what} p99", 1.0, False, with_unit("ms"))])
-        yield Row(f"processor time of a {title}, client", [Figure(f"{what} cpu", 1.0, False, with_unit("µs"))])
-    yield Row(
-        f"lock hand-off, {CONTENDERS} contenders, p50 (kazoo: on ZooKeeper 3.8)",
-        [Figure(HAND_OFF, 1.0, False, with_unit("ms"))],
-    )
-    yield Row("cold import of the client", [Figure(IMPORT, 1.0, False, with_unit("ms"))])
+        yield f"{what} rate", Figure(f"{title}s/s, {CALLERS} callers", 2.0)
+        yield f"{what} p99", Figure(f"p99 of a {title}", 1.0, "ms")
+        yield f"{what} cpu", Figure(f"CPU of the client for a {title}", 1.0, "µs")
+    yield HAND_OFF, Figure(f"p50 of a lock hand-off, {CONTENDERS} contenders", 1.0, "ms")
+    yield IMPORT, Figure("import in a new process", 1.0, "ms")
 
 
-ROWS: Final = list(_rows())
+FIGURES: Final = dict(_figures())
 
 
 @click.command()
@@ -55,7 +54,8 @@ ROWS: Final = list(_rows())
     "--duration", type=click.FloatRange(1, 60), default=4.0, show_default=True, help="Seconds per measurement."
 )
 @click.option("--heap", default="512m", show_default=True, help="ZooKeeper's -Xmx.")
-def main(*, rounds: int, duration: float, heap: str) -> None:
+@data_option
+def main(*, rounds: int, duration: float, heap: str, data: Path | None) -> None:
     """Compare coord_client with kazoo: one process, one session, 64 callers; then ten contenders for a lock.
 
     Needs kazoo, and for the lock Debian's packages `zookeeper` and a Java runtime. Takes about three minutes. The
@@ -68,10 +68,10 @@ def main(*, rounds: int, duration: float, heap: str) -> None:
     named = Results(
         {key: {COLUMNS[who]: values for who, values in each.items()} for key, each in results.values.items()}
     )
-    for line in markdown(named, list(COLUMNS.values()), ROWS):
-        click.echo(line)
-    click.echo()
-    click.echo(f"Medians of {rounds} rounds, clients interleaved. {machine()}.")
+    names = list(COLUMNS.values())
+    command = f"python -m tests.bench.clients --rounds {rounds} --duration {duration:g} --heap {heap}"
+    conditions = [f"Medians of {rounds} rounds, clients interleaved.", f"{machine()}."]
+    publish(Report(command, conditions, names, named.rows(FIGURES, names)), data)
 
 
 def compare(*, rounds: int, duration: float, heap: str) -> Results:

@@ -9,9 +9,10 @@ import platform
 import signal
 import statistics
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import click
 
@@ -21,66 +22,22 @@ from coord.local.ports import NoFreePorts
 from tests.bench.ensembles import Ensemble, Kind
 from tests.bench.kinds import Coord, Etcd, ZooKeeper
 from tests.bench.measures import cold_start, gap, speed, warm_up
+from tests.bench.recorded.report import Figure, Report, Row, markdown, write
 
-
-@dataclass(frozen=True, slots=True)
-class Figure:
-    """One number of the table, and the ratio to ZooKeeper that it should reach."""
-
-    key: str
-    target: float
-    more_is_better: bool
-    form: Callable[[float], str]
-
-
-@dataclass(frozen=True, slots=True)
-class Row:
-    title: str
-    figures: Sequence[Figure]
-
-
-def plain(value: float) -> str:
-    """Format a number without a unit.
-
-    >>> plain(12345.6), plain(0.512), plain(75.3)
-    ('12,346', '0.51', '75')
-    """
-    return f"{value:,.0f}" if value >= 10 else f"{value:.2f}"
-
-
-def with_unit(unit: str) -> Callable[[float], str]:
-    return lambda value: f"{plain(value)} {unit}"
-
-
-ROWS = [
-    Row(
-        "writes/s, 64 sessions × 1 outstanding · 1000 × 1 · 16 × 64",
-        [
-            Figure("set-64x1", 3.0, True, plain),
-            Figure("set-1000x1", 2.0, True, plain),
-            Figure("set-16x64", 3.0, True, plain),
-        ],
-    ),
-    Row(
-        "reads/s, 64 × 1 · 16 × 64",
-        [Figure("get-64x1", 4.0, True, plain), Figure("get-16x64", 5.0, True, plain)],
-    ),
-    Row("sync + read/s, 64 × 1", [Figure("sync+get-64x1", 1.5, True, plain)]),
-    Row("CPU of all servers per 1000 writes, 64 × 1", [Figure("cpu", 0.6, False, with_unit("ms"))]),
-    Row(
-        "write latency, one session on the leader, one outstanding, p50",
-        [Figure("latency", 1.0, False, with_unit("ms"))],
-    ),
-    Row(
-        "longest gap in writes after kill -9 of the leader · after SIGTERM",
-        [Figure("kill", 0.5, False, with_unit("ms")), Figure("term", 0.1, False, with_unit("ms"))],
-    ),
-    Row(
-        "from process start of three servers to the first write",
-        [Figure("start", 0.5, False, with_unit("s"))],
-    ),
-    Row("memory of an idle server", [Figure("memory", 0.7, False, with_unit("MB"))]),
-]
+FIGURES = {
+    "set-64x1": Figure("writes/s, 64 × 1", 3.0),
+    "set-1000x1": Figure("writes/s, 1000 × 1", 2.0),
+    "set-16x64": Figure("writes/s, 16 × 64", 3.0),
+    "get-64x1": Figure("reads/s, 64 × 1", 4.0),
+    "get-16x64": Figure("reads/s, 16 × 64", 5.0),
+    "sync+get-64x1": Figure("reads after sync/s, 64 × 1", 1.5),
+    "cpu": Figure("CPU of all servers for 1000 writes, 64 × 1", 0.6, "ms"),
+    "latency": Figure("p50 of a write at the leader, 1 × 1", 1.0, "ms"),
+    "kill": Figure("gap in writes after kill -9 of the leader", 0.5, "ms"),
+    "term": Figure("gap in writes after SIGTERM to the leader", 0.1, "ms"),
+    "start": Figure("start of three servers until the first write", 0.5, "s"),
+    "memory": Figure("memory of an idle server", 0.7, "MB"),
+}
 
 LOADS = {
     "set-64x1": Scenario("set", 64, 1),
@@ -116,6 +73,22 @@ class Results:
         ratios = [a / b for a, b in zip(by_name.get(ours, []), by_name.get(theirs, []), strict=False) if b]
         return statistics.median(ratios) if ratios else None
 
+    def rows(self, figures: Mapping[str, Figure], names: Sequence[str]) -> list[Row]:
+        """Return a row for each figure. The ratio is that of the first name to the second."""
+        return [
+            Row(
+                figure,
+                {name: round(value, 3) for name in names if (value := self.median(key, name)) is not None},
+                self.ratio(key, *names[:2]),
+            )
+            for key, figure in figures.items()
+        ]
+
+
+data_option = click.option(
+    "--data", type=click.Path(dir_okay=False, path_type=Path), help="Also write the results to this file, as JSON."
+)
+
 
 @click.command()
 @click.option("--etcd", "with_etcd", is_flag=True, help="Also measure etcd.")
@@ -132,8 +105,11 @@ class Results:
     help="What to measure; can be repeated. load: all but failover and start.  [default: all]",
 )  # fmt: skip
 @click.option("--heap", default="1g", show_default=True, help="ZooKeeper's -Xmx.")
-def main(*, with_etcd: bool, rounds: int, duration: float, warmup: float, parts: Sequence[str], heap: str) -> None:
-    """Compare three servers of coord with three of ZooKeeper 3.8 here, and print the README's table.
+@data_option
+def main(
+    *, with_etcd: bool, rounds: int, duration: float, warmup: float, parts: Sequence[str], heap: str, data: Path | None
+) -> None:
+    """Compare three servers of coord with three of ZooKeeper 3.8 here, and print a table.
 
     Needs Debian's packages `zookeeper` and a Java runtime, and for --etcd `etcd-server` and
     `nghttp2-client`. Takes about half an hour. The machine should have nothing else to do: a load during
@@ -144,11 +120,17 @@ def main(*, with_etcd: bool, rounds: int, duration: float, warmup: float, parts:
         results = compare(kinds, rounds=rounds, duration=duration, warmup=warmup, parts=parts)
     except (LoadError, NoFreePorts) as error:
         raise click.ClickException(str(error)) from None
-    for line in markdown(results, [kind.name for kind in kinds]):
-        click.echo(line)
-    click.echo()
-    for line in conditions(results, rounds, warmup):
-        click.echo(line)
+    names = [kind.name for kind in kinds]
+    options = f"{'--etcd ' if with_etcd else ''}--rounds {rounds} --duration {duration:g} --heap {heap}"
+    command = f"python -m tests.bench.compare {options}"
+    publish(Report(command, list(conditions(results, rounds, warmup)), names, results.rows(FIGURES, names)), data)
+
+
+def publish(report: Report, data: Path | None) -> None:
+    """Print the report, and write it to the data file if there is one."""
+    click.echo("\n".join(markdown(report)))
+    if data is not None:
+        write(data, report)
 
 
 def compare(
@@ -204,29 +186,6 @@ def measure_failover(ensembles: Sequence[Ensemble], rounds: int, results: Result
                 milliseconds = gap(ensemble, how)
                 tell(f"{ensemble.kind.name}: {milliseconds:,.0f} ms without a write after {how.name}")
                 results.add(key, ensemble.kind.name, milliseconds)
-
-
-def markdown(results: Results, names: Sequence[str], rows: Sequence[Row] = ROWS) -> Iterator[str]:
-    """The table, line by line. The first of `names` is ours, the second is the one it is compared with."""
-    ours, theirs = names[:2]
-    yield f"| what | target | ratio to {theirs} | {' | '.join(names)} |"
-    yield "|" + "---|" * (3 + len(names))
-    for row in rows:
-        targets = [f"{'≥' if each.more_is_better else '≤'} {each.target:g}" for each in row.figures]
-        ratios = [_ratio(results.ratio(each.key, ours, theirs), each) for each in row.figures]
-        columns = [[_value(results.median(each.key, name), each) for each in row.figures] for name in names]
-        yield ("| " + " | ".join([row.title, *(" · ".join(cells) for cells in (targets, ratios, *columns))]) + " |")
-
-
-def _ratio(ratio: float | None, figure: Figure) -> str:
-    if ratio is None:
-        return "–"
-    is_met = ratio >= figure.target if figure.more_is_better else ratio <= figure.target
-    return f"**{ratio:.2f}**" if is_met else f"{ratio:.2f} (missed)"
-
-
-def _value(value: float | None, figure: Figure) -> str:
-    return "–" if value is None else figure.form(value)
 
 
 def conditions(results: Results, rounds: int, warmup: float) -> Iterator[str]:

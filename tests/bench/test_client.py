@@ -7,10 +7,11 @@ import pytest
 
 from coord.cli.bench.load import LoadError
 from tests.bench.callers import Stopwatch, paths_of
-from tests.bench.clients import COLUMNS, HAND_OFF, OPERATIONS, ROWS, import_ms, measure
-from tests.bench.compare import Results, markdown
+from tests.bench.clients import COLUMNS, FIGURES, HAND_OFF, OPERATIONS, import_ms, measure
+from tests.bench.compare import Results
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import Coord
+from tests.bench.recorded.report import Report, markdown
 
 
 def test_stopwatch_counts_only_between_warm_up_and_end(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -33,16 +34,15 @@ def test_callers_start_at_different_znodes_and_use_all() -> None:
 
 def test_table_compares_ours_on_trio_with_kazoo() -> None:
     results = Results()
-    for row in ROWS:
-        for figure in row.figures:
-            for name, value in (("trio", 3.0), ("kazoo", 1.0)):
-                results.add(figure.key, name, value)
+    for key in FIGURES:
+        for name, value in (("trio", 3.0), ("kazoo", 1.0)):
+            results.add(key, name, value)
 
-    lines = list(markdown(results, list(COLUMNS), ROWS))
+    lines = list(markdown(Report("", [], list(COLUMNS), results.rows(FIGURES, list(COLUMNS)))))
 
-    assert lines[2].startswith("| reads/s, 64 callers | ≥ 2 | **3.00** | 3.00 | 1.00 | – |")
-    assert lines[-2].startswith("| lock hand-off, 10 contenders")
-    assert "3.00 (missed)" in lines[-2]
+    assert lines[2] == "| reads/s, 64 callers | 3.00 | 1.00 | – | – | **3.00** | ≥ 2 |"
+    assert lines[8].startswith("| p50 of a lock hand-off, 10 contenders")
+    assert "3.00 (missed)" in lines[8]
 
 
 def test_import_takes_measurable_time() -> None:

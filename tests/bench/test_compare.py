@@ -8,11 +8,13 @@ from click.testing import CliRunner
 
 from coord.cli.bench.load import LoadError
 from coord.local.ports import free_ports
-from tests.bench.compare import LOADS, ROWS, Results, compare, main, markdown
+from tests.bench.compare import FIGURES, LOADS, Results, compare, main
 from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.etcd import _rate, body
 from tests.bench.kinds import Coord, Etcd, ZooKeeper
 from tests.bench.machine import require
+from tests.bench.recorded.plot import plot
+from tests.bench.recorded.report import Report, markdown, read
 
 NAMES = ["coord", "ZooKeeper 3.8", "etcd 3.4"]
 
@@ -31,34 +33,41 @@ def test_ratio_is_median_of_ratios() -> None:
 
 def test_table_has_all_rows_and_targets() -> None:
     results = Results()
-    for row in ROWS:
-        for figure in row.figures:
-            results.add(figure.key, "coord", 1.5)
-            results.add(figure.key, "ZooKeeper 3.8", 1.0)
+    for key in FIGURES:
+        results.add(key, "coord", 1.5)
+        results.add(key, "ZooKeeper 3.8", 1.0)
 
-    lines = list(markdown(results, NAMES))
+    lines = list(markdown(Report("compare", ["Here."], NAMES, results.rows(FIGURES, NAMES))))
 
-    assert lines[0] == "| what | target | ratio to ZooKeeper 3.8 | coord | ZooKeeper 3.8 | etcd 3.4 |"
-    assert lines[2] == (
-        "| writes/s, 64 sessions × 1 outstanding · 1000 × 1 · 16 × 64 | ≥ 3 · ≥ 2 · ≥ 3 "
-        "| 1.50 (missed) · 1.50 (missed) · 1.50 (missed) | 1.50 · 1.50 · 1.50 | 1.00 · 1.00 · 1.00 | – · – · – |"
-    )
-    assert lines[7] == (
-        "| longest gap in writes after kill -9 of the leader · after SIGTERM | ≤ 0.5 · ≤ 0.1 "
-        "| 1.50 (missed) · 1.50 (missed) | 1.50 ms · 1.50 ms | 1.00 ms · 1.00 ms | – · – |"
-    )
-    assert len(lines) == 2 + len(ROWS)
-    assert {line.count("|") for line in lines} == {7}
+    assert lines[0] == "| what | coord | ZooKeeper 3.8 | etcd 3.4 | ratio to ZooKeeper 3.8 | target |"
+    assert lines[2] == "| writes/s, 64 × 1 | 1.50 | 1.00 | – | 1.50 (missed) | ≥ 3 |"
+    assert lines[7] == "| reads after sync/s, 64 × 1 | 1.50 | 1.00 | – | **1.50** | ≥ 1.5 |"
+    assert lines[10] == "| gap in writes after kill -9 of the leader | 1.50 ms | 1.00 ms | – | 1.50 (missed) | ≤ 0.5 |"
+    assert lines[2 + len(FIGURES) :] == ["", "Printed by `compare`.", "Here."]
+    assert {line.count("|") for line in lines[:-3]} == {7}
 
 
 def test_table_shows_missing_figures_as_dashes() -> None:
-    lines = list(markdown(Results(), NAMES[:2]))
+    lines = list(markdown(Report("", [], NAMES[:2], Results().rows(FIGURES, NAMES[:2]))))
 
-    assert lines[3] == "| reads/s, 64 × 1 · 16 × 64 | ≥ 4 · ≥ 5 | – · – | – · – | – · – |"
+    assert lines[5] == "| reads/s, 64 × 1 | – | – | – | ≥ 4 |"
 
 
 def test_every_load_is_in_the_table() -> None:
-    assert LOADS.keys() <= {figure.key for row in ROWS for figure in row.figures}
+    assert LOADS.keys() <= FIGURES.keys()
+
+
+@pytest.mark.slow
+@pytest.mark.e2e
+@pytest.mark.needs("zookeeper")
+def test_command_writes_a_data_file_that_can_be_plotted(tmp_path: Path) -> None:
+    result = CliRunner().invoke(main, ["--part=start", "--rounds=1", f"--data={tmp_path}/data.json"])
+
+    assert result.exit_code == 0, result.output
+    report = read(tmp_path / "data.json")
+    assert "\n".join(markdown(report)) in result.output
+    assert [row.figure for row in report.rows if row.ratio] == [FIGURES["start"], FIGURES["memory"]]
+    assert plot(report, rates=False).count(">ZooKeeper 3.8<") == 2
 
 
 @pytest.mark.slow

@@ -10,12 +10,10 @@ from coord.cli.bench.scenario import Scenario, run_scenario
 from coord_client.four_letter_words import monitor
 from tests.bench.ensembles import Ensemble
 from tests.bench.growth.__main__ import RESULTS, main
-from tests.bench.growth.figures import AXES, FIGURES, add, read, superlinear, table
-from tests.bench.growth.plot import plot
+from tests.bench.growth.figures import AXES, FIGURES, add, read, superlinear
 from tests.bench.growth.rounds import START_TIMEOUT
 from tests.bench.growth.trees import write_directories
 from tests.bench.production import Monitored
-from tests.test_conventions import ROOT
 
 
 def run(data: Path, *arguments: str) -> Result:
@@ -34,7 +32,7 @@ def test_command_fails_for_quadratic_growth(tmp_path: Path, axis: str, exponent:
     result = run(data, "--rounds=0")
 
     assert result.exit_code == exit_code
-    assert result.output.count(f"(**{exponent}.00**)") == len(FIGURES)
+    assert result.output.count(f"| **{exponent}.00** |") == len(FIGURES)
     assert sum(f"{figure.title}: " in result.output for figure in FIGURES) == exit_code * len(FIGURES)
 
 
@@ -45,13 +43,12 @@ def test_table_shows_the_median_of_the_newest_rounds(tmp_path: Path) -> None:
     assert "| restart, s | 20 |" in run(tmp_path / "data.json", "--rounds=0").output
 
 
-def test_documentation_shows_the_recorded_results() -> None:
+def test_recorded_results_are_complete_and_at_most_linear() -> None:
+    """`tests/docs/test_performance.py` compares them with the documentation."""
     results = read(RESULTS)
 
     assert {axis: tuple(sorted(points)) for axis, points in results.items()} == AXES
     assert list(superlinear(results)) == []
-    assert "\n".join(table(results)) in (ROOT / "coord/PERFORMANCE.md").read_text()
-    assert plot(results) == RESULTS.with_suffix(".svg").read_text()
 
 
 @pytest.mark.slow

@@ -8,8 +8,7 @@ import click
 from coord.cli.bench.load import LoadError
 from tests.bench.compare import tell
 from tests.bench.ensembles import SIZE
-from tests.bench.growth.figures import AXES, ROUNDS, add, read, shown, superlinear, table
-from tests.bench.growth.plot import plot
+from tests.bench.growth.figures import AXES, ROUNDS, add, read, shown, superlinear, tables
 from tests.bench.growth.rounds import measure
 
 RESULTS: Final = Path(__file__).with_name("results.json")
@@ -31,7 +30,8 @@ def main(points: tuple[str, ...], rounds: int, duration: float, data: Path) -> N
     """Measure how coord grows with clients, watches, znodes and members. Fail if a cost grows faster than linearly.
 
     POINTS are axes such as `clients`, or single sizes such as `znodes=1000000`; by default all, which needs 16 GB of
-    memory and 16,000 open files per process. Results are added to the data file, and plotted next to it as SVG.
+    memory and 16,000 open files per process. Results are added to the data file.
+    `python -m tests.bench.recorded` plots the default file.
     """
     for axis, size in [point for text in points or AXES for point in _points(text)] * rounds:
         try:
@@ -41,8 +41,7 @@ def main(points: tuple[str, ...], rounds: int, duration: float, data: Path) -> N
         tell(f"{size:,} {axis}: " + "; ".join(f"{key} {shown(value)}" for key, value in figures.items()))
         add(data, axis, size, figures)
     results = read(data)
-    data.with_suffix(".svg").write_text(plot(results))
-    click.echo("\n".join(table(results)))
+    click.echo("\n\n".join(tables(results)))
     if found := list(superlinear(results)):
         raise click.ClickException("\n".join(["these figures grow faster than linearly:", *found]))
 

@@ -1,4 +1,4 @@
-"""The figures of all points: their file, their table, and the check that none grows faster than linearly."""
+"""The figures of all points: their file, their tables, and the check that none grows faster than linearly."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -93,20 +93,22 @@ def superlinear(results: Results) -> Iterator[str]:
                     yield f"{figure.title}: {shown(low)} with {small:,} {axis}, {shown(high)} with {large:,}"
 
 
-def table(results: Results) -> Iterator[str]:
-    """Yield the lines of a table in Markdown, with the exponents in bold."""
-    axes = [axis for axis in AXES if axis in results]
-    heads = [" · ".join(f"{size:,}" for size in sorted(results[axis])) + f" {axis}" for axis in axes]
-    yield f"| what | {' | '.join(heads)} |"
-    yield "|" + "---|" * (1 + len(axes))
+def tables(results: Results) -> Iterator[str]:
+    """Yield a table in Markdown for each axis, with the exponents in bold."""
+    for axis in AXES:
+        if axis in results:
+            yield "\n".join(_table(axis, results[axis]))
+
+
+def _table(axis: str, points: dict[int, list[Round]]) -> Iterator[str]:
+    sizes = sorted(points)
+    yield f"| {axis} | {' | '.join(f'{size:,}' for size in sizes)} | exponent |"
+    yield "|---|" + "--:|" * (len(sizes) + 1)
     for figure in FIGURES:
-        yield f"| {figure.title} | {' | '.join(_cell(figure, figure.series(results[axis])) for axis in axes)} |"
-
-
-def _cell(figure: Figure, series: Series) -> str:
-    exponent = figure.exponent(series)
-    values = " · ".join(map(shown, series.values())) or "–"
-    return values if exponent is None else f"{values} (**{exponent:z.2f}**)"
+        if series := figure.series(points):
+            values = " | ".join(shown(series[size]) if size in series else "–" for size in sizes)
+            exponent = figure.exponent(series)
+            yield f"| {figure.title} | {values} | {'–' if exponent is None else f'**{exponent:z.2f}**'} |"
 
 
 def shown(value: float) -> str:

@@ -1,6 +1,6 @@
 """Start a temporary local cluster with its data in TMPDIR, and show where its servers spend their time.
 
-See coord/PERFORMANCE.md.
+See coord/docs/contributing/profiling.md.
 """
 
 import json
