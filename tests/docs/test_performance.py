@@ -33,7 +33,7 @@ def test_each_benchmark_is_listed() -> None:
     bench = Path(compare.__file__).parent
     commands = {file.stem for file in bench.glob("*.py") if "\nif __name__ ==" in file.read_text()}
     commands |= {file.parent.name for file in bench.glob("*/__main__.py")}
-    helpers = {"bare_server", "tiny_server", "callers", "first_write", "turns"}  # started by other benchmarks
+    helpers = {"bare_server", "callers", "first_write"}  # started by other benchmarks
     listed = re.findall(r"python -m tests\.bench\.(\w+)", (SITE / "contributing/profiling.md").read_text())
 
     assert commands - helpers == set(listed)
