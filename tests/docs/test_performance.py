@@ -1,15 +1,16 @@
 """The page "Performance" shows the recorded results, and the commands of the guide to readers work."""
 
 import re
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from coord.local.ports import free_ports
 from tests.bench import clients, compare
 from tests.bench.recorded.__main__ import CLIENTS, SERVERS, pictures, tables
 from tests.bench.recorded.report import read
-from tests.docs.reader import SITE, in_background, run_script, shell_blocks
-from tests.docs.test_security import one_server
+from tests.docs.reader import SITE, Environment, in_background, installations, run_script, shell_blocks
 
 PAGE = (SITE / "guarantees/performance.md").read_text()
 
@@ -41,12 +42,15 @@ def test_each_benchmark_is_listed() -> None:
 
 @pytest.mark.slow
 @pytest.mark.e2e
-def test_guide_starts_a_server_with_readers(tmp_path: Path) -> None:
+@pytest.mark.needs("uv")
+def test_guide_starts_a_server_with_readers(install: Callable[[str], Environment], tmp_path: Path) -> None:
     serve, status = shell_blocks("coord/docs/guides/readers.md")
     script = f"""
         {in_background(serve)}
         coord ls / --timeout 30
         until [ "$({status.strip()} | grep -c serving)" = 2 ]; do sleep 0.1; done
     """
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    environment = install(installations("README.md")[0]) | {"COORD_CLIENT": address, "COORD_SERVERS": address}
 
-    run_script(script, one_server(), tmp_path, 40)
+    run_script(script, environment, tmp_path, 60)
