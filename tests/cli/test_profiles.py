@@ -4,10 +4,12 @@ from pathlib import Path
 
 import click
 import pytest
+import trustme
 from click.testing import CliRunner, Result
 
 from coord.cli.common.acl_option import format_acl
 from coord.cli.common.cluster import ClusterOptions, connection_options
+from tests.docs.reader import examples_in
 
 PROFILES = b"""
 default = {servers = "a,b", auth = "digest:first"}
@@ -57,6 +59,24 @@ def run(directory: Path, profiles: bytes, line: str, mode: int = 0o600) -> Resul
 )
 def test_precedence(tmp_path: Path, line: str, expected: str) -> None:
     assert run(tmp_path, PROFILES, line).stdout == expected
+
+
+def test_profiles_of_the_guide(tmp_path: Path) -> None:
+    (example,) = [each for each in examples_in("coord/docs/guides/command-line.md") if each.language == "toml"]
+    authority = trustme.CA()
+    certificate = authority.issue_cert("me")
+    for name, pem in {
+        "production/ca.pem": authority.cert_pem,
+        "home/keys/me.pem": certificate.cert_chain_pems[0],
+        "home/keys/me.key": certificate.private_key_pem,
+    }.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        pem.write_to_path(tmp_path / name)
+
+    default = run(tmp_path, example.text.encode(), "")
+    production = run(tmp_path, example.text.encode(), f"HOME={tmp_path}/home --profile production")
+
+    assert (default.output, production.output) == ("127.0.0.1:2181", "zk1,zk2,zk3 super:PASSWORD")
 
 
 def test_default_profile_without_servers_is_for_the_default_server(tmp_path: Path) -> None:

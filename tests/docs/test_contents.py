@@ -50,7 +50,7 @@ RUN_BY: Final = {
     "guides/connecting.md": [("sh", 1, "tests/docs/test_pages.py::test_examples_run_twice")],
     "guides/deployment.md": [
         ("sh", 1, "tests/docs/test_deployment.py::test_wheels_are_installed_where_the_unit_expects_them"),
-        ("yaml", 1, "tests/docs/test_deployment.py::test_values_open_the_http_port_to_a_namespace"),
+        ("yaml", 1, "tests/packaging/test_chart.py::test_values_of_the_guide_open_the_http_port_to_a_namespace"),
     ],
     "guides/from-zookeeper.md": [
         ("sh", 4, "tests/docs/test_migration.py::test_applications_keep_sessions_writes_and_locks"),

@@ -22,6 +22,7 @@ from coord_client.renewal import tls_files
 from coord_client.sync import Client, connect
 from coord_protocol.errors import NoAuth, NoNode, QuotaExceeded
 from tests.certificates import Authority
+from tests.docs.reader import examples_in
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.packaging.api_server import api_server
 from tests.packaging.processes import PACKAGING, Server, finished, new_network, started, without_init
@@ -115,9 +116,9 @@ def test_dangerous_values_are_refused(values: str, expected: str) -> None:
     assert expected in helm(values, "template").stderr
 
 
-def sources_by_port(values: str) -> dict[int, list[Any]]:
+def sources_by_port(values: str, *options: str) -> dict[int, list[Any]]:
     """Return the sources that the NetworkPolicy allows for each port, and check that it applies to the members."""
-    policy, *_, stateful = render(values)
+    policy, *_, stateful = render(values, *options)
     spec = policy["spec"]
     assert spec["podSelector"]["matchLabels"].items() <= stateful["spec"]["template"]["metadata"]["labels"].items()
     assert spec["policyTypes"] == ["Ingress"]
@@ -128,6 +129,14 @@ def sources_by_port(values: str) -> dict[int, list[Any]]:
         for port in rule["ports"]:
             sources.setdefault(port["port"], []).extend(rule["from"])
     return sources
+
+
+def test_values_of_the_guide_open_the_http_port_to_a_namespace(tmp_path: Path) -> None:
+    (example,) = [each for each in examples_in("coord/docs/guides/deployment.md") if each.language == "yaml"]
+    (tmp_path / "values.yaml").write_text(example.text)
+    monitoring = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "monitoring"}}}
+
+    assert sources_by_port("", f"--values={tmp_path}/values.yaml")[8080] == [monitoring]
 
 
 def test_network_policy_opens_the_peer_port_only_to_members() -> None:

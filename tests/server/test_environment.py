@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.admin.four_letter_words import DEFAULT_WORDS
 from coord.cli.servers.serve import settings_of
 from coord.local.cluster import running
 from coord.server.configuration.environment import VARIABLES, settings_in, warn_of_misspelled
@@ -16,7 +17,7 @@ def test_each_documented_setting_is_a_variable() -> None:
     variables = {key.variable: key.default_text for key in KEYS.values()}
 
     assert [VARIABLES[name] for name in variables] == list(KEYS)
-    assert load_settings(None, settings_in(variables)) == Settings()
+    assert load_settings(None, settings_in(variables)) == Settings(four_letter_words=list(DEFAULT_WORDS))
 
 
 def test_precedence_is_flag_variable_file_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
