@@ -49,7 +49,6 @@ RUN_BY: Final = {
     "guides/command-line.md": [("toml", 1, "tests/cli/test_profiles.py::test_profiles_of_the_guide")],
     "guides/connecting.md": [("sh", 1, "tests/docs/test_pages.py::test_examples_run_twice")],
     "guides/deployment.md": [
-        ("sh", 1, "tests/docs/test_deployment.py::test_wheels_are_installed_where_the_unit_expects_them"),
         ("yaml", 1, "tests/packaging/test_chart.py::test_values_of_the_guide_open_the_http_port_to_a_namespace"),
     ],
     "guides/from-zookeeper.md": [
@@ -78,7 +77,9 @@ RUN_BY: Final = {
         ("sh", 1, "tests/sim/test_simulated.py::test_example_finds_the_double_execution_and_its_command_repeats_it"),
     ],
     "guides/tls.md": [("sh", 10, "tests/docs/test_security.py::test_guide_protects_members_and_clients")],
-    "guides/zookeeper-settings.md": [("sh", 1, "tests/docs/test_deployment.py::test_server_starts_from_a_zoo_cfg")],
+    "guides/zookeeper-settings.md": [
+        ("sh", 1, "tests/docs/test_migration.py::test_server_starts_from_debians_zoo_cfg")
+    ],
     "installation.md": [("sh", 2, "tests/docs/test_contents.py::test_installations_are_those_that_the_tests_run")],
     "reference/settings.md": [("toml", 1, "tests/docs/test_generated.py::test_example_of_settings_is_valid")],
 }

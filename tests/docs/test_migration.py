@@ -188,6 +188,16 @@ def test_standalone_server_keeps_its_sessions(tmp_path: Path) -> None:
     assert f"{session:x}" in (tmp_path / "sessions").read_text()
 
 
+def test_server_starts_from_debians_zoo_cfg(network: str, tmp_path: Path) -> None:
+    (start,) = shell_blocks("coord/docs/guides/zookeeper-settings.md")
+    host = f"{network}.9"
+    debian = Path("/etc/zookeeper/conf/zoo.cfg").read_text().replace("/var/lib/zookeeper", str(tmp_path))
+    (tmp_path / "zoo.cfg").write_text(f"{debian}\nclientPortAddress={host}\nadmin.serverAddress={host}\n")
+    script = f"{in_background(start)} coord ls / --servers {host}:2181 --timeout 30"
+
+    run_script(script.replace("/etc/zookeeper/conf/", ""), shell_environment(), tmp_path)
+
+
 def test_failed_import_starts_no_member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The import's output goes through `tee`, which must not hide its exit code."""
     failing = '[ "$1" = serve ] && touch served; echo prepared; until [ -e stopped ]; do sleep 0.02; done; exit 1'
