@@ -23,6 +23,7 @@ from tests.docs.test_pages import PAGES, RUNNERS
 MAX_README_LINES: Final = 20
 
 OPERATIONS: Final = "tests/docs/test_operations.py::test_operations"
+TUTORIAL: Final = "tests/docs/test_tutorial.py::test_tutorial_prints_what_it_shows"
 APPLICATIONS: Final = "tests/apps/__main__.py::main"
 """Runs the real applications. It is in no tier, because it takes 40 minutes."""
 
@@ -82,6 +83,7 @@ RUN_BY: Final = {
     ],
     "installation.md": [("sh", 2, "tests/docs/test_contents.py::test_installations_are_those_that_the_tests_run")],
     "reference/settings.md": [("toml", 1, "tests/docs/test_generated.py::test_example_of_settings_is_valid")],
+    "tutorial.md": [("python", 4, TUTORIAL), ("sh", 20, TUTORIAL)],
 }
 """The blocks that `test_pages.py` does not run, by page: their language, their number, and the test that runs them.
 Raise a number only after you have made the test run the new block."""
