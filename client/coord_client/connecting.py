@@ -139,8 +139,6 @@ def _choose_target(
 
         if hosts is not None:
             parse_hosts(hosts)  # an empty list must not select the profile's servers
-        if profile == "":
-            raise LocalProtocolError("profile is empty; pass the name of a profile, or None")
         explicit = {"servers": hosts, "profile": profile, "auth": auth}
         settings = choose_settings(
             {name: value for name, value in explicit.items() if value},

@@ -263,7 +263,8 @@ class Connection:
                 elif self.phase is Phase.HANDSHAKE:
                     self._on_handshake(body, events)
         except (RemoteProtocolError, MarshallingError, struct_error) as error:
-            self.close(f"the server sent what no server sends: {error}", ServerFault.INVALID_BYTES)
+            remedy = "; check that this is a client port" if self.phase is Phase.HANDSHAKE else ""
+            self.close(f"the server's answer is invalid: {error}{remedy}", ServerFault.INVALID_BYTES)
         return events
 
     def _on_packet(self, body: bytes, events: list[ConnectionEvent]) -> None:

@@ -129,23 +129,24 @@ class LazyGroup(click.Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move the `CONNECTION_OPTIONS` that precede the command's name behind that name, and parse the result.
 
-        A command that uses no cluster ignores them, so that an alias such as `coord --profile test` fits all commands.
+        A command ignores the ones that it lacks, so that an alias such as `coord --timeout 9` fits all commands.
         """
         command: click.Command = self
         names: list[str] = []
-        options: list[str] = []
+        options: list[tuple[str, list[str]]] = []  # the name of each option, and its one or two words
         while args and isinstance(command, click.Group):
-            if args[0].partition("=")[0] in CONNECTION_OPTIONS:
+            if (name := args[0].partition("=")[0]) in CONNECTION_OPTIONS:
                 length = 1 if "=" in args[0] else 2
-                options, args = options + args[:length], args[length:]
+                options, args = [*options, (name, args[:length])], args[length:]
             elif (found := command.get_command(ctx, args[0])) is not None:
                 command, names, args = found, [*names, args[0]], args[1:]
             else:
                 break
         if options and names == ["serve"] and not ctx.resilient_parsing:  # an ignored --tls-cert would be dangerous
-            ctx.fail(f"{options[0].partition('=')[0]} before `serve` is an option of clients; see `coord serve --help`")
-        connects = any("--servers" in parameter.opts for parameter in command.params)
-        return super().parse_args(ctx, [*names, *(options if connects else ()), *args])
+            ctx.fail(f"{options[0][0]} before `serve` is an option of clients; see `coord serve --help`")
+        known = {name for parameter in command.params for name in parameter.opts}
+        moved = [word for name, words in options if {"--servers", name} <= known for word in words]
+        return super().parse_args(ctx, [*names, *moved, *args])
 
     @_exiting_on_interruption()
     def invoke(self, ctx: click.Context) -> Any:

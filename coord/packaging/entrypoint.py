@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import click
 
-from coord.cli.servers.serve import run_server, serve
+from coord.cli.servers.serve import ServeCommand, run_server, serve
 from coord.packaging.zoo_variables import translate
 from coord.platform.sockets import open_listener
 from coord.server.configuration.zookeeper.translation import EVERYWHERE, Translation
@@ -31,7 +31,7 @@ SERVER_COMMANDS: Final = (
 """Commands that start the server in ZooKeeper's images. A name without a directory matches in any directory."""
 
 
-@click.command(params=list(serve.params), help=serve.help)
+@click.command(cls=ServeCommand, params=list(serve.params), help=serve.help)
 def serve_in_image(config: Path | None, **flags: Any) -> None:
     run_server(config, flags, translate_for_container)
 

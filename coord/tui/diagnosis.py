@@ -72,6 +72,15 @@ def leader_of(statuses: Collection[ServerStatus]) -> int | None:
     return newest.leader
 
 
+def link_problems(status: ServerStatus) -> dict[int, str]:
+    """Return a message for each member that the server of `status` cannot reach, by member id."""
+    return {
+        number: f"member {status.member} has no link to member {number} at {known.peer}: {known.link_problem}"
+        for number, known in status.members.items()
+        if known.link_problem
+    }
+
+
 def _describe(status: ServerStatus) -> str:
     """Return a line with the id, the role, the term and the indexes of a member."""
     role = Role.RECOVERING if status.has_lost_data else status.role
@@ -134,10 +143,10 @@ class _Cluster:
         """Yield a line for each link that fails. A member that does not run gets only one line."""
         reported = set()
         for status in self.statuses.values():
-            for number, known in status.members.items():
-                if known.link_problem and (number in self.running or number not in reported):
+            for number, line in link_problems(status).items():
+                if number in self.running or number not in reported:
                     reported.add(number)
-                    yield f"member {status.member} has no link to member {number} at {known.peer}: {known.link_problem}"
+                    yield line
 
     def describe_votes(self) -> Iterator[str]:
         """Yield the reasons why the number of running servers is not the number of votes."""
@@ -170,12 +179,7 @@ def _without_leader(cluster: _Cluster) -> Diagnosis:
     stopped, intact = cluster.voters - cluster.running, cluster.running - cluster.recovering
     summary = f"no leader: {cluster.count_running()}, but none is elected"
     remedies = []
-    if any(
-        known.link_problem
-        for status in cluster.statuses.values()
-        for number, known in status.members.items()
-        if number in cluster.running
-    ):
+    if any(link_problems(status).keys() & cluster.running for status in cluster.statuses.values()):
         remedies.append("repair the links between the running members; each line with 'has no link' has the reason")
     if stopped and cluster.margin(intact) < 0:
         if (missing := -cluster.margin(cluster.running)) > 0:

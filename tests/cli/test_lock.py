@@ -121,6 +121,15 @@ def test_lock_without_server_exits_with_3() -> None:
     assert shell.coord("lock", "/l", "--session-timeout", "0.5", "--", "true").code == 3
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("timeout", "seconds"), [("0", 2), ("2500ms", 2.5)])
+def test_lock_timeout_limits_the_search_for_a_server(timeout: str, seconds: float) -> None:
+    ended = Shell(f"127.0.0.1:{free_ports(1)[0]}").coord("lock", "/l", "--timeout", timeout, "--", "true")
+
+    assert ended.code == 3
+    assert f"no server reached in {seconds} s" in ended.stderr
+
+
 def test_signals_are_passed_to_command(coord_shell: Shell, tmp_path: Path) -> None:
     script = f"trap 'exit 5' TERM; touch {tmp_path}/ready; while :; do sleep 0.01; done"
     with coord_shell.start("lock", "/l", "--", "sh", "-c", script) as process:

@@ -49,8 +49,9 @@ async def test_all_tools_explain_a_cluster_that_never_had_a_leader(tmp_path: Pat
         top, doctor = await ask(address, "top", "--once", "--interval=100ms"), await ask(address, "doctor")
         members, document = await ask(address, "member", "list"), (await ask(address, "status", "--json")).document
         get = await ask(address, "get", "/", "--timeout=1s")
+        astray = await ask(http, "status")
         run = Shell(address).coord
-        lock = await trio.to_thread.run_sync(run, "lock", "/a", "--session-timeout=500ms", "--", "true")
+        lock = await trio.to_thread.run_sync(run, "lock", "/a", "--timeout=1s", "--", "true")
         at_peer, at_http = [
             await trio.to_thread.run_sync(find_obstacle, Address.parse(wrong), None, 5)
             for wrong in (cluster.peer_address(1), http)
@@ -66,6 +67,7 @@ async def test_all_tools_explain_a_cluster_that_never_had_a_leader(tmp_path: Pat
     assert LOST in lock.stderr
     assert "the present holders are unknown" in top.text
     assert "mntr" not in doctor.text
+    assert "check that this is a client port" in astray.text
     assert "peer port" in at_peer.message
     assert "HTTP port" in at_http.message
     for text in doctor.text, cluster.log_tail(1, 100):

@@ -1,4 +1,4 @@
-"""How `coord serve` takes its secrets."""
+"""How `coord serve` takes its configuration file and its secrets."""
 
 import json
 import re
@@ -15,7 +15,7 @@ from coord.local.ports import free_ports
 from coord.server.configuration.environment import VARIABLES
 from coord.server.configuration.loading import load_settings
 from coord.tree.acl import digest_of
-from tests.cli.commands import TEST_TIMEOUT, until
+from tests.cli.commands import TEST_TIMEOUT, Shell, until
 from tests.conftest import serving
 
 SECRETS = {"peer_secret", "super_digest", "sasl_passwords"}
@@ -27,6 +27,16 @@ FILES_WITH_SECRETS = {
     "peer_tls.key",
     "kerberos.keytab",
 }
+
+
+@pytest.mark.parametrize(
+    ("arguments", "file"), [("zoo.cfg", "zoo.cfg"), ("start a/coord.toml", "a/coord.toml"), ("2181", "FILE")]
+)
+def test_argument_is_refused_with_the_remedy(arguments: str, file: str) -> None:
+    ended = Shell("127.0.0.1:1").ask("serve", *arguments.split())
+
+    assert ended.code == 2
+    assert f"give --config {file}" in ended.stderr
 
 
 def test_no_secret_is_a_flag() -> None:

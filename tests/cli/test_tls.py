@@ -203,6 +203,17 @@ def test_doctor_names_wrong_option(secured: Secured, tmp_path: Path) -> None:
     assert "add localhost to tls.cert" in diagnosis(Shell(shell.servers.replace("127.0.0.1", "localhost")), ca)
 
 
+@pytest.mark.parametrize(("days", "verdict"), [(3, "warn"), (30, "ok")])
+def test_doctor_warns_before_its_own_certificate_expires(secured: Secured, days: int, verdict: str) -> None:
+    papers = secured.authority.issue("carol", days=days)
+
+    ended = secured.shell.ask("doctor", "--json", secured.options[0], COORD_TLS_CERT=str(papers.both))
+
+    findings = {each["check"]: each for each in ended.document["findings"]}
+    assert (findings["--tls-cert"]["verdict"], findings["--tls-ca"]["verdict"]) == (verdict, "ok")
+    assert f" {days} days" in findings["--tls-cert"]["message"]
+
+
 def test_doctor_names_wrong_setting_of_server(coord_address: str, tmp_path: Path) -> None:
     with serving(tmp_path, days=-1) as expired:
         assert "renew the server's tls.cert" in diagnosis(expired.shell, *expired.options)

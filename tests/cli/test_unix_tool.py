@@ -317,6 +317,7 @@ def test_connection_options_may_precede_the_command(coord_address: str) -> None:
     assert elsewhere.ask("--servers", coord_address, "--timeout=9", "ls", "/").lines == ["zookeeper"]
     assert elsewhere.ask("--timeout", "9", "acl", f"--hosts={coord_address}", "get", "/").code == 0
     assert elsewhere.ask("--servers", coord_address, "shell", stdin=b"ls /").lines == ["zookeeper"]
+    assert elsewhere.ask("--timeout", "9", "--servers", coord_address, "status").code == 0  # it has no --timeout
     assert "one session" in Shell(coord_address).ask("shell", stdin=b"--servers other ls /").stderr
     assert elsewhere.ask("--servers", coord_address, "exit-codes").code == 0
     assert "is an option of clients" in elsewhere.ask("--tls-cert", "a.pem", "serve").stderr

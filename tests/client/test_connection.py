@@ -174,7 +174,8 @@ def test_invalid_data_closes_connection(data: bytes) -> None:
     connection.receive(data, now=1.0)
 
     assert not is_open(connection)
-    assert "no server sends" in connection.closed_because
+    assert "answer is invalid" in connection.closed_because
+    assert "client port" not in connection.closed_because
 
 
 def test_reply_out_of_order_closes_connection_after_earlier_replies() -> None:

@@ -30,9 +30,14 @@ def test_certificate_and_key_are_replaced_one_after_the_other(tmp_path: Path) ->
 async def test_disk_that_hangs_delays_no_connection() -> None:
     released = threading.Event()
     timeouts = [10, 0]
-    renewable = Renewable("the value", lambda: released.wait(timeouts.pop()))
 
-    assert [await renewed(renewable), await renewed(renewable)] == [False, False]
+    def read() -> str:
+        released.wait(timeout := timeouts.pop())
+        return "late" if timeout else "first"
+
+    renewable = Renewable("the value", read)
+
+    assert [await renewed(renewable), await renewed(renewable)] == ["first", "first"]
     released.set()
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.packaging.processes import Server, finished, started
+from tests.packaging.processes import Server, finished, image_command, started
 from tests.packaging.test_networks import machine
 
 pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.e2e]
@@ -104,6 +104,29 @@ def test_everything_connects_while_the_first_name_server_is_down(tmp_path: Path)
         failed = finished([*inside, *COORD, "ls", "/", "--servers", "dead.test", "--timeout", "1"], {})
         assert "cannot resolve dead.test: the name server has not answered yet" in failed.stderr
         assert time.monotonic() - began < 25, "a command has waited for the look-up"
+
+
+@pytest.mark.slow
+def test_join_and_health_check_work_while_the_first_name_server_is_down(tmp_path: Path) -> None:
+    """A look-up takes 5 s: longer than the health check waits for a port, and than a member waits for a connection."""
+    with (
+        machine_with(tmp_path, resolver="nameserver 127.0.0.8\nnameserver 127.0.0.9\n") as inside,
+        ExitStack() as stack,
+    ):
+
+        def start(name: str, *command: str) -> Server:
+            return stack.enter_context(started([*inside, *command], {}, tmp_path / f"{name}.log"))
+
+        start("dns", sys.executable, "-c", NAME_SERVERS).until_logged("ready")
+        start("1", *serve(tmp_path, 1, "--members", "1=127.0.0.1:2281")).until_logged("became leader")
+        start("2", *serve(tmp_path, 2, "--peer=127.0.0.1:2282", "--client=127.0.0.1:2182", "--join=one.test:2281"))
+        adding = start("add", *COORD, "member", "add", "2", "two.test:2282")
+
+        health = finished([*inside, *image_command("HEALTHCHECK")], {"COORD_CLIENT": "one.test:2181"})
+
+        assert health.returncode == 0, health.stderr
+        assert adding.process.wait(60) == 0, adding.log.read_text()
+        assert "member 2 has a vote" in adding.log.read_text()
 
 
 @pytest.mark.slow

@@ -12,7 +12,14 @@ from coord.cli.common.parameters import Duration
 from coord.cli.common.signals import on_signals
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.guarded_command import GuardedCommand
-from coord.cli.locks.options import ENDING_SIGNALS, FORWARDED_SIGNALS, LockOptions, command_argument, lock_options
+from coord.cli.locks.options import (
+    ENDING_SIGNALS,
+    FORWARDED_SIGNALS,
+    SHORTEST_CONNECT,
+    LockOptions,
+    command_argument,
+    lock_options,
+)
 from coord_client import Client
 from coord_client.recipes import Held, ReadWriteLock
 from coord_protocol.errors import LockLost, LockTimeout
@@ -25,8 +32,10 @@ Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
 @path_argument
 @click.option("--shared", is_flag=True, help="Share the lock with other --shared holders; by default it is exclusive.")
 @click.option(
-    "--timeout", type=Duration(min=0), help="Seconds to wait for the lock; 0 to acquire it only if it is free."
-)
+    "--timeout", type=Duration(min=0),
+    help="Seconds to wait for the lock; 0 to acquire it only if it is free. Also limits the time to find a server, but "
+    f"not below {SHORTEST_CONNECT:g} s.",
+)  # fmt: skip
 @click.option(
     "-E", "--conflict-exit-code", type=click.IntRange(0, 255), default=int(ExitCode.NO), show_default=True,
     help="Exit code if the lock is not acquired in time.",
@@ -75,19 +84,24 @@ def lock(
         both = ReadWriteLock(client, path, name=options.name, timeout=timeout)
         return both.read() if shared else both.write()
 
-    raise SystemExit(run_holding(options, command, acquire, conflict_exit_code))
+    raise SystemExit(run_holding(options, command, acquire, conflict_exit_code, timeout))
 
 
-def run_holding(options: LockOptions, command: tuple[str, ...], acquire: Acquire, conflict: int) -> int | None:
+def run_holding(
+    options: LockOptions, command: tuple[str, ...], acquire: Acquire, conflict: int, timeout: float | None = None
+) -> int | None:
     """Acquire a lock and run the command. Returns the exit code, or None if `acquire` yields no lock.
 
-    If the lock is not acquired in time, this raises `Failure` with the exit code `conflict`.
+    If the lock is not acquired in time, this raises `Failure` with the exit code `conflict`. `timeout`: see
+    `LockOptions.connect`.
     """
     with GuardedCommand.prepared(command, is_interactive=True) as guarded, errors_as_exit_codes():
-        return trio.run(_hold, options, acquire, conflict, guarded)
+        return trio.run(_hold, options, acquire, conflict, guarded, timeout)
 
 
-async def _hold(options: LockOptions, acquire: Acquire, conflict: int, guarded: GuardedCommand) -> int | None:
+async def _hold(
+    options: LockOptions, acquire: Acquire, conflict: int, guarded: GuardedCommand, timeout: float | None
+) -> int | None:
     ended_by: Signals | None = None
 
     def handle_signal(number: Signals) -> None:
@@ -99,7 +113,7 @@ async def _hold(options: LockOptions, acquire: Acquire, conflict: int, guarded: 
             waiting.cancel()
 
     with trio.CancelScope() as waiting:
-        async with on_signals(FORWARDED_SIGNALS, handle_signal), options.connect() as client:
+        async with on_signals(FORWARDED_SIGNALS, handle_signal), options.connect(timeout) as client:
             kill_after = options.kill_after(client.session.timeout)
             try:
                 async with acquire(client) as held:

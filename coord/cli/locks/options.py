@@ -20,6 +20,9 @@ from coord_client.base_client import process_name
 T = TypeVar("T")
 
 DEFAULT_SESSION_TIMEOUT: Final = 10.0
+# Seconds for connecting, however short --timeout is. A healthy cluster may have servers that do not answer, and each
+# of those servers takes half a second.
+SHORTEST_CONNECT: Final = 2.0
 DEFAULT_KILL_AFTER: Final = 2.0  # seconds; limited to KILL_AFTER_SHARE of a short session timeout
 KILL_AFTER_SHARE: Final = 0.2  # fraction of the session timeout
 # Largest fraction of the session timeout that stopping the command may take. A session is confirmed after each third of
@@ -47,9 +50,13 @@ class LockOptions:
     requested_kill_after: float | None
     """Value of --kill-after in seconds, or None for the default. See `kill_after`."""
 
-    def connect(self) -> AbstractAsyncContextManager[Client]:
-        """Open the session that holds the lock."""
+    def connect(self, timeout: float | None = None) -> AbstractAsyncContextManager[Client]:
+        """Open the session that holds the lock.
+
+        This gives up after the session timeout, or earlier if the user waits only `timeout` seconds for the lock.
+        """
         return self.cluster.connect(
+            connect_timeout=None if timeout is None else min(max(timeout, SHORTEST_CONNECT), self.session_timeout),
             session_timeout=self.session_timeout,
             name=self.name,
             default_acl=self.acl or self.cluster.default_acl,

@@ -14,7 +14,7 @@ from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.survey import ask_cluster, statuses_of
 from coord.cli.common.tables import PlainTable
-from coord.tui.diagnosis import diagnose
+from coord.tui.diagnosis import diagnose, link_problems
 from coord_client import Client
 from coord_client.members import member_addresses
 from coord_protocol.address import Address
@@ -65,20 +65,11 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
         click.echo(encode_json({"leader": leader, "members": status.members, "change": status.change}))
         return
     _table(status, leader).print()
-    print_lines(diagnosis.lines() if leader is None else _link_problems(status).values())
+    print_lines(diagnosis.lines() if leader is None else link_problems(status).values())
     if status.change.doing:
         print_lines([f"under way: {status.change.doing}"])
     elif status.change.failure:
         print_lines([f"the last change was given up: {status.change.failure}"])
-
-
-def _link_problems(status: ServerStatus) -> dict[int, str]:
-    """Return a message for each member that the server of `status` cannot reach, by member id."""
-    return {
-        number: f"member {status.member} has no link to member {number} at {known.peer}: {known.link_problem}"
-        for number, known in status.members.items()
-        if known.link_problem
-    }
 
 
 def _table(status: ServerStatus, leader: int | None) -> PlainTable:
@@ -219,7 +210,7 @@ async def _wait(client: Client) -> None:
     reported: set[str] = set()
     with Console(stderr=True).status("") as shown:
         while (status := await client.status()).change.doing:
-            for number, line in _link_problems(status).items():
+            for number, line in link_problems(status).items():
                 if status.members[number].part is Part.LEARNER and line not in reported:
                     reported.add(line)
                     shown.console.print(Text(printable(f"waiting: {line}")), soft_wrap=True)

@@ -124,7 +124,20 @@ def setting_flags(command: Callable[..., None]) -> Callable[..., None]:
     return command
 
 
-@click.command()
+class ServeCommand(click.Command):
+    """A command that explains --config to an operator who gives the file as an argument, as zkServer.sh takes it."""
+
+    allow_extra_args = True
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        extra = super().parse_args(ctx, args)
+        if extra and not ctx.resilient_parsing:
+            file = next((each for each in extra if is_zoo_cfg(Path(each)) or each.endswith(".toml")), "FILE")
+            ctx.fail(f"unexpected argument {extra[0]!r}; to read a configuration file, give --config {file}")
+        return extra
+
+
+@click.command(cls=ServeCommand)
 @click.option(
     "--config",
     type=click.Path(path_type=Path),

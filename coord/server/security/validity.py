@@ -24,11 +24,13 @@ def read_validities(settings: TlsSettings | PeerTls, table: str) -> tuple[Certif
     """Return the validity of the files `cert` and `ca` of `table`, which is "tls" or "peer_tls". Raises
     `ConfigError`."""
     files = {f"{table}.cert": settings.cert, f"{table}.ca": settings.ca}
-    found = [_read_validity(setting, path) for setting, path in files.items() if path is not None]
+    found = [read_validity(setting, path) for setting, path in files.items() if path is not None]
     return tuple(validity for validity in found if validity is not None)
 
 
-def _read_validity(setting: str, path: Path) -> CertificateStatus | None:
+def read_validity(setting: str, path: Path) -> CertificateStatus | None:
+    """Return the period in which all certificates of a file are valid; None without certificates. Raises
+    `ConfigError`."""
     try:
         text = path.read_bytes()
     except OSError as error:

@@ -1,14 +1,22 @@
-"""Checks of `coord doctor` for the certificates that a server shows to clients and to other members."""
+"""Checks of `coord doctor` for the certificates of a server, and for those with which the command itself connects."""
 
 import ssl
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from pathlib import Path
 
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, warn
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
 from coord.server.security.certificates import context_of
-from coord.server.security.validity import describe, is_valid, needs_attention, read_validities, remedy_for
+from coord.server.security.validity import (
+    describe,
+    is_valid,
+    needs_attention,
+    read_validities,
+    read_validity,
+    remedy_for,
+)
 from coord_protocol.status import CertificateStatus, ServerStatus
 
 
@@ -33,6 +41,23 @@ def check_served_certificates(statuses: Iterable[ServerStatus]) -> Iterator[Find
     for status in statuses:
         for each in status.certificates:
             yield _judge_validity(f"{each.setting} of member {status.member}", each, status.wall_ms / 1000)
+
+
+def check_own_certificates(environment: Mapping[str, str]) -> Iterator[Finding]:
+    """Check the TLS files of this command. `environment` is `ClusterOptions.environment`, which has the chosen files,
+    whether they come from options, variables or a profile."""
+    now = time.time()
+    for option, variable in ("--tls-cert", "COORD_TLS_CERT"), ("--tls-ca", "COORD_TLS_CA"):
+        path = Path(environment.get(variable, ""))
+        validity = read_validity(option, path) if path.is_file() else None  # a pipe can be read only once
+        if validity is None:
+            continue
+        if needs_attention(validity, now):
+            # Only a warning: if a server refuses the certificate, the check of that server fails.
+            remedy = "check this machine's clock" if now < validity.not_before_s else f"renew it in {path}"
+            yield warn(option, describe(validity, now), remedy)
+        else:
+            yield ok(option, describe(validity, now))
 
 
 def _judge_validity(check: str, validity: CertificateStatus, now: float) -> Finding:

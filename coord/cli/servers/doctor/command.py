@@ -12,6 +12,7 @@ import trio
 from coord.cli.common.cluster import ClusterOptions, connection_options, json_option
 from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
 from coord.cli.servers.doctor.acls import check_acls
+from coord.cli.servers.doctor.certificates import check_own_certificates
 from coord.cli.servers.doctor.configuration import check_configuration
 from coord.cli.servers.doctor.findings import Finding, Verdict
 from coord.cli.servers.doctor.machine import check_data, check_machine
@@ -37,7 +38,8 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
     """Check a cluster from here, or a machine on which a server is to run, and suggest remedies.
 
     Checks of the servers: reachability, TLS, the quorum and the failures that it tolerates, versions, settings, lag,
-    disks, clocks, the size of the state, and the ACLs of the root, its children and the system znodes.
+    disks, clocks, the size of the state, and the ACLs of the root, its children and the system znodes. The files
+    in --tls-cert and --tls-ca get a warning 14 days before they expire.
 
     Checks of this machine: Python and its limits; with --config, the configuration file and the secrets in it;
     with --data, the directory, in which 400 writes of 4 KiB are synced and then removed. If
@@ -56,6 +58,7 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
     given = click.get_current_context().params
     if given["servers"] or given["profile"] or (config is None and data is None):
         with errors_as_exit_codes():
+            findings += check_own_certificates(cluster.environment)
             probes = trio.run(probe_cluster, cluster)
             findings += check_servers(probes)
             if serving := [probe.address for probe in probes if probe.round_trip is not None]:
