@@ -137,6 +137,18 @@ def test_load_changes_an_acl_only_if_the_file_has_one(shell: Shell, client: Clie
     assert client.get_acl("/app/open")[0] == client.get_acl("/app/closed")[0] == ONLY_ANN
 
 
+def test_load_that_its_own_acl_forbids_says_what_it_has_changed(coord_address: str) -> None:
+    shell = Shell(coord_address)
+    load(shell, {"/": "old"})
+
+    ended = load(shell, {"/": {"data": "new", "acl": ["world:anyone:r"]}})
+
+    assert (ended.code, shell.ask("get", "/app").text) == (4, "old")
+    assert shell.ask("acl", "get", "/app").lines == ["world:anyone:r"]
+    assert "may be in force already" in ended.stderr
+    assert "the ACLs in the file also apply to this load" in ended.stderr
+
+
 def test_load_does_not_overwrite_a_concurrent_write(
     shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -311,6 +311,16 @@ def test_sigterm_ends_the_shell_at_its_prompt(shell: Shell, tmp_path: Path) -> N
     assert "coord shell" not in shell.ask("session", "list").text
 
 
+@pytest.mark.slow
+def test_watch_kills_a_descendant_that_ignores_sigterm(shell: Shell, tmp_path: Path) -> None:
+    script = "(trap '' TERM; echo started >&2; exec sleep 1000 >/dev/null 2>&1) & wait"
+    arguments = ["watch", "/", "--initial", "--", "sh", "-c", script]
+
+    ended = run(arguments, Streams(), tmp_path, shell.environment, stop_at="started")  # fails if `sleep` stays behind
+
+    assert ended.code == -signal.SIGTERM
+
+
 def test_connection_options_may_precede_the_command(coord_address: str) -> None:
     elsewhere = Shell("127.0.0.1:1")
 

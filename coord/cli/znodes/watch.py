@@ -26,6 +26,7 @@ from coord_protocol.errors import NoNode, SessionExpired, WatchOverflow
 from coord_protocol.printable import printable
 
 KILL_AFTER: Final = 2.0  # seconds between SIGTERM and SIGKILL for a command that runs when the watch ends
+STOP_POLL: Final = 0.02  # seconds between two checks whether that command and its descendants have ended
 
 
 class _Event(NamedTuple):
@@ -200,8 +201,19 @@ async def _run_command(cluster: ClusterOptions, command: tuple[str, ...], event:
 
 async def _stop(process: trio.Process) -> None:
     """Stop the command and its descendants. They share this process's group, so that they can use the terminal."""
-    for number in (signal.SIGTERM, signal.SIGKILL):
-        for pid in with_descendants(process.pid):
-            with suppress(ProcessLookupError, PermissionError):
-                os.kill(pid, number)
-        await trio.sleep(KILL_AFTER)  # cancelled when the command has ended
+    running = _signal_each(with_descendants(process.pid), signal.SIGTERM)
+    # trio cancels this function when the command has ended, but a descendant may outlive the command.
+    with trio.CancelScope(deadline=trio.current_time() + KILL_AFTER, shield=True):
+        while running := _signal_each(running, 0):
+            await trio.sleep(STOP_POLL)
+    _signal_each([each for pid in running for each in with_descendants(pid)], signal.SIGKILL)
+
+
+def _signal_each(pids: list[int], number: int) -> list[int]:
+    """Send a signal to processes, and return the processes that it has reached. Signal 0 has no effect on them."""
+    reached = []
+    for pid in pids:
+        with suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, number)
+            reached.append(pid)
+    return reached
