@@ -32,6 +32,12 @@ _statx: Final = getattr(ctypes.CDLL(None, use_errno=True), "statx", None)
 _STATX_RESULT: Final = struct.Struct("=I76xqI164x")
 _STATX_BTIME: Final = 0x800
 _AT_FDCWD: Final = -100
+_AT_SYMLINK_NOFOLLOW: Final = 0x100
+
+# Linux's name_to_handle_at(2), which `os` lacks. Its structure has the length of the handle, a type, and the handle.
+_name_to_handle_at: Final = getattr(ctypes.CDLL(None, use_errno=True), "name_to_handle_at", None)
+_MAX_HANDLE_BYTES: Final = 128
+_FILE_HANDLE: Final = struct.Struct(f"=I4x{_MAX_HANDLE_BYTES}s")
 
 
 def sync_data(file: int) -> None:
@@ -100,21 +106,52 @@ def reserve(file: int, size: int) -> None:
 
 
 def birth_of(path: str) -> int:
-    """Return a number that a file or directory keeps for its whole life, and that its copies lack. Raises `OSError`.
+    """Return a number that a directory entry keeps for its whole life, and that its copies lack. Raises `OSError`.
 
-    On Linux this is the time of its creation in ns, which no program can set. The fallback is the inode number. That
-    is weaker, because some file systems give a new file the number of a deleted file. The ctime does not fit, because
-    `chown`, `chmod` and `link` change it. The device number does not fit, because it can change with each mount.
+    On Linux this is the time of its creation in ns, which no program can set. Without such times it is the file handle,
+    which also differs if a new file gets the inode number of a deleted file. The last resort is the inode number. The
+    ctime does not fit, because `chown`, `chmod` and `link` change it. The device number does not fit, because it can
+    change with each mount. A symbolic link is not followed.
     """
-    if _statx is not None:
-        result = ctypes.create_string_buffer(_STATX_RESULT.size)
-        if _statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_BTIME, result) == 0:
-            mask, seconds, nanoseconds = _STATX_RESULT.unpack(result.raw)
-            if mask & _STATX_BTIME and seconds:
-                return int(seconds * 10**9 + nanoseconds)
-        elif (code := ctypes.get_errno()) not in _UNSUPPORTED:
-            raise OSError(code, os.strerror(code), path)
-    return os.stat(path).st_ino
+    return _creation_time(path) or _file_handle(path) or os.lstat(path).st_ino
+
+
+def _creation_time(path: str) -> int | None:
+    result = ctypes.create_string_buffer(_STATX_RESULT.size)
+    if _statx is None or _is_unsupported(
+        _statx(_AT_FDCWD, os.fsencode(path), _AT_SYMLINK_NOFOLLOW, _STATX_BTIME, result), path
+    ):
+        return None
+    mask, seconds, nanoseconds = _STATX_RESULT.unpack(result.raw)
+    return int(seconds * 10**9 + nanoseconds) if mask & _STATX_BTIME and seconds else None
+
+
+def _file_handle(path: str) -> int | None:
+    result = ctypes.create_string_buffer(_FILE_HANDLE.pack(_MAX_HANDLE_BYTES, b""), _FILE_HANDLE.size)
+    mount = ctypes.byref(ctypes.c_int())
+    if _name_to_handle_at is None or _is_unsupported(
+        _name_to_handle_at(_AT_FDCWD, os.fsencode(path), result, mount, 0), path, errno.EOVERFLOW
+    ):
+        return None
+    length, handle = _FILE_HANDLE.unpack(result.raw)
+    return int.from_bytes(handle[:length])
+
+
+def _is_unsupported(status: int, path: str, *further_codes: int) -> bool:
+    """Return whether the C function that has returned `status` is unsupported. Raises `OSError` for other failures."""
+    if status != 0 and (code := ctypes.get_errno()) not in {*_UNSUPPORTED, *further_codes}:
+        raise OSError(code, os.strerror(code), path)
+    return status != 0
+
+
+def ensure_symbolic_link(path: str, target: str) -> None:
+    """Create a symbolic link durably, unless `path` exists or the file system has no such links. Raises `OSError`."""
+    try:
+        os.symlink(target, path)
+    except OSError as error:
+        if error.errno not in {errno.EEXIST, *_UNSUPPORTED}:
+            raise
+    sync_directory(os.path.dirname(path))  # even if the link exists: its creator may have been killed before the sync
 
 
 def lock_holder(file: int) -> int | None:

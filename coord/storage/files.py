@@ -25,10 +25,22 @@ import os
 import time
 from typing import NamedTuple, Protocol
 
-from coord.platform.files import birth_of, lock_holder, reserve, start_sync, sync_data, sync_directory
+from coord.platform.files import (
+    birth_of,
+    ensure_symbolic_link,
+    lock_holder,
+    reserve,
+    start_sync,
+    sync_data,
+    sync_directory,
+)
 from coord.storage.errors import DirectoryInUse
 
 LOCK_NAME = "lock"
+
+BIRTHMARK_NAME = ".birthmark"
+"""A symbolic link in a subdirectory, for `RealFiles.birth_of`. `cp` writes into existing files and directories, which
+keep their births, but it has to replace a symbolic link."""
 
 VOLUME_ENTRIES = frozenset({
     "lost+found", "aquota.user", "aquota.group",  # ext4
@@ -113,7 +125,7 @@ class Files(ReadableFiles, Protocol):
 
     def birth_of(self, name: str) -> int:
         """Return a number that a file or subdirectory keeps for its whole life, also when it is renamed or its metadata
-        changes. A copy has another number."""
+        changes. A copy has another number, and so has a subdirectory over which `cp` has written a copy."""
         ...
 
 
@@ -206,7 +218,12 @@ class RealFiles:
         return disk.f_bavail * disk.f_frsize
 
     def birth_of(self, name: str) -> int:
-        return birth_of(self._path(name))
+        path = self._path(name)
+        if not os.path.isdir(path):
+            return birth_of(path)
+        # The target does not matter. It exists, because some tools delete or refuse broken links.
+        ensure_symbolic_link(mark := os.path.join(path, BIRTHMARK_NAME), f"../{LOCK_NAME}")
+        return birth_of(os.path.realpath(path)) + (birth_of(mark) if os.path.lexists(mark) else 0)
 
     def _wait_for_room(self, error: OSError) -> None:
         """If the disk is full and `waits_for_room` is set, pause so that the caller can try again. Otherwise raise

@@ -11,10 +11,10 @@ birth. These operations make the record wrong:
     old content in the present file  The content records an earlier file. Each start writes a new file, and so does each
                                      clean stop after a write to the log.
     hard links to the old files      The record includes the birth of the directory `snapshots`, which cannot be linked.
+    `cp` over the existing files     `cp` replaces a symbolic link in `snapshots`, whose birth is recorded too.
 
 Two rollbacks keep the record right. One is the rollback of a whole volume or file system to its snapshot. The other
-needs a copy from the last run of a server that then crashed, and a tool that keeps the present identity file or writes
-into it, such as `rsync` or `cp` into the existing directory.
+needs a copy from the last run of a server that then crashed, and a tool that skips equal files, such as `rsync`.
 """
 
 import json

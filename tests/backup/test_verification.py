@@ -41,7 +41,7 @@ def test_changed_byte_is_found(build: Callable[[Path], Path], tmp_path: Path) ->
     assert "up to zxid 0x2c, " in verified(directory)
     rng = Random(1)
     for file in sorted(directory.rglob("*")):
-        if not file.is_file() or file.name == "lock":
+        if not file.is_file() or file.resolve().name == "lock":
             continue
         content = file.read_bytes()
         used = len(content.rstrip(b"\0"))

@@ -34,7 +34,13 @@ def shell(script: str, directory: Path) -> None:
     subprocess.run(["sh", "-ec", script], cwd=directory, env={"PATH": os.defpath}, check=True)
 
 
-@pytest.mark.parametrize("has_birth_times", [True, False])
+@pytest.fixture(params=[True, False], ids=["birth times", "no birth times"])
+def each_file_system(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if not request.param:
+        monkeypatch.setattr(platform_files, "_statx", None)
+
+
+@pytest.mark.usefixtures("each_file_system")
 @pytest.mark.parametrize(
     "change",
     [
@@ -45,11 +51,7 @@ def shell(script: str, directory: Path) -> None:
         "mv data old; mkdir data; mv old/* data",
     ],
 )
-def test_change_of_metadata_costs_no_vote(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str, has_birth_times: bool
-) -> None:
-    if not has_birth_times:
-        monkeypatch.setattr(platform_files, "_statx", None)
+def test_change_of_metadata_costs_no_vote(tmp_path: Path, change: str) -> None:
     start(tmp_path / "data").close()
 
     shell(change, tmp_path)
@@ -57,6 +59,7 @@ def test_change_of_metadata_costs_no_vote(
     assert integrity_of(tmp_path / "data") is Integrity.INTACT
 
 
+@pytest.mark.usefixtures("each_file_system")
 @pytest.mark.parametrize("is_restarted", [True, False])
 @pytest.mark.parametrize(
     ("save", "put_back"),
@@ -76,6 +79,20 @@ def test_old_copy_is_noticed(tmp_path: Path, save: str, put_back: str, is_restar
         store = start(tmp_path / "data")
     store.write([Persist(1, HardState(Term(1), MemberId(2)), None, [])])
     store.close()
+
+    shell(put_back, tmp_path)
+
+    assert integrity_of(tmp_path / "data") is Integrity.UNSURE
+
+
+@pytest.mark.usefixtures("each_file_system")
+@pytest.mark.parametrize("put_back", ["cp -Rp copy/. data", "cp -R copy/* data"])
+def test_copy_from_the_last_run_is_noticed_after_a_crash(tmp_path: Path, put_back: str) -> None:
+    """The identity file is the same in the copy, and `cp` writes into the existing files."""
+    with closing(RealFiles(str(tmp_path / "data"))) as files:
+        store = Store.open(files, MemberId(1), segment_bytes=1 << 16)
+        shell("cp -Rp data copy", tmp_path)
+        store.write([Persist(1, HardState(Term(1), MemberId(2)), None, [])])
 
     shell(put_back, tmp_path)
 
