@@ -141,12 +141,35 @@ def test_load_that_its_own_acl_forbids_says_what_it_has_changed(coord_address: s
     shell = Shell(coord_address)
     load(shell, {"/": "old"})
 
-    ended = load(shell, {"/": {"data": "new", "acl": ["world:anyone:r"]}})
+    ended = load(shell, {"/": {"data": "new", "acl": ["world:anyone:r", "ip:192.0.2.1:w"]}})
 
     assert (ended.code, shell.ask("get", "/app").text) == (4, "old")
-    assert shell.ask("acl", "get", "/app").lines == ["world:anyone:r"]
+    assert shell.ask("acl", "get", "/app").lines == ["world:anyone:r", "ip:192.0.2.1:w"]
     assert "may be in force already" in ended.stderr
     assert "the ACLs in the file also apply to this load" in ended.stderr
+
+
+def test_load_writes_the_data_before_an_acl_that_forbids_it(shell: Shell, client: Client) -> None:
+    load(shell, {"/a": "1", "/a/old": ""})
+
+    loaded = load(shell, {"/a": {"data": "2", "acl": ["world:anyone:r"]}, "/a/new": ""}, "--prune")
+
+    assert (loaded.code, client.get("/app/a").data, client.get_children("/app/a")) == (0, b"2", ["new"])
+    assert client.get_acl("/app/a")[0] == (ACL(1, "world", "anyone"),)
+
+
+def test_export_of_a_chroot_does_not_replace_the_whole_cluster(coord_address: str) -> None:
+    cluster, staging = Shell(coord_address), Shell(f"{coord_address}/staging")
+    for path in "/staging", "/staging/a", "/production":
+        cluster.ask("create", path)
+    exported = staging.ask("export", "/").stdout
+
+    refused = cluster.ask("load", "-", "--prune", stdin=exported)
+
+    assert (refused.code, cluster.ask("get", "/production").code) == (2, 0)
+    assert "give PATH" in refused.stderr
+    assert cluster.ask("load", "-", "/production", stdin=exported).lines == ["create /production/a"]
+    assert staging.ask("load", "-", "--prune", stdin=exported).code == 0
 
 
 def test_load_does_not_overwrite_a_concurrent_write(

@@ -11,6 +11,7 @@ from coord.cli.common.progress import Tally
 from coord.cli.subtrees.document import Content, tree_order
 from coord.cli.subtrees.reading import Stored
 from coord_client import ACL, Client
+from coord_client.profiles.values import LETTERS
 from coord_client.transaction import Create, Delete, Op, Set
 from coord_protocol.paths import parent_of
 
@@ -44,6 +45,13 @@ class Change(NamedTuple):
         acl = self.new.acl if self.new else None
         return None if self.old and set(acl or ()) == set(self.old.acl or ()) else acl
 
+    @property
+    def only_forbids_writes(self) -> bool:
+        """Whether the new ACL of an existing znode grants nothing new, and keeps all readers."""
+        assert self.old is not None
+        old, new = _grants(self.old.acl or ()), _grants(self.new_acl or ())
+        return new <= old and all(letter != "r" for *_, letter in old - new)
+
     def operation(self) -> Op | None:
         """Return the write of this change; None if the data stays. It fails if the znode has changed meanwhile."""
         if self.new is None:
@@ -52,6 +60,10 @@ class Change(NamedTuple):
         if self.old is None:
             return Create(self.path, self.new.data, acl=self.new.acl)
         return None if self.old.data == self.new.data else Set(self.path, self.new.data, self.old.stat.version)
+
+
+def _grants(acl: Sequence[ACL]) -> set[tuple[str, str, str]]:
+    return {(each.scheme, each.id, letter) for each in acl for letter, bit in LETTERS.items() if each.perms & bit}
 
 
 def find_changes(stored: Mapping[str, Stored], wanted: Mapping[str, Content]) -> list[Change]:
@@ -105,17 +117,27 @@ def lines_of(change: Change, *, with_details: bool) -> Iterator[str]:
 async def write_changes(client: Client, changes: Sequence[Change], tally: Tally) -> None:
     """Write the changes in their order, in one transaction if they fit into one. `tally` counts the finished changes.
 
-    A transaction cannot set an ACL. The ACLs are set first, so that new data is never readable under an old ACL.
+    A transaction cannot set an ACL. ACLs are set first, so that new data is never readable under an old ACL. An ACL
+    that only forbids writes is set last, because it may forbid these very changes.
     """
     tally.update(0, len(changes))
-    for change in changes:
-        if change.old and change.new_acl:
-            await client.set_acl(change.path, change.new_acl, change.old.stat.aversion)
-    writes = [operation for change in changes if (operation := change.operation()) is not None]
-    tally.done = len(changes) - len(writes)
-    for batch in _batches(client, writes):
+    with_acls = [change for change in changes if change.old and change.new_acl]
+    for change in with_acls:
+        if not change.only_forbids_writes:
+            await _set_acl(client, change, tally)
+    for batch in _batches(client, [operation for change in changes if (operation := change.operation()) is not None]):
         await client.multi(batch)
         tally.done += len(batch)
+    for change in with_acls:
+        if change.only_forbids_writes:
+            await _set_acl(client, change, tally)
+
+
+async def _set_acl(client: Client, change: Change, tally: Tally) -> None:
+    assert change.old is not None
+    assert change.new_acl is not None
+    await client.set_acl(change.path, change.new_acl, change.old.stat.aversion)
+    tally.done += change.operation() is None  # a change of the data is counted with its transaction
 
 
 def _batches(client: Client, writes: Sequence[Op]) -> Iterator[list[Op]]:

@@ -51,7 +51,8 @@ def export(cluster: ClusterOptions, *, path: str, acls: bool) -> None:
         for each, (data, stat, acl) in stored.items()
         if not stat.ephemeral_owner
     }
-    click.echo(format_document(Document(path, znodes)).encode())  # JSON is UTF-8 in every locale
+    document = Document(path, znodes, is_chroot=path == "/" and bool(cluster.chroot))
+    click.echo(format_document(document).encode())  # JSON is UTF-8 in every locale
     if len(znodes) < len(stored):
         click.echo(f"note: left out {len(stored) - len(znodes):,} ephemeral znodes", err=True)
 
@@ -74,12 +75,12 @@ def load(
 
     If FILE has no ACL for a znode, an existing znode keeps its ACL, and a new znode gets --default-acl.
 
-    Changed ACLs are written first. All other changes are one transaction, unless they have more than about 0.5 MB. If a
-    larger load is interrupted, run it again. CRDT subtrees cannot be loaded.
+    Changed ACLs are written first, or last if they only forbid writes. All other changes are one transaction, unless
+    they have more than about 0.5 MB. If a larger load is interrupted, run it again. CRDT subtrees cannot be loaded.
 
     Exits with 2 if FILE is invalid, and with 1 if another client changes one of the znodes meanwhile.
     """
-    root, wanted = _read_file(file, path, with_acls=acls)
+    root, wanted = _read_file(file, path, cluster.chroot, with_acls=acls)
     reading, writing = Tally(), Tally()
 
     async def compare(client: Client) -> dict[str, Stored]:
@@ -100,8 +101,9 @@ def load(
         click.echo(f"note: {len(deletions):,} znodes are not in the file; --prune deletes them", err=True)
 
 
-def _read_file(file: IO[bytes], path: str | None, *, with_acls: bool) -> tuple[str, dict[str, Content]]:
+def _read_file(file: IO[bytes], path: str | None, chroot: str, *, with_acls: bool) -> tuple[str, dict[str, Content]]:
     """Return the root of the subtree, and the file's znodes by their paths in the cluster."""
+    name = getattr(file, "name", "stdin")
     try:
         document = parse_document(file.read())
         root, wanted = path or document.path, {}
@@ -110,8 +112,11 @@ def _read_file(file: IO[bytes], path: str | None, *, with_acls: bool) -> tuple[s
             validate_path(full)  # it may have become too long
             wanted[full] = content if with_acls else content._replace(acl=None)
     except (ValueError, BadArguments) as error:
-        message = f"{getattr(file, 'name', 'stdin')}: {error}; `coord export` shows the form of this file"
+        message = f"{name}: {error}; `coord export` shows the form of this file"
         raise Failure(message, ExitCode.USAGE) from None
+    if document.is_chroot and not (path or chroot):  # --prune would delete the data of all other applications
+        message = f"{name}: was exported from a chroot, and would be loaded into the cluster's root; give PATH"
+        raise Failure(message, ExitCode.USAGE)
     return root, wanted
 
 

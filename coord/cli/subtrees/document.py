@@ -11,6 +11,8 @@
 
 The paths of the znodes are relative to `path`. The file has no versions and no times, and one line for each znode in a
 fixed order. So two exports differ only in the lines of the znodes that differ.
+
+The export of a whole chroot also has `"is_chroot": true`, because its path "/" is not the root of the cluster.
 """
 
 import base64
@@ -46,6 +48,9 @@ class Document(NamedTuple):
     znodes: Mapping[str, Content]
     """Znodes by their paths relative to `path`. "/" is the subtree's root."""
 
+    is_chroot: bool = False
+    """Whether the subtree is the whole chroot of the exporting client."""
+
 
 class _ZnodeFields(msgspec.Struct, forbid_unknown_fields=True):
     data: str
@@ -56,6 +61,7 @@ class _ZnodeFields(msgspec.Struct, forbid_unknown_fields=True):
 class _DocumentFields(msgspec.Struct, forbid_unknown_fields=True):
     path: str
     znodes: dict[str, Any]
+    is_chroot: bool = False
 
 
 def tree_order(path: str) -> list[str]:
@@ -69,7 +75,8 @@ def format_document(document: Document) -> str:
         f"    {_json(path)}: {_json(_fields_of(document.znodes[path]))}"
         for path in sorted(document.znodes, key=tree_order)
     ]
-    return "\n".join(["{", f'  "path": {_json(document.path)},', '  "znodes": {', ",\n".join(lines), "  }", "}"])
+    head = [f'  "path": {_json(document.path)},', *(['  "is_chroot": true,'] if document.is_chroot else [])]
+    return "\n".join(["{", *head, '  "znodes": {', ",\n".join(lines), "  }", "}"])
 
 
 def _fields_of(content: Content) -> dict[str, Any]:
@@ -105,7 +112,7 @@ def parse_document(text: bytes) -> Document:
             raise ValueError(f"znode {path!r}: {error}") from None
         if path != "/" and parent_of(path) not in fields.znodes:
             raise ValueError(f"znode {path!r}: its parent {parent_of(path)!r} is missing")
-    return Document(fields.path, znodes)
+    return Document(fields.path, znodes, fields.is_chroot)
 
 
 def _content_of(fields: _ZnodeFields) -> Content:
