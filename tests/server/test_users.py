@@ -15,7 +15,13 @@ def test_users_are_read_from_a_file(tmp_path: Path) -> None:
     assert read_users(None) == {}
 
 
-@pytest.mark.parametrize("text", ["", "{", "[]", "{}", '{"bob": 5}', '{"": "hush"}', '["hush"]', "\udcff"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("", "{", "[]", "{}", '{"bob": 5}', '{"": "hush"}', '["hush"]', "\udcff"),
+        *('{"ann": "hush", "bob": ""}', r'{"bob": "hush\ud800"}', pytest.param("[" * 100_000, id="nested")),
+    ],
+)
 def test_error_for_an_invalid_file_shows_no_passwords(tmp_path: Path, text: str) -> None:
     path = tmp_path / "users.json"
     path.write_text(text, encoding="utf-8", errors="surrogateescape")

@@ -6,6 +6,7 @@ DIGEST-MD5 needs the passwords in clear text, so only the server should be able 
 """
 
 import json
+import re
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -24,9 +25,15 @@ def read_users(path: Path | None, text: str = "") -> Mapping[str, str]:
         users: dict[str, str] | None = json.loads(text if path is None else path.read_text(encoding="utf-8"))
     except OSError as error:
         raise ConfigError(f"{setting}: {error.strerror}; give a readable file") from error
-    except ValueError:
+    except (ValueError, RecursionError):
         raise ConfigError(f'{setting}: expected JSON like {{"user": "password"}}; {JAAS_ADVICE}') from None
     is_table = isinstance(users, dict) and all(name and isinstance(word, str) for name, word in users.items())
     if not users or not is_table:
         raise ConfigError(f'{setting}: expected passwords by name, like {{"user": "password"}}')
+    for name, word in users.items():
+        # A template with an unset variable gives an empty password, with which every client could log in.
+        if path is not None and not word:
+            raise ConfigError(f"{setting}: expected a password for {name!r}; give one, or remove the user")
+        if re.search("[\\ud800-\\udfff]", name + word):  # JSON allows half of a surrogate pair, and UTF-8 does not
+            raise ConfigError(f"{setting}: expected valid Unicode in the name and the password of {name!r}")
     return users
