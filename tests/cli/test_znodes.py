@@ -162,6 +162,7 @@ def test_create_accepts_container_and_ttl(shell: Shell) -> None:
 
     assert shell.ask("create", "/both", "--container", "--ttl", "60").code == 2
     assert shell.ask("create", "/never", "--ttl", "0").code == 2
+    assert all("--ttl" in shell.ask("create", "/never", "--ttl", ttl).stderr for ttl in ("100us", "20000d"))
 
 
 def test_json_of_all_commands_has_same_znode_fields(shell: Shell) -> None:

@@ -3,7 +3,7 @@
 import json
 import sys
 from collections.abc import Awaitable, Callable
-from typing import IO, TypeVar
+from typing import IO, Final, TypeVar
 
 import click
 
@@ -21,6 +21,8 @@ from coord_protocol.paths import parent_of, validate_path
 from coord_protocol.requests import ANY_VERSION
 
 T = TypeVar("T")
+
+LONGEST_TTL: Final = 2**40 // 1000  # seconds; servers store the milliseconds in 40 bits
 
 
 def parse_new_path(text: str) -> str:
@@ -131,7 +133,7 @@ def set_(
 @click.option("--container", is_flag=True, help="Delete it some time after its last child.")
 @click.option(
     "--ttl",
-    type=Duration(min=0, min_open=True),
+    type=Duration(min=0.001, max=LONGEST_TTL),
     help="Delete it if it is not written to for this long.",
 )
 @acl_option
