@@ -84,7 +84,7 @@ def test_search_leads_to_the_page(site: Path, browser: Any) -> None:
 
 
 def test_link_to_a_file_of_the_repository_shows_its_text(site: Path, browser: Any) -> None:
-    show(browser, site / "index.html")
+    show(browser, next(page for page in sorted(site.rglob("*.html")) if 'worker_pool.py.html"' in page.read_text()))
 
     browser.find_element("css selector", "article a[href$='worker_pool.py.html']").click()
 
