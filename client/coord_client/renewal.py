@@ -1,7 +1,5 @@
 """Certificates and passwords that are renewed while a client runs.
 
-    from coord_client.renewal import Renewable, tls_files
-
     tls = tls_files(ca="ca.pem", cert="client.pem", key="client.key")
     auth = Renewable("the password", lambda: [("sasl", Path("login").read_text().strip())])
     async with connect(hosts, tls=tls, auth=auth) as client: ...

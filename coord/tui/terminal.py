@@ -70,7 +70,7 @@ class Terminal:
     def size(self) -> tuple[int, int]:
         """Current number of columns and lines."""
         width, height = os.get_terminal_size(self._keyboard)
-        return width, height
+        return width or 80, height or 24  # a serial line, or a pseudo-terminal without a window, reports 0
 
     def invalidate(self) -> None:
         """Make the next `draw` write all lines, because the contents of the screen are no longer known."""

@@ -74,6 +74,7 @@ def test_cluster_of_three_machines(install: Callable[[str], Environment], networ
 
 
 @pytest.mark.needs("uv")
+@pytest.mark.slow
 def test_operations(install: Callable[[str], Environment], network: str, tmp_path: Path) -> None:
     assert all(commands_of(*section) for section in CHECKS)
     script = FUNCTIONS + "".join("".join(commands_of(*section)) + checks for section, checks in CHECKS.items())

@@ -54,7 +54,7 @@ def check_voters(count: int) -> Finding:
             f"{count} survive the loss of {survived}, like {count - 1}, but each write waits for one more",
             f"run {count - 1} or {count + 1}",
         )
-    return ok("voters", f"{count} survive the loss of {survived}")
+    return ok("voters", f"{count}, of which {count - survived} must run")
 
 
 def _check_plausibility(settings: Settings) -> Iterator[Finding]:
