@@ -67,6 +67,7 @@ RUN_BY: Final = {
     "guides/production.md": [
         ("sh", 11, "tests/docs/test_production.py::test_no_write_is_lost_from_installation_to_replacement")
     ],
+    "guides/readers.md": [("sh", 2, "tests/docs/test_performance.py::test_guide_starts_a_server_with_readers")],
     "guides/recovery.md": [("sh", 1, OPERATIONS)],
     "guides/sasl.md": [
         ("sh", 4, "tests/docs/test_security.py::test_guide_requires_a_login_with_a_password"),

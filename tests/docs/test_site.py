@@ -88,7 +88,7 @@ def test_link_to_a_file_of_the_repository_shows_its_text(site: Path, browser: An
 
     browser.find_element("css selector", "article a[href$='worker_pool.py.html']").click()
 
-    code = browser.find_element("css selector", "article .highlight:has(span.k)").get_attribute("textContent")
+    code = browser.find_element("css selector", "article pre:has(span.k)").get_attribute("textContent")
     assert code.strip() == (ROOT / "examples" / "worker_pool.py").read_text().strip()
 
 
