@@ -422,7 +422,7 @@ def _no_member(hello: LinkHello, ours: Membership) -> str:
     if ours.index > BEFORE_FIRST:
         return (
             f"member {sender} is not in the cluster's configuration: run `coord member add {sender} HOST:PORT` with "
-            "its peer address"
+            f"its peer address, or `coord member replace OLD {sender} HOST:PORT` if it replaces a member"
         )
     listed = ", ".join(str(member) for member in ours.configuration.members)
     return (

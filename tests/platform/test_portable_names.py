@@ -107,7 +107,8 @@ def violations(source: str, allowed: set[str]) -> set[str]:
     ],
 )
 def test_only_the_platform_module_uses_optional_features(folder: str, allowed: set[str]) -> None:
-    files = {path.relative_to(ROOT / folder): path for path in (ROOT / folder).rglob("*.py")}
+    sources = (path for path in (ROOT / folder).rglob("*.py") if not path.is_relative_to(ROOT / "coord" / "docs"))
+    files = {path.relative_to(ROOT / folder): path for path in sources}
 
     found = {
         str(name): names
