@@ -177,7 +177,8 @@ class Connector:
                     await close_now(stream)
                     raise
         except TimeoutError:
-            failure = _Failure(f"{step.value}no answer in {timeout:g} s", step is _Step.HANDSHAKE)
+            # The text omits the timeout, which varies: each attempt would count as a new reason, and be logged.
+            failure = _Failure(f"{step.value}no answer in time", step is _Step.HANDSHAKE)
             if step is _Step.HANDSHAKE and awaits_ticket(address.host):
                 failure = _Failure("Kerberos has no ticket yet: its name server or KDC is slow")
         except anyio.EndOfStream:

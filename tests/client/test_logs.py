@@ -29,7 +29,7 @@ async def test_outage_is_logged_without_a_line_for_each_attempt(caplog: pytest.L
     expected = [
         rf"INFO connected to \S+: {session}, timeout 10 s",
         rf"WARNING lost connection of {session}: the server was silent.*",
-        r"WARNING cannot connect to \S+: the connection failed: no answer.*(\n.*connection refused)?",
+        r"WARNING cannot connect to \S+: the connection failed: no answer in time(\n.*connection refused)?",
         rf"WARNING {session} has expired.*",
         r"WARNING cannot connect to \S+: the session has expired",
         r"INFO connected to .*",

@@ -68,7 +68,7 @@ def test_guarantees_hold_while_main_processes_wait_for_readers(seeds: range, mon
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(400)
+@pytest.mark.timeout(900)  # 40 whole seeds take 180 s alone, and more than twice as long beside the other slow tests
 def test_seeds_reach_all_ends_of_a_reader() -> None:
     outcomes = [run_seed(seed) for seed in range(600, 800) if has_readers(seed)]
     reached = sum((Counter(outcome.reached) for outcome in outcomes), Counter[str]())
