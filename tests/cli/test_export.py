@@ -209,7 +209,7 @@ def test_load_into_a_counter_is_refused_because_it_would_add(coord_address: str)
     ("text", "problem"),
     [
         (b"", "line 1"),
-        (b"[" * 100_000, "recursion"),
+        (b"[" * 100_000, "recursion|Stack overflow|Expecting value"),  # the text depends on the version of Python
         (b'{"path": "/app", "znodes": {}}', '"/" is missing'),
         (b'{"path": "app", "znodes": {"/": {"data": ""}}}', "app"),
         (b'{"path": "/app", "znodes": {"/": {"data": ""}, "/": {"data": ""}}}', "'/' appears twice"),
