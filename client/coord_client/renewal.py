@@ -83,7 +83,7 @@ Tls: TypeAlias = "SSLContext | Renewable[SSLContext]"
 
 
 async def renewed(renewable: Renewable[T_co]) -> T_co:
-    """Return the newest value. If its disk is slow, return the earlier value; a later call gets the new one."""
+    """Return the newest value. If the disk is slow, return the earlier value; a later call gets the new value."""
     outcome = in_daemon_thread(renewable.renew)
     with anyio.move_on_after(RENEWAL_TIMEOUT):
         while not outcome.done():

@@ -444,8 +444,8 @@ class Session:
     async def _log_in(self, transport: Transport) -> None:
         """Carry out the SASL logins on a connection that callers cannot use yet."""
         if self.options.renewable_auth is not None:
-            # A new SASL password replaces the old one. A new password of the scheme digest is another identity, and the
-            # session still needs the old identity for the znodes that it has created.
+            # A new SASL password replaces the old password. A new password of the scheme digest is another identity,
+            # and the session still needs the old identity for the znodes that it has created.
             kept = [each for each in self.credentials if each[0] not in SASL_SCHEMES]
             latest = map(credentials_of, await renewed(self.options.renewable_auth))
             self.credentials = [*kept, *(each for each in latest if each not in kept)]

@@ -52,7 +52,7 @@ class Answer(NamedTuple):
     """Last known IP addresses, IPv4 first; empty if no address is known."""
 
     problem: str = ""
-    """Reason why the last look-up has failed, or that the first one is not finished; "" after a success."""
+    """Reason why the last look-up has failed, or that the first look-up is not finished; "" after a success."""
 
 
 class Name:

@@ -4,7 +4,7 @@ The command has its own process group, so that the guard can stop all of its pro
 foreground group, may read the terminal. The kernel suspends any other group that tries it (SIGTTIN, SIGTTOU). So two
 groups take turns: the command's group, and the caller's group with `coord lock` and the rest of its pipeline.
 
-    a group is suspended, and the other one has the terminal    it gets the terminal, and is resumed
+    a group is suspended, and the other group has the terminal  the suspended group gets the terminal, and is resumed
     a group is suspended, and the job is in the background      a message; the group is resumed after `fg`
     Ctrl-Z                                                      a message; the group is resumed at once
 """
