@@ -34,6 +34,7 @@ from coord.replica.core import Core, Surroundings
 from coord.replica.integrity.disk_space import DiskSpace
 from coord.replica.integrity.log_comparison import LogComparison
 from coord.replica.integrity.state_comparison import StateComparison
+from coord.replica.leadership.priorities import Priorities
 from coord.replica.leadership.tasks import LeaderTasks
 from coord.replica.operations.backups import BackupRequests
 from coord.replica.operations.freshness import FreshnessRequests
@@ -104,7 +105,8 @@ def build_server(
     chain = ChainMember(core, chain_backend)
     deltas = DeltaStore(core, notifier, stored.values)
     exchange, crdt_backend = Exchange(core, deltas), CrdtBackend(core, deltas, disk_space)
-    members = MemberRequests(core)
+    priorities = Priorities(core, disk_space)
+    members = MemberRequests(core, priorities)
     auditor = Auditor(clock, machine, surroundings.on_event) if config.audit else None
 
     def status(viewer: Viewer) -> ServerStatus:
@@ -139,6 +141,7 @@ def build_server(
             disk_space,
             exchange,
             LeaderTasks(core, Departures(core)),
+            priorities,
             chain,
             crdt_backend,
             members,

@@ -135,7 +135,7 @@ class ReplicaConfig:
     """The server's implausible settings, for the status."""
 
     is_linked: Callable[[MemberId], bool] = lambda member: False
-    """Returns whether this member has a link to another member, for the status."""
+    """Returns whether this member has a link to another member."""
 
     link_problem: Callable[[MemberId], str] = lambda member: ""
     """Function that returns why there is no link to a member, or "". Only for messages: no decision depends on it."""

@@ -133,9 +133,11 @@ class Candidate:
 
     def on_peer_up(self, raft: "Raft", member: MemberId, now: float) -> None:
         """Repeat the request, which the peer may have missed. So a starting cluster elects a leader when the second
-        member is up."""
+        member is up. A member with priority 0 lets the peer try first."""
         has_vote = raft.configuration.has_vote(member)
-        if has_vote and self.has_asked(raft) and member not in self._votes:
+        if has_vote and self.pre and not raft.config.priority:
+            raft.become_follower(raft.term, None, now)
+        elif has_vote and self.has_asked(raft) and member not in self._votes:
             raft.send(member, self._request(raft))
 
     def on_read_request(self, raft: "Raft", request: int) -> None:

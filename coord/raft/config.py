@@ -5,10 +5,12 @@ from dataclasses import dataclass
 from .configuration import NO_MEMBERS, Configuration, MemberInfo
 from .types import MAX_BATCH_BYTES, MAX_NUMBER, MemberId
 
+DEFAULT_PRIORITY = 1
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """Settings of a member; equal on all members, except `member` and `incarnation`."""
+    """Settings of a member; equal on all members, except `member`, `incarnation` and `priority`."""
 
     member: MemberId
     """Id of this member."""
@@ -23,6 +25,9 @@ class Config:
     incarnation: int
     """Number of this start of the member; higher than at any earlier start. It distinguishes this process from earlier
     processes, whose messages may arrive late."""
+
+    priority: int = DEFAULT_PRIORITY
+    """With priority 0, this member becomes a candidate 2T later than the others. Raft treats all other values alike."""
 
     heartbeat_interval: float = 0.05
     """Interval at which a leader sends a message to every peer, even without new entries."""

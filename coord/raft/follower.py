@@ -50,6 +50,7 @@ class Follower:
         "contact",
         "deadline",
         "granted",
+        "has_yielded",
         "match_index",
         "reads",
         "rejected",
@@ -68,6 +69,8 @@ class Follower:
         """Time at which this member asks for an election."""
         self.granted: PendingVote | None = None
         """Vote that is sent as soon as it is durable; None if no vote is pending."""
+        self.has_yielded = False
+        """Whether this member, with priority 0, has given the other members time to win the election."""
 
         self.match_index = BEFORE_FIRST
         """Our log equals the leader's log up to this index. The disk may be behind (log.durable_index)."""
@@ -191,6 +194,8 @@ class Follower:
             # The other followers are bound until the same time if they received the leader's last message: a random
             # delay lets one of them be first.
             self.deadline = raft.promise.until + raft.config.heartbeat_interval * raft.jitter()
+        elif raft.promotable and not raft.config.priority and not self.has_yielded:
+            raft.become_follower(raft.term, None, now, wait=2 * raft.config.election_timeout).has_yielded = True
         elif raft.promotable:
             raft.become_candidate(now, pre=True)
         elif raft.leader is not None:

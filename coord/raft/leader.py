@@ -231,8 +231,7 @@ class Leader:
         self.reads.waiting.append(ReadRequest(None, request))
 
     def start_transfer(self, raft: "Raft", target: MemberId | None, now: float) -> None:
-        """Stop accepting proposals and transfer the leadership to `target`, or to the most up-to-date voter that is
-        reachable."""
+        """Stop accepting proposals and transfer the leadership to `target`, or to the best successor."""
         if target is None:
             target = self._successor(raft)
         if target is None:
@@ -252,10 +251,9 @@ class Leader:
             self.start_transfer(raft, successor, now)
 
     def _successor(self, raft: "Raft") -> MemberId | None:
-        """Return the most up-to-date of the other voters; reachable voters are preferred. Returns None if no other
-        voter is intact."""
+        """Return the best successor among the other voters, or None if no other voter is intact."""
         voters = [peer for peer in self._peers if peer.member in raft.configuration.voters and peer.recovery is None]
-        best = max(voters, key=lambda peer: (peer.is_reachable, peer.match_index, peer.contact), default=None)
+        best = max(voters, key=Progress.rank_as_successor, default=None)
         return None if best is None else best.member
 
     # Input from peers and from the disk.

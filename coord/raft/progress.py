@@ -89,6 +89,9 @@ class Progress:
     is_reachable: bool = True
     """False after the transport reported a lost connection, until the next answer."""
 
+    preference: tuple[int, ...] = ()
+    """Rank of the peer as this leader's successor; the highest is chosen. The driver sets it from the priorities."""
+
     inflight: deque[tuple[Index, int]] = field(default_factory=deque)
     """(last index, bytes) of each unacknowledged Append with entries."""
 
@@ -99,6 +102,10 @@ class Progress:
     def next_index(self) -> Index:
         """Next entry to send, as in the Raft paper."""
         return Index(self.sent_index + 1)
+
+    def rank_as_successor(self) -> tuple[bool, tuple[int, ...], Index, float]:
+        """Return a key that is highest for the best successor: reachable, preferred, and most up-to-date."""
+        return self.is_reachable, self.preference, self.match_index, self.contact
 
     def has_room(self, config: Config) -> bool:
         """Return whether another Append with entries may be sent."""

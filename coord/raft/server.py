@@ -329,8 +329,7 @@ class Raft:
         self.role.on_peer_up(self, member, now)
 
     def transfer_leadership(self, now: float, to: MemberId | None = None) -> None:
-        """Transfer the leadership to `to`, another voter, or to the most up-to-date voter (Ongaro's thesis, section
-        3.10).
+        """Transfer the leadership to `to`, another voter, or to the best successor (Ongaro's thesis, section 3.10).
 
         `propose` is refused until the transfer succeeds or an election timeout has passed. Does nothing on a member
         that is not the leader, and in a cluster of one.

@@ -36,6 +36,16 @@ class FeatureLevelRaised(msgspec.Struct, frozen=True, gc=False):
     level: int
 
 
+class HigherPriorityFound(msgspec.Struct, frozen=True, gc=False):
+    """This leader transfers the leadership to `member`, whose priority is higher than the leader's."""
+
+    member: MemberId
+    priority: int
+    own_priority: int
+    waited: float
+    """Seconds for which `member` had to be able to lead."""
+
+
 class SnapshotTaken(msgspec.Struct, frozen=True, gc=False):
     """A snapshot of this server's state is durable."""
 
@@ -89,6 +99,7 @@ Event = (
     | ClusterKnown
     | MembersKnown
     | FeatureLevelRaised
+    | HigherPriorityFound
     | ClientEvent
     | Alert
     | SnapshotTaken

@@ -42,6 +42,18 @@ class NoRoom(msgspec.Struct, frozen=True, gc=False):
     are full (`coord.replica.integrity.disk_space`)."""
 
 
+class PriorityReport(msgspec.Struct, frozen=True, gc=False):
+    """The sender's priority, and whether the sender is able to lead (`coord.replica.leadership.priorities`)."""
+
+    priority: int
+    links: int
+    """Number of voters to which the sender has a link."""
+    ready_ms: int
+    """Milliseconds for which the sender has been able to lead without a break; 0 if it is not able."""
+    wants_answer: bool
+    """Whether the sender expects reports from the receiver."""
+
+
 class CompareState(msgspec.Struct, frozen=True, gc=False):
     """Asks for a digest of the state at a future `index` (`coord.replica.integrity.state_comparison`)."""
 
@@ -112,6 +124,7 @@ ReplicaMessage = (
     | FetchSnapshot
     | SnapshotChunk
     | NoRoom
+    | PriorityReport
     | CompareState
     | StateDigested
     | CompareLog

@@ -7,7 +7,14 @@ from coord.raft import EntryBatch, Raft
 from coord.raft.configuration import Membership
 from coord.raft.ready import RaftEvent
 from coord.replica.event_log import EventLog
-from coord.replica.events import ClusterKnown, Event, FeatureLevelRaised, MembersKnown, SnapshotInstalled
+from coord.replica.events import (
+    ClusterKnown,
+    Event,
+    FeatureLevelRaised,
+    HigherPriorityFound,
+    MembersKnown,
+    SnapshotInstalled,
+)
 from coord.tree.leases import EndedLease
 from coord.tree.machine import Machine
 
@@ -41,6 +48,11 @@ class Reporter:
         for event in events:
             self.event_log.on_raft_event(event, self._clock.wall_ms)
             self._on_event(event)
+
+    def on_higher_priority(self, event: HigherPriorityFound) -> None:
+        """Report the reason for the leadership transfer that starts next."""
+        self.event_log.explain_transfer(f"its priority {event.priority} is higher than {event.own_priority}")
+        self._on_event(event)
 
     def on_applied(self, batch: EntryBatch) -> None:
         """Report what an entry batch has changed."""

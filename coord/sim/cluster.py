@@ -125,6 +125,7 @@ class SimulatedCluster:
                 MemberInfo(initial_member, peer_address_of(initial_member)) for initial_member in server.initial_members
             ),
             incarnation=store.incarnation,
+            priority=profile.priorities[(member - 1) % len(profile.priorities)],
             heartbeat_interval=profile.heartbeat,
             election_timeout=profile.election_timeout,
             lease_reads=profile.lease_reads,

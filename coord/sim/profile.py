@@ -81,6 +81,9 @@ class ClusterProfile:
     entries_per_turn: int = 10_000
     """Maximum number of committed entries that Raft passes to the state machine in one turn."""
 
+    priorities: tuple[int, ...] = (1,)
+    """Priorities of the members 1, 2, …; the tuple is repeated for higher ids."""
+
     lease_reads: bool = False
     """Whether the leader relies on its lease for reads. This is safe only if `rates` keeps within `LEASE_DRIFT`."""
 

@@ -21,6 +21,7 @@ Kinds below 64 are Raft messages (`coord.raft.codec`). The others are messages o
     74  Deltas           in msgpack
     75  ChainReport      index stable
     76  RelayedAppend    number of members in the route (2), the members (4 each), then the Append
+    77  PriorityReport   priority (2) links (4) ready_ms wants_answer (1)
 
 All numbers except the check are big-endian. A field without a stated length takes 8 bytes.
 """
@@ -47,6 +48,7 @@ from coord.replica.messages import (
     LogHashed,
     NoRoom,
     PeerMessage,
+    PriorityReport,
     RelayedAppend,
     SnapshotChunk,
     StateDiffers,
@@ -65,6 +67,7 @@ LOG_HASHED = 72
 DELTAS = 74
 CHAIN_REPORT = 75
 RELAYED_APPEND = 76
+PRIORITY_REPORT = 77
 
 MAX_FRAME_BYTES = 64 << 20  # messages of one turn: a few entry batches of at most 512 KiB, or forwarded blocks
 
@@ -78,6 +81,7 @@ _SNAPSHOT_CHUNK = Struct(">BQQQQQ")
 _INDEX = Struct(">BQ")
 _COMPARE_LOG = Struct(">BQQ")
 _CHAIN_REPORT = Struct(">BQQ")
+_PRIORITY_REPORT = Struct(">BHIQ?")
 _ROUTE_LENGTH = Struct(">BH")
 _DIGESTED = Struct(">BQ16s")
 _encode_content = msgspec.msgpack.Encoder().encode
@@ -132,6 +136,8 @@ def _encode(message: PeerMessage) -> bytes:
             return _DIGESTED.pack(LOG_HASHED, index, hash_)
         case ChainReport(index, stable):
             return _CHAIN_REPORT.pack(CHAIN_REPORT, index, stable)
+        case PriorityReport(priority, links, ready_ms, wants_answer):
+            return _PRIORITY_REPORT.pack(PRIORITY_REPORT, priority, links, ready_ms, wants_answer)
         case RelayedAppend(append, route):
             return struct.pack(f">BH{len(route)}I", RELAYED_APPEND, len(route), *route) + encode_message(append)
         case Deltas():
@@ -187,6 +193,8 @@ def _decode(body: bytes) -> PeerMessage:
             return CompareLog(LogId(index, term))
         if kind == CHAIN_REPORT:
             return ChainReport(*_CHAIN_REPORT.unpack(body)[1:])
+        if kind == PRIORITY_REPORT:
+            return PriorityReport(*_PRIORITY_REPORT.unpack(body)[1:])
         if kind == RELAYED_APPEND:
             return _decode_relayed(body)
         if kind == DELTAS:

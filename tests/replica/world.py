@@ -14,7 +14,7 @@ from coord.config import ReplicaConfig
 from coord.frontend.connection import Connection
 from coord.frontend.events import RequestFailed
 from coord.frontend.inputs import Closed, ConnectionId, Drained, NewKerberosExchange, Opened, Received, Replies
-from coord.raft.config import Config
+from coord.raft.config import DEFAULT_PRIORITY, Config
 from coord.raft.stored import Stored
 from coord.raft.types import MemberId
 from coord.replica.core import Surroundings
@@ -151,6 +151,7 @@ class World:
         publishing: Container[int] = (),
         sasl_users: Mapping[str, str] = MappingProxyType({}),
         levels: Mapping[int, int] = MappingProxyType({}),
+        priorities: Mapping[int, int] = MappingProxyType({}),
         stopwatch: Callable[[], float] = lambda: 0.0,
         max_watch_bytes: int = MAX_WATCH_BYTES,
         watch_history_bytes: int = WATCH_HISTORY_BYTES,
@@ -161,6 +162,8 @@ class World:
         """`levels`: highest level that a member knows, if it differs from that of this release. `stopwatch`: clock for
         the time budgets of all members. `publishing`: members that publish their client addresses. `settings`: further
         fields of `ReplicaConfig`."""
+        self.priorities = dict(priorities)
+        """Priority with which a member starts, if it is not the default."""
         self._publishing = publishing
         self._stopwatch = stopwatch
         self._mounts = mounts
@@ -225,9 +228,10 @@ class World:
 
     def _start(self, member: MemberId, voters: tuple[MemberId, ...], level: int) -> None:
         self.directories += 1
+        raft = replace(self._template.raft, priority=self.priorities.get(member, DEFAULT_PRIORITY))
         config = replace(
             self._template,
-            raft=replace(self._template.raft, member=member, voters=voters, incarnation=self.directories),
+            raft=replace(raft, member=member, voters=voters, incarnation=self.directories),
             client_address=f"host{member}:2181",
             publishes_client_address=member in self._publishing,
             peer_address=f"host{member}:2281",

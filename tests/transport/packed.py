@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from coord.crdt.delta import Addition, Additions, Changes, DeltaId, Part
 from coord.crdt.entries import Element, Entry, Highest, Sum, Text
-from coord.replica.messages import ChainReport, Deltas, RelayedAppend, ReplicaMessage
+from coord.replica.messages import ChainReport, Deltas, PriorityReport, RelayedAppend, ReplicaMessage
 from tests.raft.test_codec import appends
 
 NUMBERS = st.integers(0, 3) | st.integers(0, (1 << 62) - 1)
@@ -46,10 +46,11 @@ POSITIONS = st.lists(st.tuples(IDS, NUMBERS), max_size=3)
 DELTAS = st.builds(Deltas, TEXTS, st.lists(PARTS, max_size=3), POSITIONS, TEXTS, POSITIONS)
 
 REPORTS = st.builds(ChainReport, st.integers(0, (1 << 64) - 1), st.integers(0, (1 << 64) - 1))
+PRIORITIES = st.builds(PriorityReport, st.integers(0, 1000), st.integers(0, 9), NUMBERS, st.booleans())
 RELAYED = st.builds(
     RelayedAppend,
     appends(),
     st.lists(st.integers(0, 4) | st.integers(0, (1 << 32) - 1), max_size=4).map(tuple),
 )
 
-PACKED: st.SearchStrategy[ReplicaMessage] = st.one_of(DELTAS, REPORTS, RELAYED)
+PACKED: st.SearchStrategy[ReplicaMessage] = st.one_of(DELTAS, REPORTS, PRIORITIES, RELAYED)

@@ -52,7 +52,7 @@ def member() -> None:
 @json_option
 @connection_options
 def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
-    """List the members: role, addresses, and how many log entries each lags behind."""
+    """List the members: role, addresses, priority, and how many log entries each lags behind."""
     answers = trio.run(ask_cluster, cluster)
     statuses = statuses_of(answers)
     diagnosis = diagnose(statuses)
@@ -74,12 +74,13 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
 
 def _table(status: ServerStatus, leader: int | None) -> PlainTable:
     shown = PlainTable("member", "part", "members reach it at", "clients at")
-    shown.add_number_columns("lag")
+    shown.add_number_columns("priority", "lag")
     for number, known in status.members.items():
         is_leader = number == leader
         part = Text("leader" if is_leader else known.part, style="bold cyan" if is_leader else "")
         lag = "?" if known.match_index is None else str(max(0, status.commit_index - known.match_index))
-        shown.add_row(str(number), part, known.peer, known.client, lag)
+        priority = "?" if known.priority is None else str(known.priority)
+        shown.add_row(str(number), part, known.peer, known.client, priority, lag)
     return shown
 
 
@@ -151,7 +152,10 @@ def move(cluster: ClusterOptions, *, id: int, address: str) -> None:
 @click.argument("to", type=MEMBER, required=False)
 @cluster_options
 def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
-    """Transfer leadership to member TO, or to the most up-to-date follower.
+    """Transfer leadership to member TO, or to the best follower by priority and log.
+
+    The leadership returns after some seconds if another member has a higher priority. A member with priority 0 is
+    refused as TO.
 
     Only the leader can do this, so operators without a password run it on the leader's machine.
     """
@@ -179,6 +183,15 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
 
     now_leads = cluster.at(address).run(hand_over, writes=True)
     click.echo(f"member {now_leads} leads")
+    members = next(status.members for status in statuses_of(answers) if status.member == leader)
+    priorities = {number: known.priority or 0 for number, known in members.items() if known.part is Part.VOTER}
+    preferred = max(priorities, key=priorities.__getitem__)
+    if priorities[preferred] > priorities.get(now_leads, 0):
+        click.echo(
+            f"member {preferred} has a higher priority, and takes over when it has been healthy for some seconds;"
+            " to prevent that, change the setting `priority`",
+            err=True,
+        )
 
 
 def _change(

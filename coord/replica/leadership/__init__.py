@@ -1,6 +1,7 @@
 """Tasks that only the leader has.
 
 proposer             collects the commands of all members into entry batches, and advances the lease clock
+priorities           transfers the leadership to a member with a higher priority; the other members report to it
 
 Periodic tasks, which the proposer owns, and which the subsystem in `tasks` runs:
 

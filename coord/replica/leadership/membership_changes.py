@@ -288,7 +288,7 @@ class MembershipChanges:
             return False
         assert self._raft.member not in desired.voters, "a leader that stays completes the change itself"
         self._leadership_transfers += 1
-        best = max(staying, key=lambda peer: (peer.is_reachable, peer.match_index, peer.contact))
+        best = max(staying, key=Progress.rank_as_successor)
         self._raft.transfer_leadership(now, best.member)
         return True
 

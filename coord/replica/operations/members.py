@@ -14,6 +14,7 @@ from coord.frontend.reply import Handler, Reply
 from coord.frontend.request import BODY, Caller, Request, RequestRefused
 from coord.raft import MemberId
 from coord.replica.core import Core
+from coord.replica.leadership.priorities import Priorities
 from coord.replica.operations.freshness import check_leader
 from coord.replica.operations.reconfig import change_of
 from coord.replica.subsystem import Subsystem
@@ -32,7 +33,8 @@ class MemberRequests(Subsystem):
     """The handlers of the requests that change the members or the leader. The class is also a subsystem, so that it
     learns when a change has ended."""
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: Core, priorities: Priorities) -> None:
+        self._priorities = priorities
         self._is_reconfig_on = core.config.reconfig
         self._raft = core.raft
         self._machine = core.machine
@@ -74,6 +76,12 @@ class MemberRequests(Subsystem):
             listed = ", ".join(map(str, others)) or "none"
             raise RequestRefused(
                 Code.CHANGE_REFUSED, f"member {target} has no vote and cannot lead; who could: {listed}"
+            )
+        if target and raft.config.priority and not self._priorities.priority_of(MemberId(target)):
+            raise RequestRefused(
+                Code.CHANGE_REFUSED,
+                f"member {target} has priority 0 and leads only when no other member can;"
+                " choose another member, or restart it with a higher priority",
             )
         raft.transfer_leadership(raft.now, MemberId(target) if target else None)
         reply.succeed()

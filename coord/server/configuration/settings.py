@@ -18,6 +18,7 @@ from coord.config import (
     ReplicaConfig,
 )
 from coord.platform.sockets import is_wildcard
+from coord.raft.config import DEFAULT_PRIORITY
 from coord.raft.config import Config as RaftConfig
 from coord.raft.configuration import MemberInfo
 from coord.raft.types import MemberId
@@ -29,6 +30,8 @@ from coord_protocol.address import Address
 from coord_protocol.status import OperatorSocketAddress
 
 MAX_READERS = 32  # limited because the main process sends each entry batch to each reader
+
+MAX_PRIORITY = 1000  # as in MongoDB; only the order of the priorities matters
 
 MAX_SECONDS = 2_147_483  # longest duration in a setting, because session timeouts are milliseconds in 32 bits
 
@@ -291,6 +294,12 @@ class Settings:
         "Refuse members that lack the configured secret or certificate.",
         "Turn the setting off only while you introduce credentials, one member at a time.",
     )
+    priority: int = setting(
+        DEFAULT_PRIORITY,
+        "Preference for this member as the leader: 0 to 1000.",
+        "The leadership moves to the voter with the highest priority when that voter has been healthy for ten times "
+        "`timing.election`. A member with priority 0 leads only when no other member can.",
+    )
     advertise_client: Address | None = setting(
         None,
         "Publish this client address in /zookeeper/config.",
@@ -438,6 +447,7 @@ class Settings:
                 voters=self.voters,
                 infos=self.infos,
                 incarnation=incarnation,
+                priority=self.priority,
                 heartbeat_interval=self.timing.heartbeat,
                 active_period=5 * self.timing.tick,  # a follower reports its reading clients once per tick
                 election_timeout=self.timing.election,
@@ -514,6 +524,8 @@ def check(settings: Settings) -> None:
         raise ConfigError(f"id = {settings.id}: not among the members listed ({listed}); give its number in [members]")
     if not 1 <= settings.id <= 0xFFFF_FFFF:
         raise ConfigError(f"id = {settings.id}: expected a number from 1 to 4294967295")
+    if not 0 <= settings.priority <= MAX_PRIORITY:
+        raise ConfigError(f"priority = {settings.priority}: expected a number from 0 to {MAX_PRIORITY}")
     for name, seconds in asdict(timing).items():
         if name not in ("lease_reads", "max_clock_drift") and not 0 < seconds <= MAX_SECONDS:
             raise ConfigError(f"timing.{name} = {seconds}: expected seconds above 0, and at most {MAX_SECONDS}")

@@ -15,7 +15,15 @@ from coord.raft.ready import (
     Voted,
 )
 from coord.raft.types import Integrity
-from coord.replica.events import ContentRefused, DiskFull, Event, FeatureLevelRaised, SnapshotInstalled, SnapshotTaken
+from coord.replica.events import (
+    ContentRefused,
+    DiskFull,
+    Event,
+    FeatureLevelRaised,
+    HigherPriorityFound,
+    SnapshotInstalled,
+    SnapshotTaken,
+)
 from coord.tree.alerts import Alert, RunningOut, SoftQuotaPassed, WritesRefused
 from coord.tree.feature_levels import FEATURE_LEVELS
 
@@ -90,6 +98,14 @@ def log_event(event: Event) -> None:
             log.warning("member %d has lost data and restores it from this leader, at term %d", peer, term)
         case DiskStalled(term, seconds):
             log.warning("the disk has not responded for %.1f s: this member stops leading term %d", seconds, term)
+        case HigherPriorityFound(member, priority, own_priority, waited):
+            log.info(
+                "leadership moves to member %d: its priority %d is higher than %d, and it has been healthy for %g s",
+                member,
+                priority,
+                own_priority,
+                waited,
+            )
         case TransferStarted(term, target):
             log.info("leadership transfer to member %d started at term %d", target, term)
         case TransferAborted(term, target):

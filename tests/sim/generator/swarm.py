@@ -50,6 +50,9 @@ from tests.sim.faults.moves import Move, Remove, Return
 from tests.sim.generator.limits import REQUEST_BYTES, Limits, draw_limits, draw_recipe_limits, scaled, value_of
 from tests.sim.generator.moves import draw_moves
 
+PRIORITIES = {2: (1, 1, 2), 5: (0, 1, 1), 9: (0, 0, 1), 13: (0, 2, 3), 17: (3, 2, 0)}
+"""Priorities of the members, by the seed modulo 19. The members of the other seeds have the default priority."""
+
 CALM_SHARE = 0.15
 """Share of seeds with a good network, and without faults other than those of `_draw_solitary`."""
 
@@ -398,6 +401,7 @@ def _draw(seed: int, kind: int, duration: float, rng: Random, *, is_mixed: bool 
         snapshot_piece_bytes=rng.choice((100, 2000, 1 << 17)),
         has_chain=kind == CHAIN or is_mixed,
         is_lost=seed % 12 == LOST and not is_calm,
+        priorities=PRIORITIES.get(seed % 19, (1,)),
         lease_reads=keeps_drift and seed % 3 == 0,
         member_change_timeout=rng.choice((0.5, 1.0, 2.0)),
         retained_log_bytes=rng.choice((0, 0, 1000, 10_000)),
