@@ -3,12 +3,12 @@ request (Ongaro's thesis, section 6.4).
 
 All requests of one turn share one round. Raft answers with a log index. The requests continue when this server has
 applied the log up to that index. Raft drops ReadIndex requests when the leader changes, so an unanswered round is
-repeated.
+followed by another round. The first answer counts: the index of a round is also valid for the requests of all earlier
+rounds. So a round trip may take longer than the pause between two rounds.
 """
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from math import inf
 from typing import Protocol
 
@@ -34,14 +34,6 @@ class IndexSource(Protocol):
     def read_index(self, request: int, now: float, /) -> None: ...
 
 
-@dataclass(slots=True)
-class _Round:
-    """A ReadIndex request that is not answered yet."""
-
-    asked_at: float
-    waiters: list[Waiter] = field(default_factory=list)
-
-
 class ReadIndexWaiters:
     """Requests that wait for a read index, and then until that index is applied."""
 
@@ -49,8 +41,10 @@ class ReadIndexWaiters:
         self._retry_after = retry_after
         self._fresh: list[Waiter] = []
         """Waiters for which the next `ask` requests an index."""
-        self._asked: dict[int, _Round] = {}
-        """Unanswered rounds by request number, the oldest first."""
+        self._asked: deque[tuple[int, list[Waiter]]] = deque()
+        """Waiters without an index, with the number of the first round that was asked for them; the oldest first."""
+        self._asked_at = 0.0
+        """Time of the newest round."""
         self._confirmed: list[tuple[Index, list[Waiter]]] = []
         """Waiters whose index is known, but not applied yet."""
         self._due: deque[tuple[Index, Waiter]] = deque()
@@ -67,23 +61,21 @@ class ReadIndexWaiters:
         self.count += 1
 
     def ask(self, source: IndexSource, now: float) -> None:
-        """Send one ReadIndex request for all new waiters, and for the waiters whose request was not answered within
+        """Send one ReadIndex request if there are new waiters, or if the newest request was not answered within
         `retry_after`."""
-        if self._asked and self._oldest() + self._retry_after <= now:
-            for request in [number for number, one in self._asked.items() if one.asked_at + self._retry_after <= now]:
-                self._fresh += self._asked.pop(request).waiters
         if self._fresh:
-            assert self._next_request not in self._asked, "each round has a number of its own"
-            source.read_index(self._next_request, now)
-            self._asked[self._next_request] = _Round(now, self._fresh)
-            self._next_request += 1
+            self._asked.append((self._next_request, self._fresh))
             self._fresh = []
+        elif now < self.next_deadline():
+            return
+        source.read_index(self._next_request, now)
+        self._next_request += 1
+        self._asked_at = now
 
     def confirm(self, request: int, index: Index) -> None:
-        """Handle Raft's answer. An answer to a request that was repeated meanwhile is dropped."""
-        asked = self._asked.pop(request, None)
-        if asked is not None:
-            self._confirmed.append((index, asked.waiters))
+        """Handle Raft's answer, which is valid for all waiters that were added before this request."""
+        while self._asked and self._asked[0][0] <= request:
+            self._confirmed.append((index, self._asked.popleft()[1]))
 
     def release(self, applied: int, budget: Budget) -> None:
         """Call the waiters whose index is applied, until the budget is spent."""
@@ -106,8 +98,5 @@ class ReadIndexWaiters:
         self.is_due = bool(due)
 
     def next_deadline(self) -> float:
-        """Return the time at which the oldest unanswered round is repeated; infinity if all rounds are answered."""
-        return self._oldest() + self._retry_after if self._asked else inf
-
-    def _oldest(self) -> float:
-        return next(iter(self._asked.values())).asked_at
+        """Return the time at which the newest round is repeated; infinity if all waiters have an index."""
+        return self._asked_at + self._retry_after if self._asked else inf

@@ -27,6 +27,7 @@ from coord.assembly import MainProcessParts, ReaderHooks, build_server
 from coord.audit import Auditor
 from coord.platform.clock import monotonic
 from coord.platform.descriptors import UNLIMITED, max_file_descriptors, room_for_clients
+from coord.raft.leader import Leader
 from coord.raft.ready import (
     BecameFollower,
     BecameLeader,
@@ -69,8 +70,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("coord.server")
 
-# Seconds that a stopping leader waits for another member to take over. Raft aborts the transfer after an election
-# timeout.
+# Seconds that a stopping leader waits for another member to take over, in addition to the two round trips of the
+# transfer. Raft aborts the transfer after an election timeout.
 HAND_OVER_TIMEOUT = 1.0
 HAND_OVER_POLL = 0.005  # seconds between two checks whether the transfer is complete
 
@@ -264,14 +265,15 @@ class _Server:
         """Transfer leadership before stopping, so that the cluster does not wait for an election timeout (Ongaro's
         thesis, section 3.10)."""
         raft = self._replica.raft
-        if not raft.is_leader or len(raft.configuration.voters) == 1:
+        if not isinstance(raft.role, Leader) or len(raft.configuration.voters) == 1:
             return
+        seconds = HAND_OVER_TIMEOUT + 2 * max(peer.round_trip or 0.0 for peer in raft.role.progress.values())
         self._hub.post(HandOver())
-        with trio.move_on_after(HAND_OVER_TIMEOUT) as timeout:
+        with trio.move_on_after(seconds) as timeout:
             while raft.is_leader:
                 await trio.sleep(HAND_OVER_POLL)
         if timeout.cancelled_caught:
-            log.warning("no leadership transfer within %g s: the other members will elect a leader", HAND_OVER_TIMEOUT)
+            log.warning("no leadership transfer within %.1f s: the other members will elect a leader", seconds)
 
     async def _reload_on(self, hangups: AsyncIterable[int]) -> None:
         async for _ in hangups:

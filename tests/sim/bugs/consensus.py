@@ -278,7 +278,7 @@ def synced_read_joins_the_round_under_way(patch: pytest.MonkeyPatch) -> None:
 
     def join(self: ReadIndexWaiters, waiter: Any) -> None:
         if self._asked:
-            next(reversed(self._asked.values())).waiters.append(waiter)
+            self._asked[-1][1].append(waiter)
         else:
             add(self, waiter)
 
