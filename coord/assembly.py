@@ -42,6 +42,7 @@ from coord.replica.operations.members import MemberRequests
 from coord.replica.operations.proofs import ProofRequests
 from coord.replica.operations.status import StatusRequests
 from coord.replica.replica import Replica
+from coord.replica.round_trips import RoundTrips
 from coord.tree.machine import Machine
 from coord.tree.policies import SubtreeKind
 from coord_protocol.requests import OpCode
@@ -138,6 +139,7 @@ def build_server(
         subsystems=[
             state_comparison,
             LogComparison(core),
+            RoundTrips(core),
             disk_space,
             exchange,
             LeaderTasks(core, Departures(core)),

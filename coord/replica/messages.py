@@ -88,6 +88,20 @@ class StateDiffers(msgspec.Struct, frozen=True, gc=False):
     index: Index
 
 
+class Ping(msgspec.Struct, frozen=True, gc=False):
+    """Asks for a `Pong`, to measure the round trip (`coord.replica.round_trips`)."""
+
+    sent_us: int
+    """The sender's monotonic clock in microseconds, modulo 2⁶⁴."""
+
+
+class Pong(msgspec.Struct, frozen=True, gc=False):
+    """Answer to `Ping`."""
+
+    sent_us: int
+    """Copy of `Ping.sent_us`."""
+
+
 class Deltas(msgspec.Struct, frozen=True):
     """Changes of CRDT deltas that the receiver lacks (`coord.backends.crdt.exchange`)."""
 
@@ -130,6 +144,8 @@ ReplicaMessage = (
     | CompareLog
     | LogHashed
     | StateDiffers
+    | Ping
+    | Pong
     | Deltas
     | ChainReport
     | RelayedAppend

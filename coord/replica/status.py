@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+from coord.config import ReplicaConfig
 from coord.frontend.frontend import Frontend
 from coord.frontend.visibility import Viewer
 from coord.raft import MemberId, Raft
@@ -23,6 +24,7 @@ from coord_protocol.status import (
     ServerStatus,
     SnapshotStatus,
     SubtreeStatus,
+    TimingStatus,
 )
 
 MAX_SUBTREES = 20
@@ -41,6 +43,18 @@ def role_of(raft: Raft) -> Role:
     if isinstance(raft.role, Candidate) or raft.leader is None:
         return Role.CANDIDATE
     return Role.RECOVERING if raft.integrity else Role.FOLLOWER
+
+
+def _timing(config: ReplicaConfig) -> TimingStatus:
+    return TimingStatus(
+        heartbeat=config.raft.heartbeat_interval,
+        election=config.raft.election_timeout,
+        min_session=config.min_session_timeout,
+        max_session=config.max_session_timeout,
+        tick=config.tick,
+        lease_reads=config.raft.lease_reads,
+        max_clock_drift=config.raft.max_clock_drift,
+    )
 
 
 class StatusCollector:
@@ -103,6 +117,7 @@ class StatusCollector:
             operator_socket=core.config.operator_socket,
             subtrees=subtrees,
             more_subtrees=0 if machine.tree.policies is None else len(machine.tree.policies.reads) - len(subtrees),
+            timing=_timing(core.config),
             setting_warnings=core.config.setting_warnings,
             is_filtered=viewer.refusals > 0,
         )

@@ -22,6 +22,8 @@ Kinds below 64 are Raft messages (`coord.raft.codec`). The others are messages o
     75  ChainReport      index stable
     76  RelayedAppend    number of members in the route (2), the members (4 each), then the Append
     77  PriorityReport   priority (2) links (4) ready_ms wants_answer (1)
+    78  Ping             time
+    79  Pong             time
 
 All numbers except the check are big-endian. A field without a stated length takes 8 bytes.
 """
@@ -48,6 +50,8 @@ from coord.replica.messages import (
     LogHashed,
     NoRoom,
     PeerMessage,
+    Ping,
+    Pong,
     PriorityReport,
     RelayedAppend,
     SnapshotChunk,
@@ -68,6 +72,8 @@ DELTAS = 74
 CHAIN_REPORT = 75
 RELAYED_APPEND = 76
 PRIORITY_REPORT = 77
+PING = 78
+PONG = 79
 
 MAX_FRAME_BYTES = 64 << 20  # messages of one turn: a few entry batches of at most 512 KiB, or forwarded blocks
 
@@ -140,6 +146,8 @@ def _encode(message: PeerMessage) -> bytes:
             return _PRIORITY_REPORT.pack(PRIORITY_REPORT, priority, links, ready_ms, wants_answer)
         case RelayedAppend(append, route):
             return struct.pack(f">BH{len(route)}I", RELAYED_APPEND, len(route), *route) + encode_message(append)
+        case Ping(sent_us) | Pong(sent_us):
+            return _INDEX.pack(PING if isinstance(message, Ping) else PONG, sent_us)
         case Deltas():
             return bytes([DELTAS]) + _encode_content(msgspec.structs.astuple(message))
         case _:
@@ -197,6 +205,9 @@ def _decode(body: bytes) -> PeerMessage:
             return PriorityReport(*_PRIORITY_REPORT.unpack(body)[1:])
         if kind == RELAYED_APPEND:
             return _decode_relayed(body)
+        if kind in (PING, PONG):
+            _, sent_us = _INDEX.unpack(body)
+            return Ping(sent_us) if kind == PING else Pong(sent_us)
         if kind == DELTAS:
             return Deltas(*_decode_deltas(memoryview(body)[1:]))
     except (struct.error, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):

@@ -72,6 +72,11 @@ def leader_of(statuses: Collection[ServerStatus]) -> int | None:
     return newest.leader
 
 
+def max_silence_ms(leader: ServerStatus) -> float:
+    """Return the time for which a healthy member may be silent. With long round trips, heartbeats are rare."""
+    return MAX_SILENCE_MS if leader.timing is None else max(MAX_SILENCE_MS, leader.timing.election * 1000)
+
+
 def link_problems(status: ServerStatus) -> dict[int, str]:
     """Return a message for each member that the server of `status` cannot reach, by member id."""
     return {
@@ -126,7 +131,7 @@ class _Cluster:
         if leader is None or member not in leader.members or member == self.leader:
             return own.leader == self.leader if own is not None else member in self.linked
         known = leader.members[member]
-        is_heard = known.silent_ms is not None and known.silent_ms <= MAX_SILENCE_MS
+        is_heard = known.silent_ms is not None and known.silent_ms <= max_silence_ms(leader)
         return (own is not None and own.leader == self.leader) or (known.is_linked and is_heard)
 
     def describe_members(self) -> Iterator[str]:

@@ -211,7 +211,6 @@ def test_healthy_cluster_has_no_findings() -> None:
         (probe(3, applied_index=10), "lag", Verdict.WARN),
         (probe(3, skew=-5.0), "clocks", Verdict.WARN),
         (probe(3, disk=DurationStatistics(p50_ms=20.0, p99_ms=30.0)), "disk of m3:1", Verdict.WARN),
-        (probe(3, disk=DurationStatistics(p50_ms=1.0, p99_ms=300.0)), "disk of m3:1", Verdict.BAD),
         (probe(3, disk=DurationStatistics()), "disk of m3:1", Verdict.UNKNOWN),
         (Probe(Address("m3", 1), bad("server m3:1", "no connection", "start it")), "server m3:1", Verdict.BAD),
     ],

@@ -1,11 +1,11 @@
-"""Hypothesis strategies for the messages of CRDT subtrees and of the chain. All values are arbitrary,
+"""Hypothesis strategies for the messages of CRDT subtrees and of the chain, and for pings. All values are arbitrary,
 within the limits of the decoder."""
 
 from hypothesis import strategies as st
 
 from coord.crdt.delta import Addition, Additions, Changes, DeltaId, Part
 from coord.crdt.entries import Element, Entry, Highest, Sum, Text
-from coord.replica.messages import ChainReport, Deltas, PriorityReport, RelayedAppend, ReplicaMessage
+from coord.replica.messages import ChainReport, Deltas, Ping, Pong, PriorityReport, RelayedAppend, ReplicaMessage
 from tests.raft.test_codec import appends
 
 NUMBERS = st.integers(0, 3) | st.integers(0, (1 << 62) - 1)
@@ -52,5 +52,6 @@ RELAYED = st.builds(
     appends(),
     st.lists(st.integers(0, 4) | st.integers(0, (1 << 32) - 1), max_size=4).map(tuple),
 )
+PINGS = st.builds(Ping, st.integers(0, (1 << 64) - 1)) | st.builds(Pong, st.integers(0, (1 << 64) - 1))
 
-PACKED: st.SearchStrategy[ReplicaMessage] = st.one_of(DELTAS, REPORTS, PRIORITIES, RELAYED)
+PACKED: st.SearchStrategy[ReplicaMessage] = st.one_of(DELTAS, REPORTS, PRIORITIES, RELAYED, PINGS)

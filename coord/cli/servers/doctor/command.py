@@ -16,7 +16,7 @@ from coord.cli.servers.doctor.certificates import check_own_certificates
 from coord.cli.servers.doctor.configuration import check_configuration
 from coord.cli.servers.doctor.findings import Finding, Verdict
 from coord.cli.servers.doctor.machine import check_data, check_machine
-from coord.cli.servers.doctor.servers import check_servers, probe_cluster
+from coord.cli.servers.doctor.servers import Probe, check_servers, measurements, probe_cluster
 from coord_protocol.printable import printable
 
 WORDS: Final = {Verdict.OK: "ok", Verdict.UNKNOWN: "?", Verdict.WARN: "warn", Verdict.BAD: "BAD"}
@@ -41,6 +41,9 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
     disks, clocks, the size of the state, and the ACLs of the root, its children and the system znodes. The files
     in --tls-cert and --tls-ca get a warning 14 days before they expire.
 
+    The round trips between all members and the syncs of their disks are measured, and the timing settings are checked
+    against them. With --json, `links` and `syncs` have these measurements.
+
     Checks of this machine: Python and its limits; with --config, the configuration file and the secrets in it;
     with --data, the directory, in which 400 writes of 4 KiB are synced and then removed. If
     --config or --data is given, servers are checked only if --servers or --profile names them.
@@ -55,6 +58,7 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
             data = settings.data
     if data is not None:
         findings += check_data(data)
+    probes: list[Probe] = []
     given = click.get_current_context().params
     if given["servers"] or given["profile"] or (config is None and data is None):
         with errors_as_exit_codes():
@@ -65,7 +69,9 @@ def doctor(cluster: ClusterOptions, *, config: Path | None, data: Path | None, a
                 findings += trio.run(check_acls, cluster.at(serving[0]))
     worst = max(finding.verdict for finding in findings)
     if as_json:
-        click.echo(json.dumps({"verdict": worst.name.lower(), "findings": _documents(findings)}))
+        click.echo(
+            json.dumps({"verdict": worst.name.lower(), "findings": _documents(findings), **measurements(probes)})
+        )
     else:
         _print(findings)
     if worst is Verdict.BAD:

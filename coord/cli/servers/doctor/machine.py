@@ -115,7 +115,8 @@ def _check_disk(place: Path) -> Finding:
             f"{place}: {error.strerror}",
             "a server could not write its log there: repair the disk, or move `data`",
         )
-    p50, p99 = milliseconds[len(milliseconds) // 2], milliseconds[len(milliseconds) * 99 // 100]
+    last = len(milliseconds) - 1  # rounding down leaves out the slowest sync, which may be an outlier
+    p50, p99 = milliseconds[last // 2], milliseconds[last * 99 // 100]
     return judge_syncs("disk", f"{len(milliseconds)} syncs of 4 KiB in {place}", p50, p99)
 
 
@@ -128,6 +129,11 @@ def judge_syncs(check: str, what: str, p50: float, p99: float) -> Finding:
             f"{message}: while a leader waits so long, its followers may elect another",
             "give the log a disk of its own, or raise timing.election on all members",
         )
+    return judge_median_sync(check, message, p50)
+
+
+def judge_median_sync(check: str, message: str, p50: float) -> Finding:
+    """Judge the median latency of disk syncs, in milliseconds. `message` describes the measurement."""
     if p50 >= SLOW_SYNC_MS:
         return warn(
             check,

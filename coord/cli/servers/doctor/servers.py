@@ -4,7 +4,7 @@ import statistics
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from typing import Final
 
@@ -15,18 +15,20 @@ from coord.cli.servers.doctor.certificates import check_served_certificates
 from coord.cli.servers.doctor.configuration import check_voters
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, unknown, warn
 from coord.cli.servers.doctor.handshake import find_obstacle
-from coord.cli.servers.doctor.machine import judge_syncs
-from coord.tui.diagnosis import MAX_SILENCE_MS, diagnose
+from coord.cli.servers.doctor.machine import judge_median_sync
+from coord.cli.servers.doctor.timing import check_timing, links_of, syncs_of
+from coord.tui.diagnosis import diagnose, max_silence_ms
 from coord.version import __version__
 from coord_client import Client
 from coord_client.concurrency import for_each
 from coord_client.members import members_to_ask
 from coord_protocol.address import Address
 from coord_protocol.errors import AuthFailed, CoordError, ExtensionUnavailable, NoAuth, SessionRequiresSasl
-from coord_protocol.status import Part, Role, ServerStatus
+from coord_protocol.status import PINGS_KEPT, Part, Role, ServerStatus
 
 PROBE_TIMEOUT: Final = 2.0  # seconds; timeout of each step in probing one server
 ROUND_TRIPS: Final = 7
+PING_PAUSE: Final = 0.02  # seconds between two requests for the status, each of which makes the server ping its peers
 SLOW_ROUND_TRIP: Final = 0.1  # seconds; acquiring and releasing a lock takes four round trips
 MAX_CLOCK_SKEW: Final = 1.0  # seconds of clock difference above which logs of two machines cannot be compared
 MAX_LAG: Final = 1000  # log entries; a healthy server is less far behind
@@ -97,15 +99,19 @@ async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
         probe.mntr = await cluster.monitor(probe.address, PROBE_TIMEOUT)
     if probe.status is not None and probe.status.leader is None:
         return
+    # A new session takes up to two writes, each with two round trips between the members.
+    links = links_of([probe.status] if probe.status is not None else [])
+    timeout = PROBE_TIMEOUT + 4 * max((link.round_trip_ms / 1000 for link in links), default=0.0)
     try:
-        async with cluster.at(probe.address).connect(
-            session_timeout=2 * PROBE_TIMEOUT, connect_timeout=PROBE_TIMEOUT
-        ) as client:
+        async with cluster.at(probe.address).connect(session_timeout=2 * timeout, connect_timeout=timeout) as client:
             probe.round_trip = await _round_trip(client)
+            if probe.status is not None:  # the new session has made even an idle server sync its log
+                with trio.fail_after(PROBE_TIMEOUT):
+                    probe.status = replace(probe.status, disk=(await client.status()).disk)
     except (CoordError, trio.TooSlowError):
         probe.obstacle = bad(
             check,
-            f"it answers, but serves no session within {PROBE_TIMEOUT:g} s",
+            f"it answers, but serves no session within {timeout:.2g} s",
             "its log has the reason, such as a full or stalled disk, a large lag, or a limit that is reached",
         )
 
@@ -117,6 +123,11 @@ async def _read_status(cluster: ClusterOptions, probe: Probe) -> None:
             before = time.time()
             probe.status = await client.status()
             probe.skew = probe.status.wall_ms / 1000 - (before + time.time()) / 2
+        with trio.move_on_after(PROBE_TIMEOUT):
+            while any(known.is_linked and len(known.pings_ms) < PINGS_KEPT for known in probe.status.members.values()):
+                await trio.sleep(PING_PAUSE)
+                # Only the members are updated, so that the indexes of all servers are of about the same time.
+                probe.status = replace(probe.status, members=(await client.status()).members)
 
 
 async def _round_trip(client: Client) -> float:
@@ -142,6 +153,7 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
         yield from _check_quorum(statuses)
         yield from _check_identity(statuses)
         yield from check_served_certificates(list(_members(probes).values()))
+        yield from check_timing(list(_members(probes).values()))
     elif any(probe.round_trip is not None for probe in probes):
         yield unknown(
             "members", "a plain ZooKeeper does not report its leader, disk latency and clock",
@@ -150,6 +162,15 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
     for probe in probes:
         yield from _check_resources(probe)
     yield from _check_clocks(probes)
+
+
+def measurements(probes: Sequence[Probe]) -> dict[str, list[dict[str, object]]]:
+    """Return the round trips between the members, and their syncs, for JSON."""
+    statuses = list(_members(probes).values())
+    return {
+        "links": [asdict(each) for each in links_of(statuses)],
+        "syncs": [asdict(each) for each in syncs_of(statuses)],
+    }
 
 
 def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
@@ -225,8 +246,10 @@ def _check_members(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
     """Report the members that the leader has not heard from. Only the leader is in constant contact with all
     members."""
     leader = next((status for status in statuses if status.role is Role.LEADER), None)
-    for number, member in leader.members.items() if leader is not None else ():
-        if member.silent_ms is not None and member.silent_ms > MAX_SILENCE_MS:
+    if leader is None:
+        return
+    for number, member in leader.members.items():
+        if member.silent_ms is not None and member.silent_ms > max_silence_ms(leader):
             reason = f": {member.link_problem}" if member.link_problem else ""
             runs = member.is_linked or any(status.member == number for status in statuses)
             yield bad(
@@ -266,11 +289,8 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
     where = f"of {probe.address}"
     for each in probe.status.setting_warnings if probe.status is not None else ():
         yield warn(f"{each.table} {where}", each.text, each.remedy)
-    disk = probe.status.disk if probe.status is not None else None
-    if disk is not None and disk.p50_ms is not None and disk.p99_ms is not None:
-        yield judge_syncs(f"disk {where}", "its last syncs", disk.p50_ms, disk.p99_ms)
-    elif disk is not None:
-        yield unknown(f"disk {where}", "no data: it has not synced anything yet")
+    if probe.status is not None:
+        yield _check_disk(f"disk {where}", probe.status)
     opened, limit = (int(probe.mntr.get(f"zk_{name}_file_descriptor_count", 0)) for name in ("open", "max"))
     if limit > 0 and opened > limit * NEARLY_FULL:
         yield bad(
@@ -280,6 +300,14 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
         )
     elif limit > 0:
         yield ok(f"open files {where}", f"{opened:,} of {limit:,}")
+
+
+def _check_disk(check: str, status: ServerStatus) -> Finding:
+    """Show the syncs of a member. `check_timing` judges whether its slow syncs fit the settings."""
+    for syncs in syncs_of([status]):
+        message = f"a sync of member {syncs.member} takes {syncs.median_ms:.2f} ms, a slow sync {syncs.slow_ms:.2f} ms"
+        return judge_median_sync(check, message, syncs.median_ms)
+    return unknown(check, "no data: it has not synced anything yet")
 
 
 def _check_clocks(probes: Sequence[Probe]) -> Iterator[Finding]:
