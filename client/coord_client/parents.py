@@ -6,7 +6,7 @@ from typing import Protocol
 
 from coord_client.session import Session
 from coord_client.transaction import Check, Create, Op, OpResult
-from coord_protocol.errors import BadArguments, NodeExists, NoNode
+from coord_protocol.errors import BadArguments, NoAuth, NodeExists, NoNode
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
 
@@ -27,36 +27,57 @@ class TransactionClient(Protocol):
 
 
 async def create_in_containers(
-    client: TransactionClient, create: Create, *more: Op, acl: tuple[ACL, ...] | None = None
+    client: TransactionClient,
+    create: Create,
+    *more: Op,
+    acl: tuple[ACL, ...] | None = None,
+    is_parent_missing: bool = False,
 ) -> str:
     """Apply `create` and `more`, and return the new znode's path. Missing parents become containers with `acl`.
 
     The parents and the znode are created in one transaction, because servers never delete a container that has not had
     a child. A missing chroot becomes a persistent znode.
 
+    A refused write takes as long as a successful write. So after one refusal, reads find all missing parents.
+    `is_parent_missing`: whether a write of the caller was just refused for that reason.
+
     If the servers do not know `Create.automatic`, the parents become persistent znodes too. An ordinary container is
     not used, because it would be deleted with any data that an application has stored in it.
     """
-    creates = [create]
+    parents = await _missing_parents(client, create.path) if is_parent_missing else []
     has_automatic = client.session.has_extensions
     while True:
+        creates = [*(Create(parent, acl=acl, automatic=True) for parent in parents), create]
         if not has_automatic:
             creates = [one._replace(automatic=False) for one in creates]
         try:
-            return str((await client.multi([*creates, *more]))[len(creates) - 1])
+            return str((await client.multi([*creates, *more]))[len(parents)])
         except NoNode as error:
-            parent = parent_of(creates[0].path)
-            if error.op_index != 0 or Check(parent) in more:  # creating a checked parent would defeat the check
+            if error.op_index != 0 or Check(parent_of(create.path)) in more:  # creating it would defeat the check
                 raise
-            if parent == "/":
-                await client.ensure_path("/")
-            else:
-                creates.insert(0, Create(parent, acl=acl, automatic=True))
         except BadArguments:
             if not creates[0].automatic:
                 raise
             has_automatic = False  # some members have an earlier release
         except NodeExists as error:
-            if len(creates) == 1 or error.op_index != 0:
+            if not parents or error.op_index != 0:  # otherwise another client has created a parent in the meantime
                 raise
-            del creates[0]  # another client has created this parent in the meantime
+        parents = await _missing_parents(client, create.path)
+
+
+async def _missing_parents(client: TransactionClient, path: str) -> list[str]:
+    """Return the missing ancestors of `path`, from the top down. Create the chroot if it is missing."""
+    missing: list[str] = []
+    while not await _exists(client, path := parent_of(path)):
+        if path == "/":
+            await client.ensure_path("/")
+            break
+        missing.insert(0, path)
+    return missing
+
+
+async def _exists(client: TransactionClient, path: str) -> bool:
+    try:
+        return await client.exists(path) is not None
+    except NoAuth:  # only an existing znode has an ACL
+        return True

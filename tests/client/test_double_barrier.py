@@ -124,6 +124,7 @@ async def test_each_waiting_participant_gets_one_event() -> None:
     server = InlineServer()
     diary = Diary()
     async with client_of(server) as client, anyio.create_task_group() as tasks:
+        await client.ensure_path(PATH)
         for _ in range(9):
             tasks.start_soon(diary.take_part, DoubleBarrier(client, PATH, 10), 10.0)
             await anyio.sleep(0.1)

@@ -14,6 +14,7 @@ from coord_client.recipes.subtree import ChangeKind
 from coord_protocol.errors import ConnectionLost, LocalProtocolError, NotEmpty, WatchOverflow
 from coord_protocol.jute import Record
 from coord_protocol.paths import is_valid_path
+from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
@@ -329,3 +330,16 @@ async def test_slow_reader_gets_overflow_error() -> None:
         assert [(await anext(changes)).new for _ in range(3)] == [None, "0", "1"]
         with pytest.raises(WatchOverflow):
             await anext(changes)
+
+
+@pytest.mark.parametrize("allowed", [Permission.ALL, Permission.READ])
+async def test_set_overwrites_an_entry_that_the_map_does_not_show(allowed: Permission) -> None:
+    """The map tries to create such an entry first. That may be refused because it exists, or by the parent's ACL."""
+    async with client_of(InlineServer()) as client:
+        await client.create(f"{PATH}/key", b"not JSON", make_parents=True)
+        await client.set_acl(PATH, [ACL(allowed, "world", "anyone")])
+
+        async with KeyValueMap(client, PATH, codec=JSON) as entries:
+            await entries.set("key", 7)
+
+            assert entries["key"] == 7

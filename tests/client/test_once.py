@@ -203,3 +203,20 @@ async def test_foreign_data_and_invalid_intervals_are_refused() -> None:
             with pytest.raises(MarshallingError, match="its own path"):
                 await gets_run(client)
             assert (await client.get(PATH)).data == data
+
+
+async def test_slow_worker_gets_no_run_in_a_period_that_was_claimed_since_its_read() -> None:
+    """The fast worker's whole run is between the slow worker's read of the schedule and its creation of a znode."""
+    async with coord.simulated(servers=1) as world:
+        slow, fast = await world.connect(), await world.connect()
+        await fast.create(f"{PATH}/clock", make_parents=True)
+        await slow.sync()
+        world.delay(slow, 0.2)
+
+        async def run_in_between() -> None:
+            await trio.sleep(1.1)  # the slow worker has seen an empty queue at 1.0 s, and joins it at 1.4 s
+            assert await gets_run(fast)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run_in_between)
+            assert not await gets_run(slow)

@@ -125,11 +125,12 @@ class ContenderNode:
 
     async def _request(self) -> str:
         data = self.name.encode()
-        if not self._checks:
-            with suppress(NoNode):
-                return await self._client.create(self.path, data, ephemeral=True, sequence=self._sequence)
         create = Create(self.path, data, ephemeral=True, sequence=self._sequence)
-        return await create_in_containers(self._client, create, *self._checks)
+        if self._checks:
+            return await create_in_containers(self._client, create, *self._checks)
+        with suppress(NoNode):
+            return await self._client.create(self.path, data, ephemeral=True, sequence=self._sequence)
+        return await create_in_containers(self._client, create, is_parent_missing=True)
 
     async def find(self) -> None:
         """Search for the znode after the reply to its create was lost."""

@@ -31,6 +31,7 @@ have been applied.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import suppress
 from enum import Enum
 from types import TracebackType
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
@@ -234,13 +235,16 @@ class KeyValueMap(Generic[V]):
     async def set(self, key: str, value: V) -> None:
         """Write `value` to the entry `key`, and create the entry if it does not exist."""
         path, data = self._path(key), self._codec.encode(value)
-        while True:
+        is_written = False
+        if key not in self._values:
+            with suppress(NoAuth):  # the entry may exist already, and the ACL may allow us only to change it
+                is_written = await self._create(path, data)
+        while not is_written:
             try:
                 await self._client.set(path, data)
-                break
+                is_written = True
             except NoNode:
-                if await self._create(path, data):
-                    break
+                is_written = await self._create(path, data)
         await self._wait_until_visible(path)
 
     async def delete(self, key: str) -> bool:

@@ -37,8 +37,9 @@ from coord_client.base_client import BaseClient
 from coord_client.blocks import ended_block, guarded
 from coord_client.misuse import scope_function
 from coord_client.recipes.contenders import ContenderNode
-from coord_client.recipes.lock import Lock
+from coord_client.recipes.holding import Claim
 from coord_client.recipes.queue import DEFAULT_PRIORITY, entry_prefix, in_order
+from coord_client.recipes.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes.recovery import children_and_watch
 from coord_client.retry import persistently, until_answered
 from coord_client.timeouts import within
@@ -169,7 +170,7 @@ class LockingQueue:
         self._client = client
         self._entries = join(path, "entries")
         self._taken = join(path, "taken")
-        self._waiting = join(path, "waiting")
+        self._consumers = ContenderQueue(client, join(path, "waiting"), LOCK_RULES["kazoo"])
 
     # Producers.
 
@@ -267,18 +268,31 @@ class LockingQueue:
 
     async def _wait_in_queue(self, search: _Search) -> None:
         """Wait in the queue of consumers until we have an item. Only the first consumer watches for items."""
-        async with Lock(self._client, self._waiting):
-            while search.item is None:
-                woken = anyio.Event()
-                names, changes = await self._free_and_watch(woken)
-                try:
-                    if names:
-                        await self._take_one_of(names, search)
-                    else:
-                        await woken.wait()  # if the session is lost, the loss of the lock cancels this wait
-                finally:
-                    for change in changes:
-                        change.cancel()
+        place = self._consumers.new_contender(self._client.name)
+        claim = Claim(self._client, self._consumers.path, place)
+        try:
+            await self._consumers.wait_for_turn(place)
+            claim.begin()
+            with guarded(claim.validity):  # if the session is lost, the loss of our place cancels the wait
+                while search.item is None:
+                    await self._take_or_wait(search)
+            if search.item is not None:
+                claim.give_up()  # our place is deleted in the background, so that the body need not wait for it
+        finally:
+            await claim.leave()
+
+    async def _take_or_wait(self, search: _Search) -> None:
+        """Try to take a free item. If there is no free item, wait until there may be one."""
+        woken = anyio.Event()
+        names, changes = await self._free_and_watch(woken)
+        try:
+            if names:
+                await self._take_one_of(names, search)
+            else:
+                await woken.wait()
+        finally:
+            for change in changes:
+                change.cancel()
 
     async def _free_items(self) -> list[str]:
         entries: list[str] = []

@@ -113,7 +113,10 @@ class _Worker:
             return True
         schedule = await self._read()
         # Only workers that can win join the queue. Otherwise frequent calls could keep the queue occupied for ever.
-        return schedule.now_ms >= schedule.due_ms and not await self._queue.first() and await self._claim()
+        if schedule.now_ms < schedule.due_ms or await self._queue.first():
+            return False
+        # The schedule is not read again, which would take a write: the claim fails if the job's znode has changed.
+        return await self._queue.wait_for_turn(self.contender, may_wait=False) and await self._claim(schedule)
 
     async def _wait_for_period(self) -> None:
         while True:
@@ -123,14 +126,12 @@ class _Worker:
             if now_ms < due_ms:
                 with self._client.session.states.until_closed():
                     await anyio.sleep(min((due_ms - now_ms) / 1000, LONGEST_SLEEP))
-            elif await self._claim():
+            elif await self._queue.wait_for_turn(self.contender) and await self._claim(await self._read()):
                 return
 
-    async def _claim(self) -> bool:
-        """Try to get the lock and to claim a period. Return whether both have succeeded."""
-        if not await self._queue.wait_for_turn(self.contender, may_wait=self._waits):
-            return False
-        now_ms, due_ms, version = await self._read()
+    async def _claim(self, schedule: _Schedule) -> bool:
+        """Try to claim a period while we hold the lock. Return whether that has succeeded."""
+        now_ms, due_ms, version = schedule
         if now_ms < due_ms:
             return False
         start_ms = max(due_ms, now_ms - self._tolerance_ms)

@@ -5,7 +5,8 @@ in the infixes that a contender waits for: a lock waits for all contenders befor
 before it. A contender watches only the last contender that it waits for, so that a release notifies one contender, not
 all.
 
-When that znode is deleted, the contender reads the queue again (one round trip). This read is necessary:
+When that znode is deleted, the contender reads the queue again. Its own server answers this read, so the only write of
+a hand-off is the release. The read is necessary:
 
 - The owner of the deleted znode may only have stopped waiting, and contenders before it may still exist.
 - Even if the deleted znode was the only one before ours, our own znode may be gone. One transaction can delete both

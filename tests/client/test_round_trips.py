@@ -1,0 +1,324 @@
+"""Each operation of a recipe takes the number of quorum round trips that the reference of the recipes promises.
+
+The tests measure virtual time. The links between the members are so slow that all other delays add up to less than one
+round trip. The clients are connected to the leader, so the way of a write from a follower does not affect the counts.
+"""
+
+import re
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+import coord
+from coord import SimulatedWorld
+from coord_client import Client
+from coord_client.idempotence import RECEIPTS
+from coord_client.recipes import (
+    Barrier,
+    Counter,
+    DoubleBarrier,
+    KeyValueMap,
+    LockingQueue,
+    Log,
+    Party,
+    Queue,
+    ReadWriteLock,
+    Semaphore,
+    Service,
+    ServiceRegistry,
+)
+from coord_client.recipes.holding import Lockable
+from coord_protocol.records import ACL, Permission
+
+ROUND_TRIP = 0.2
+"""Seconds from the leader to a follower and back."""
+
+REFERENCE = Path(coord.__file__).parent / "docs/reference/recipes.md"
+PROMISED = {name: int(count) for name, count in re.findall(r"(?m)^\| (.+) \| (\d) \|$", REFERENCE.read_text())}
+
+
+@pytest.fixture
+async def world() -> AsyncIterator[SimulatedWorld]:
+    async with coord.simulated() as world:
+        for server in world.servers:
+            if server != world.leader:
+                world.delay(server, ROUND_TRIP / 2)
+        yield world
+
+
+async def connect(world: SimulatedWorld) -> Client:
+    client = await world.connect(servers=[await world.wait_for_leader()])
+    await client.exists("/")  # the reply follows the write that names the session
+    return client
+
+
+@contextmanager
+def as_promised(operation: str) -> Iterator[None]:
+    """Check the duration of the block against the row `operation` in the reference."""
+    started = trio.current_time()
+    yield
+    assert (trio.current_time() - started) // ROUND_TRIP == PROMISED[operation], operation
+
+
+async def enter_and_leave(scope: AbstractAsyncContextManager[object], entering: str, leaving: str) -> None:
+    async with AsyncExitStack() as stack:
+        with as_promised(entering):
+            await stack.enter_async_context(scope)
+        with as_promised(leaving):
+            await stack.aclose()
+
+
+async def start_waiting(nursery: trio.Nursery, scope: AbstractAsyncContextManager[object]) -> trio.Event:
+    """Start a task that waits to enter `scope`. Return an event that is set when the task has entered."""
+    has_entered = trio.Event()
+
+    async def wait() -> None:
+        async with scope:
+            has_entered.set()
+
+    nursery.start_soon(wait)
+    await trio.sleep(3 * ROUND_TRIP)
+    assert not has_entered.is_set()
+    return has_entered
+
+
+def test_each_row_of_the_reference_is_measured() -> None:
+    source = Path(__file__).read_text()
+
+    assert PROMISED
+    assert [name for name in PROMISED if f'"{name}"' not in source] == []
+
+
+async def test_free_lock(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    await client.create("/lock")
+    lock = client.lock("/lock")
+
+    await enter_and_leave(client.lock("/a/b/c"), "Lock: acquire, if the path does not exist", "Lock: release")
+    await enter_and_leave(lock, "Lock: acquire", "Lock: release")
+    held = await lock.acquire()
+    with as_promised("Lock: `held.release()`, and acquire again"):
+        held.release()
+        await lock.acquire()
+
+
+async def test_contenders_that_all_find_no_parents_create_them_once(world: SimulatedWorld) -> None:
+    """The loser of the race reads which parents exist now, instead of trying each shorter list of parents."""
+    first, second = await connect(world), await connect(world)
+    started = trio.current_time()
+
+    async with trio.open_nursery() as nursery:
+        for client in (first, second):
+            nursery.start_soon(ReadWriteLock(client, "/app/locks/report").read().acquire)
+
+    assert (trio.current_time() - started) // ROUND_TRIP == 3
+
+
+async def test_missing_parents_are_found_below_a_znode_that_the_client_may_not_read(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    await client.create("/a", acl=[ACL(Permission.CREATE, "world", "anyone")])
+
+    await enter_and_leave(client.lock("/a/b/c"), "Lock: acquire, if the path does not exist", "Lock: release")
+
+
+@pytest.mark.parametrize("kind", ["lock", "election", "writer to reader"])
+async def test_hand_off_takes_only_the_write_of_the_release(world: SimulatedWorld, kind: str) -> None:
+    first, second = await connect(world), await connect(world)
+    pairs: dict[str, tuple[Lockable[Any], Lockable[Any]]] = {
+        "lock": (first.lock("/lock"), second.lock("/lock")),
+        "election": (first.election("/lock"), second.election("/lock")),
+        "writer to reader": (ReadWriteLock(first, "/lock").write(), ReadWriteLock(second, "/lock").read()),
+    }
+    holder, waiter = pairs[kind]
+    await holder.acquire()
+
+    async with trio.open_nursery() as nursery:
+        has_entered = await start_waiting(nursery, waiter)
+        with as_promised("Lock: from the release to the next holder"):
+            nursery.start_soon(holder.release)
+            await has_entered.wait()
+
+
+async def test_hand_off_does_not_wait_for_a_ping_of_either_session(world: SimulatedWorld) -> None:
+    """The reply to a ping waits for a quorum. Some of these hand-offs happen while a ping is under way."""
+    clients = [await world.connect(servers=[await world.wait_for_leader()], session_timeout=5.0) for _ in range(2)]
+    held = await clients[1].lock("/lock").acquire()
+
+    async def acquire(client: Client) -> None:
+        nonlocal held
+        held = await client.lock("/lock").acquire()
+
+    for client in clients * 5:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(acquire, client)
+            await trio.sleep(2 * ROUND_TRIP + world.random.uniform(0, 0.3))
+            started = trio.current_time()
+            held.release()
+        assert (trio.current_time() - started) // ROUND_TRIP == 1
+
+
+async def test_hand_off_takes_two_round_trips_between_clients_and_server() -> None:
+    """The round trips are the release with its watch event, and the next holder's read of the queue."""
+    async with coord.simulated(servers=1) as world, trio.open_nursery() as nursery:
+        first, second = await connect(world), await connect(world)
+        held = await first.lock("/lock").acquire()
+        has_entered = await start_waiting(nursery, second.lock("/lock"))
+        for client in (first, second):
+            world.delay(client, ROUND_TRIP / 2)
+        started = trio.current_time()
+
+        held.release()
+        await has_entered.wait()
+
+        assert (trio.current_time() - started) // ROUND_TRIP == 2
+
+
+async def test_hand_over_of_a_leadership(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    leadership = await client.election("/leader").acquire()
+
+    async with trio.open_nursery() as nursery:
+        await start_waiting(nursery, client.election("/leader", name="skipped"))
+        has_entered = await start_waiting(nursery, client.election("/leader", name="chosen"))
+        with as_promised("Election: from `hand_over` to the next leader"):
+            await leadership.hand_over("chosen")
+            await has_entered.wait()
+
+
+async def test_semaphore(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    await client.create("/permits", b"1")
+    await client.create("/permits-__lock__")
+    semaphore = Semaphore(client, "/permits", 1)
+
+    await enter_and_leave(semaphore, "Semaphore: acquire", "Semaphore: release")
+    await semaphore.acquire()
+    async with trio.open_nursery() as nursery:
+        has_entered = await start_waiting(nursery, Semaphore(client, "/permits", 1))
+        with as_promised("Semaphore: from the release to the next holder"):
+            nursery.start_soon(semaphore.release)
+            await has_entered.wait()
+
+
+async def test_periodic_job(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    await client.ensure_path("/job/lock")
+    await client.create("/job/clock")
+
+    await enter_and_leave(client.once_per("/job", 60), "`once_per`: start a run", "`once_per`: end a run")
+    with as_promised("`once_per`: get no run"):
+        async with client.once_per("/job", 60) as run:
+            assert run is None
+
+
+async def test_barriers(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    barrier = Barrier(client, "/barrier")
+
+    with as_promised("Barrier: create"):
+        await barrier.create()
+    with as_promised("Barrier: from the removal to the end of the wait"):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(barrier.wait)
+            nursery.start_soon(barrier.remove)
+    await client.create("/round")
+    async with trio.open_nursery() as nursery:
+        await start_waiting(nursery, DoubleBarrier(client, "/round", 2))
+        last = DoubleBarrier(client, "/round", 2)
+        async with AsyncExitStack() as stack:
+            with as_promised("Double barrier: from the last entry to the start"):
+                await stack.enter_async_context(last)
+            with as_promised("Double barrier: leave together"):
+                await stack.aclose()
+
+
+async def test_counter(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    await client.create("/counter")
+    await client.create(RECEIPTS)
+
+    with as_promised("Counter: first `add` of a session"):
+        await Counter(client, "/counter").add(1)
+    with as_promised("Counter: `add`"):
+        await Counter(client, "/counter").add(1)
+    with as_promised("Counter: `add` with `ttl`"):
+        await Counter(client, "/counter", ttl=60).add(1)
+
+
+async def test_queue(world: SimulatedWorld) -> None:
+    queue = Queue(await connect(world), "/queue")
+    await queue.put(b"")
+
+    with as_promised("Queue: `put`"):
+        await queue.put(b"")
+    with as_promised("Queue: `get`"):
+        await queue.get()
+
+
+async def test_locking_queue(world: SimulatedWorld) -> None:
+    queue = LockingQueue(await connect(world), "/queue")
+    await queue.put(b"")
+
+    await enter_and_leave(queue.take(), "Locking queue: take an item", "Locking queue: consume an item")
+    async with trio.open_nursery() as nursery:
+        has_entered = await start_waiting(nursery, queue.take())
+        with as_promised("Locking queue: from `put` to a waiting consumer"):
+            nursery.start_soon(queue.put, b"")
+            await has_entered.wait()
+
+
+async def test_membership_and_leases(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    await client.create("/mail")
+    registration = ServiceRegistry(client, "/").register(Service("mail", address="10.0.0.7", port=25))
+
+    await enter_and_leave(Party(client, "/mail").join(), "Group: join", "Group: leave")
+    await enter_and_leave(registration, "Discovery: register", "Discovery: end a registration")
+    await enter_and_leave(client.lease(10), "Lease: grant", "Lease: revoke")
+
+
+async def test_key_value_map(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    await client.create("/map")
+
+    async with KeyValueMap(client, "/map") as entries:
+        for value in (b"created", b"changed"):
+            with as_promised("Key-value map: `set`"):
+                await entries.set("key", value)
+        with as_promised("Key-value map: `compare_and_set`"):
+            assert await entries.compare_and_set("key", b"changed", b"swapped")
+
+
+async def test_log(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    await Log(client, "/log").append(b"")
+    log = Log(client, "/log")
+
+    with as_promised("Log: first `append` of an object"):
+        await log.append(b"")
+    with as_promised("Log: `append`"):
+        await log.append(b"")
+
+
+@dataclass
+class Total:
+    value: int = 0
+
+    def apply(self, command: int) -> None:
+        self.value += command
+
+
+async def test_replicated_state(world: SimulatedWorld) -> None:
+    client = await connect(world)
+
+    async with client.replicated("/total", Total) as total:
+        await total.submit(1)
+        with as_promised("Replicated state: `submit`"):
+            await total.submit(1)
+        with as_promised("Replicated state: `sync`"):
+            await total.sync()
