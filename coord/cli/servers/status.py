@@ -39,6 +39,7 @@ def status(cluster: ClusterOptions, *, as_json: bool) -> None:
         click.echo(encode_json({"leader": diagnosis.leader, "quorum": asdict(diagnosis), "servers": servers}))
     else:
         table(answers).print()
+        print_priorities(statuses)
         print_readers(statuses)
         print_subtrees(statuses)
         print_lines(answer.problem for answer in answers if answer.problem)
@@ -47,6 +48,15 @@ def status(cluster: ClusterOptions, *, as_json: bool) -> None:
         print_lines(diagnosis.lines())
     if diagnosis.leader is None or any(answer.why_no_status == OTHER_CLUSTER for answer in answers):
         raise SystemExit(ExitCode.NO)
+
+
+def print_priorities(statuses: Sequence[ServerStatus]) -> None:
+    """Print the priorities of the members, if they differ."""
+    known = [(number, member.priority) for status in statuses for number, member in status.members.items()]
+    priorities = {number: priority for number, priority in known if priority is not None}
+    if len(set(priorities.values())) > 1:
+        listed = ", ".join(f"member {number} has {priority}" for number, priority in sorted(priorities.items()))
+        click.echo(f"priorities: {listed}")
 
 
 def print_readers(statuses: Sequence[ServerStatus]) -> None:
