@@ -34,7 +34,13 @@ REQUIREMENTS: Final = {
     "curator": Requirement("apt-get install libcurator-recipes-java", files=(JARS / "curator-recipes.jar",)),
     "curl": Requirement("apt-get install curl", ("curl",)),
     "ecj": Requirement("apt-get install ecj", ("ecj",)),
+    "etcd": Requirement(  # only `.ci/long` installs it
+        "apt-get install etcd-server nghttp2-client", ("etcd", "h2load")
+    ),
     "fish": Requirement("apt-get install fish", ("fish",)),
+    "gcc": Requirement(  # only `.ci/long` installs it
+        "apt-get install gcc libc6-dev", ("gcc",), (Path("/usr/include/stdio.h"),)
+    ),
     "git": Requirement("apt-get install git", ("git",)),
     "go": Requirement(  # only `.ci/long` installs it
         "apt-get install golang-go golang-github-samuel-go-zookeeper-dev",

@@ -16,7 +16,7 @@ import click
 
 from coord.cli.bench.load import LoadError
 from tests.bench.callers import CALLERS, CONTENDERS, Work
-from tests.bench.compare import Results, data_option, machine, publish, tell
+from tests.bench.compare import Results, machine, publish, tell
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import Coord, ZooKeeper
 from tests.bench.machine import environment_with_bytecode, require_module
@@ -54,7 +54,9 @@ FIGURES: Final = dict(_figures())
     "--duration", type=click.FloatRange(1, 60), default=4.0, show_default=True, help="Seconds per measurement."
 )
 @click.option("--heap", default="512m", show_default=True, help="ZooKeeper's -Xmx.")
-@data_option
+@click.option(
+    "--data", type=click.Path(dir_okay=False, path_type=Path), help="Also write the results to this file, as JSON."
+)
 def main(*, rounds: int, duration: float, heap: str, data: Path | None) -> None:
     """Compare coord_client with kazoo: one process, one session, 64 callers; then ten contenders for a lock.
 

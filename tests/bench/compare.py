@@ -1,7 +1,7 @@
-"""`python -m tests.bench.compare`: compare coord's servers with ZooKeeper's and etcd's on this machine.
+"""`python -m tests.bench.compare`: compare coord's servers with ZooKeeper's and etcd's, in each of the `places`.
 
-All ensembles run all the time, and one is loaded at a time: A B B A …. So other activity on the machine affects all of
-them. A ratio compares two neighbouring measurements; the median of the ratios is reported.
+All ensembles of a place run all the time, and one is loaded at a time: A B B A …. So other activity on the machine
+affects all of them. A ratio compares two neighbouring measurements; the median of the ratios is reported.
 """
 
 import os
@@ -9,47 +9,31 @@ import platform
 import signal
 import statistics
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import click
 
 from coord.cli.bench.load import LoadError
-from coord.cli.bench.scenario import Scenario
 from coord.local.ports import NoFreePorts
 from tests.bench.ensembles import Ensemble, Kind
+from tests.bench.figures import CONSENSUS, LOADS, RESOURCES, SUITES, figures_of, floors
 from tests.bench.kinds import Coord, Etcd, ZooKeeper
+from tests.bench.locks import hand_offs_per_second, pass_lock
 from tests.bench.measures import cold_start, gap, speed, warm_up
+from tests.bench.places import PLACES, Delays, Place
 from tests.bench.recorded.report import Figure, Report, Row, markdown, write
 
-FIGURES = {
-    "set-64x1": Figure("writes/s, 64 × 1", 3.0),
-    "set-1000x1": Figure("writes/s, 1000 × 1", 2.0),
-    "set-16x64": Figure("writes/s, 16 × 64", 3.0),
-    "get-64x1": Figure("reads/s, 64 × 1", 4.0),
-    "get-16x64": Figure("reads/s, 16 × 64", 5.0),
-    "sync+get-64x1": Figure("reads after sync/s, 64 × 1", 1.5),
-    "cpu": Figure("CPU of all servers for 1000 writes, 64 × 1", 0.6, "ms"),
-    "latency": Figure("p50 of a write at the leader, 1 × 1", 1.0, "ms"),
-    "kill": Figure("gap in writes after kill -9 of the leader", 0.5, "ms"),
-    "term": Figure("gap in writes after SIGTERM to the leader", 0.1, "ms"),
-    "start": Figure("start of three servers until the first write", 0.5, "s"),
-    "memory": Figure("memory of an idle server", 0.7, "MB"),
-}
+JVM_WARMUPS = {"loopback": 60.0, "zones": 20.0, "regions": 12.0}
+"""Seconds of load before ZooKeeper is measured. A write takes 280 µs of its processor time after 4 s, and 180 µs after
+60 s. The longer the waits of a place are, the less that difference matters."""
 
-LOADS = {
-    "set-64x1": Scenario("set", 64, 1),
-    "set-1000x1": Scenario("set", 1000, 1),
-    "set-16x64": Scenario("set", 16, 64),
-    "get-64x1": Scenario("get", 64, 1),
-    "get-16x64": Scenario("get", 16, 64),
-    "sync+get-64x1": Scenario("sync+get", 64, 1),
-    "latency": Scenario("set", 1, 1),
-}
-JVM_WARMUP = 60.0  # seconds; measured: a write takes 280 µs of CPU time after 4 s, and 180 µs after 60 s
-PARTS = (*LOADS, "failover", "start")
+WARMUP = 1.0  # seconds, for servers without a JIT compiler
+MIN_ROUND_TRIPS = 25  # shortest duration of a load, so that each client completes at least 12 writes
+SIGNALS = {"kill": signal.SIGKILL, "term": signal.SIGTERM}
+FRESH = ("start", "memory")  # figures that need a new ensemble in each round
 
 
 @dataclass(slots=True)
@@ -58,7 +42,7 @@ class Results:
 
     values: dict[str, dict[str, list[float]]] = field(default_factory=dict)
     foreign: float = 0.0
-    """Highest share of the machine that other processes used during a counted load."""
+    """Highest share of the machine that other processes used during a load."""
 
     def add(self, key: str, name: str, value: float) -> None:
         self.values.setdefault(key, {}).setdefault(name, []).append(value)
@@ -85,115 +69,142 @@ class Results:
         ]
 
 
-data_option = click.option(
-    "--data", type=click.Path(dir_okay=False, path_type=Path), help="Also write the results to this file, as JSON."
-)
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """The figures to measure in one place, and the effort for them."""
+
+    place: Place
+    keys: Collection[str]
+    rounds: int
+    duration: float
+    """Seconds of one load."""
+    jvm_warmup: float
 
 
-@click.command()
-@click.option("--etcd", "with_etcd", is_flag=True, help="Also measure etcd.")
-@click.option(
-    "--rounds", type=click.IntRange(1, 20), default=3, show_default=True, help="Number of rounds of each measurement."
-)
-@click.option("--duration", type=click.FloatRange(1, 60), default=5.0, show_default=True, help="Seconds per load.")
-@click.option(
-    "--warmup", type=click.FloatRange(4, 600), default=JVM_WARMUP, show_default=True,
-    help="Seconds of load on each ensemble before the measurement; a JVM needs a minute.",
-)  # fmt: skip
-@click.option(
-    "--part", "parts", type=click.Choice(["load", *PARTS]), multiple=True, default=PARTS,
-    help="What to measure; can be repeated. load: all but failover and start.  [default: all]",
-)  # fmt: skip
-@click.option("--heap", default="1g", show_default=True, help="ZooKeeper's -Xmx.")
-@data_option
-def main(
-    *, with_etcd: bool, rounds: int, duration: float, warmup: float, parts: Sequence[str], heap: str, data: Path | None
-) -> None:
-    """Compare three servers of coord with three of ZooKeeper 3.8 here, and print a table.
-
-    Needs Debian's packages `zookeeper` and a Java runtime, and for --etcd `etcd-server` and
-    `nghttp2-client`. Takes about half an hour. The machine should have nothing else to do: a load during
-    which others use more than 15 % of it is repeated, up to twice.
-    """
-    kinds: list[Kind] = [Coord(), ZooKeeper(heap), *([Etcd()] if with_etcd else [])]
+def _places(_context: click.Context, _option: click.Parameter, text: str) -> list[Place]:
     try:
-        results = compare(kinds, rounds=rounds, duration=duration, warmup=warmup, parts=parts)
-    except (LoadError, NoFreePorts) as error:
-        raise click.ClickException(str(error)) from None
+        return [PLACES[name] for name in text.split(",")]
+    except KeyError as error:
+        raise click.BadParameter(f"there is no place {error}: choose from {', '.join(PLACES)}") from None
+
+
+@click.command(context_settings={"show_default": True})
+@click.option("--places", default=",".join(PLACES), callback=_places, help="Places to imitate, separated by commas.")
+@click.option(
+    "--suite", type=click.Choice(list(SUITES)), default="consensus",
+    help="consensus: writes, sync and locks. resources: reads, processor time, failover, start and memory.",
+)  # fmt: skip
+@click.option(
+    "--only", type=click.Choice([*CONSENSUS, *RESOURCES]), multiple=True,
+    help="Measure only this figure of the suite; can be repeated.",
+)  # fmt: skip
+@click.option("--etcd", "with_etcd", is_flag=True, help="Also measure etcd.")
+@click.option("--rounds", type=click.IntRange(1, 20), default=3, help="Number of rounds of each measurement.")
+@click.option(
+    "--duration", type=click.FloatRange(0.2, 60), default=1.0,
+    help=f"Seconds per load, but at least {MIN_ROUND_TRIPS} round trips. A single client gets half of that time.",
+)  # fmt: skip
+@click.option(
+    "--warmup", type=click.FloatRange(1, 600),
+    help="Seconds of load on ZooKeeper before the measurement. By default up to a minute, depending on the place.",
+)  # fmt: skip
+@click.option(
+    "--data", type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="Also write the results to this directory, as SUITE-PLACE.json.",
+)  # fmt: skip
+def main(
+    *,
+    places: Sequence[Place],
+    suite: str,
+    only: Sequence[str],
+    with_etcd: bool,
+    rounds: int,
+    duration: float,
+    warmup: float | None,
+    data: Path | None,
+) -> None:
+    """Compare three servers of coord with three of ZooKeeper 3.8, and print a table for each place.
+
+    Needs Debian's packages `zookeeper`, `gcc` and a Java runtime, and for --etcd `etcd-server` and `nghttp2-client`.
+    With --etcd, it takes about 7 minutes. The machine should have nothing else to do.
+    """
+    if strangers := [key for key in only if key not in SUITES[suite]]:
+        raise click.UsageError(f"the suite {suite} has no figure {strangers[0]}: choose another --suite")
+    kinds: list[Kind] = [Coord(), ZooKeeper(), *([Etcd()] if with_etcd else [])]
     names = [kind.name for kind in kinds]
-    options = f"{'--etcd ' if with_etcd else ''}--rounds {rounds} --duration {duration:g} --heap {heap}"
-    command = f"python -m tests.bench.compare {options}"
-    publish(Report(command, list(conditions(results, rounds, warmup)), names, results.rows(FIGURES, names)), data)
+    options = f"--suite {suite} {'--etcd ' if with_etcd else ''}--rounds {rounds} --duration {duration:g}"
+    for place in places:
+        plan = Plan(place, only or SUITES[suite], rounds, duration, warmup or JVM_WARMUPS[place.name])
+        try:
+            for kind in kinds:
+                kind.check_installed()
+            delays = place.probe()
+            results = compare(kinds, plan)
+        except (LoadError, NoFreePorts) as error:
+            raise click.ClickException(str(error)) from None
+        figures, floor = figures_of(suite, place.name), floors(delays)
+        rows = [
+            replace(row, floor=floor.get(key)) for key, row in zip(figures, results.rows(figures, names), strict=True)
+        ]
+        command = f"python -m tests.bench.compare --places {place.name} {options}"
+        report = Report(command, list(conditions(plan, delays, results)), names, rows)
+        publish(report, data / f"{suite}-{place.name}.json" if data else None)
 
 
 def publish(report: Report, data: Path | None) -> None:
     """Print the report, and write it to the data file if there is one."""
-    click.echo("\n".join(markdown(report)))
+    click.echo("\n".join(markdown(report)) + "\n")
     if data is not None:
         write(data, report)
 
 
-def compare(
-    kinds: Sequence[Kind], *, rounds: int, duration: float, warmup: float, parts: Sequence[str] = PARTS
-) -> Results:
-    """Run all measurements. Raises `LoadError`."""
+def compare(kinds: Sequence[Kind], plan: Plan) -> Results:
+    """Run all measurements of one place. Raises `LoadError`."""
     results = Results()
-    for kind in kinds:
-        kind.check_installed()
-    loads = [key for key in LOADS if key in parts or "load" in parts]
-    if loads or "failover" in parts:
+    if keys := [key for key in plan.keys if key not in FRESH]:
         with ExitStack() as stack:
-            ensembles = [stack.enter_context(Ensemble(kind)) for kind in kinds]
+            ensembles = [stack.enter_context(Ensemble(kind, place=plan.place)) for kind in kinds]
             for ensemble in ensembles:
-                tell(f"{ensemble.kind.name}: start")
+                tell(f"{plan.place.name}, {ensemble.kind.name}: start and warm-up")
                 ensemble.start()
-                tell(f"{ensemble.kind.name}: {warmup:.0f} s of warm-up")
-                warm_up(ensemble, warmup)
-            for key in loads:
-                measure_load(ensembles, key, rounds, duration, results)
-            if "failover" in parts:
-                measure_failover(ensembles, rounds, results)
-    if "start" in parts:
-        for _ in range(rounds):
+                warm_up(ensemble, plan.jvm_warmup if isinstance(ensemble.kind, ZooKeeper) else WARMUP)
+            for key in keys:
+                for number in range(plan.rounds):
+                    # The order alternates, so that a drift of the machine's speed favours no ensemble.
+                    for ensemble in reversed(ensembles) if number % 2 else ensembles:
+                        measure(ensemble, key, plan.duration, results)
+    if any(key in FRESH for key in plan.keys):
+        for _ in range(plan.rounds):
             for kind in kinds:
-                seconds, megabytes = cold_start(kind)
-                tell(f"{kind.name}: first write after {seconds:.2f} s, {megabytes:.0f} MB")
-                results.add("start", kind.name, seconds)
-                results.add("memory", kind.name, megabytes)
+                for key, value in zip(FRESH, cold_start(kind, plan.place), strict=True):
+                    results.add(key, kind.name, value)
     return results
 
 
-def measure_load(ensembles: Sequence[Ensemble], key: str, rounds: int, duration: float, results: Results) -> None:
-    """Measure one of LOADS. The order alternates, so that a drift of the machine's speed favours no ensemble."""
-    for number in range(rounds):
-        for ensemble in reversed(ensembles) if number % 2 else ensembles:
-            name = ensemble.kind.name
-            made = speed(ensemble, LOADS[key], duration, on_leader=key == "latency")
-            results.foreign = max(results.foreign, made.foreign)
-            results.add(key, name, made.p50_ms if key == "latency" else made.per_second)
-            if key == "set-64x1":
-                results.add("cpu", name, made.cpu_ms)
-            tell(
-                f"{name}: {key}: {made.per_second:,.0f}/s, p50 {made.p50_ms:.2f} ms,"
-                f" CPU {made.cpu_ms:.0f} ms per 1000, others {made.foreign:.0%}"
-            )
+def measure(ensemble: Ensemble, key: str, duration: float, results: Results) -> None:
+    """Add one value of a figure to `results`."""
+    duration = max(duration, MIN_ROUND_TRIPS * ensemble.place.added.round_trip_ms / 1000)
+    if key in SIGNALS:
+        value = gap(ensemble, SIGNALS[key])
+    elif key == "lock":
+        value = hand_offs_per_second(pass_lock(ensemble, duration))
+    else:
+        load = LOADS[key]
+        is_latency = load.scenario.sessions == 1  # a median needs fewer samples than a rate
+        made = speed(ensemble, load.scenario, duration / 2 if is_latency else duration, load.clients)
+        results.foreign = max(results.foreign, made.foreign)
+        value = made.p50_ms if is_latency else made.cpu_ms if key == "cpu" else made.per_second
+    results.add(key, ensemble.kind.name, value)
+    tell(f"{ensemble.place.name}, {ensemble.kind.name}: {key}: {value:,.2f}")
 
 
-def measure_failover(ensembles: Sequence[Ensemble], rounds: int, results: Results) -> None:
-    for key, how in (("kill", signal.SIGKILL), ("term", signal.SIGTERM)):
-        for _ in range(rounds):
-            for ensemble in ensembles:
-                milliseconds = gap(ensemble, how)
-                tell(f"{ensemble.kind.name}: {milliseconds:,.0f} ms without a write after {how.name}")
-                results.add(key, ensemble.kind.name, milliseconds)
-
-
-def conditions(results: Results, rounds: int, warmup: float) -> Iterator[str]:
+def conditions(plan: Plan, delays: Delays, results: Results) -> Iterator[str]:
     """Conditions of the measurement, to print below the table."""
-    yield f"Medians of {rounds} rounds, ensembles interleaved, fsync on, {warmup:.0f} s of warm-up."
-    if warmup < JVM_WARMUP:
-        yield f"The ratios favour coord: ZooKeeper's JVM needs --warmup {JVM_WARMUP:.0f}."
-    yield f"{machine()}; others used up to {results.foreign:.0%} of the machine."
+    yield f"The fastest round trip took {delays.round_trip_ms:.2f} ms, and the fastest fsync {delays.fsync_ms:.2f} ms."
+    yield f"Medians of {plan.rounds} rounds, ensembles interleaved, {plan.jvm_warmup:g} s of warm-up for ZooKeeper."
+    if plan.jvm_warmup < (needed := JVM_WARMUPS[plan.place.name]):
+        yield f"The ratios favour coord: ZooKeeper's JVM needs --warmup {needed:g}."
+    yield f"{machine()}; other processes used up to {results.foreign:.0%} of the machine."
 
 
 def machine() -> str:

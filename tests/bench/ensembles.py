@@ -8,8 +8,9 @@ import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
 from typing import Protocol, Self
@@ -17,7 +18,8 @@ from typing import Protocol, Self
 from coord.cli.bench.load import LoadError
 from coord.local.ports import LOOPBACK, free_ports
 from coord_protocol.address import Address
-from tests.bench.machine import cpu_of, environment_with_bytecode, resident_of
+from tests.bench.machine import children_of, cpu_of, environment_with_bytecode, resident_of
+from tests.bench.places import ONE_MACHINE, Place
 
 SIZE = 3
 START_TIMEOUT = 60.0  # seconds; a JVM on a busy machine
@@ -33,6 +35,12 @@ class Layout:
     client_ports: Sequence[int]
     peer_ports: Sequence[int]
     other_ports: Sequence[int]
+    relays: Mapping[int, int] = field(default_factory=dict)
+    """Port of the relay that delays the connections to a port."""
+
+    def from_afar(self, port: int) -> int:
+        """The port at which other members reach a server that listens on `port`."""
+        return self.relays.get(port, port)
 
     def of(self, number: int) -> Path:
         """The server's own directory."""
@@ -73,19 +81,24 @@ class Kind(Protocol):
 class Ensemble:
     """A group of servers, not yet started. A single server is a cluster of one."""
 
-    def __init__(self, kind: Kind, size: int = SIZE, start_timeout: float = START_TIMEOUT) -> None:
+    def __init__(
+        self, kind: Kind, size: int = SIZE, start_timeout: float = START_TIMEOUT, place: Place = ONE_MACHINE
+    ) -> None:
         """`start_timeout`: seconds from the start of a server to its first write."""
         self._start_timeout = start_timeout
         self.kind = kind
+        self.place = place
         self._size = size
+        self._cleanup = ExitStack()
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
 
     def __enter__(self) -> Self:
         self.kind.check_installed()
         size = self._size
         ports = free_ports(3 * size)
+        self._relay = self._cleanup.enter_context(self.place.relay(ports[size:]))
         directory = Path(tempfile.mkdtemp(prefix=f"bench-{self.kind.name.split()[0].lower()}-"))
-        self.layout = Layout(directory, ports[:size], ports[size:-size], ports[-size:])
+        self.layout = Layout(directory, ports[:size], ports[size:-size], ports[-size:], self._relay.ports)
         return self
 
     def __exit__(
@@ -93,6 +106,7 @@ class Ensemble:
     ) -> None:
         for number in list(self._processes):
             self.kill(number)
+        self._cleanup.close()
         shutil.rmtree(self.layout.directory, ignore_errors=True)
 
     @property
@@ -123,7 +137,7 @@ class Ensemble:
         self.layout.of(number).mkdir(exist_ok=True)
         with open(self.layout.log(number), "ab") as log:
             self._processes[number] = subprocess.Popen(
-                self.kind.command(self.layout, number),
+                self.place.with_slow_disk(self.kind.command(self.layout, number)),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -146,14 +160,14 @@ class Ensemble:
     def signal(self, number: int, which: signal.Signals) -> None:
         self._processes[number].send_signal(which)
 
-    def wait(self, number: int) -> None:
-        """Wait until the server, which was told to stop, has ended. Kills it after STOP_TIMEOUT."""
+    def wait(self, number: int) -> int:
+        """Return the exit code of a server that was told to stop. Kills the server after STOP_TIMEOUT."""
         process = self._processes.pop(number)
         try:
-            process.wait(STOP_TIMEOUT)
+            return process.wait(STOP_TIMEOUT)
         except subprocess.TimeoutExpired:
             process.kill()
-            process.wait()
+            return process.wait()
 
     def kill(self, number: int) -> None:
         self.signal(number, signal.SIGKILL)
@@ -168,6 +182,11 @@ class Ensemble:
         """Processor time of all running servers since their start."""
         return sum(cpu_of(pid) for pid in self.pids)
 
+    def delay_cpu_seconds(self) -> float:
+        """Processor time of the programs that add the delays of the place."""
+        disks = [child for pid in self.pids for child in children_of(pid)] if self.place.added.fsync_ms else []
+        return sum(cpu_of(pid) for pid in [*self._relay.pids, *disks])
+
     def memory_megabytes(self) -> list[float]:
         """Resident memory of each server."""
         return [resident_of(pid) for pid in self.pids]
@@ -178,8 +197,7 @@ class Ensemble:
             self._check_alive()
             if time.monotonic() > deadline:
                 raise LoadError(
-                    f"{self.kind.name} accepts no write {self._start_timeout:.0f} s after its start:"
-                    f" {self._log_tail(0)}"
+                    f"{self.kind.name} accepts no write {self._start_timeout:.0f} s after its start: {self.log_tail(0)}"
                 )
             time.sleep(PROBE_PAUSE)
 
@@ -188,9 +206,9 @@ class Ensemble:
             if process.poll() is not None:
                 raise LoadError(
                     f"server {number + 1} of {self.kind.name} ended with exit code {process.returncode}:"
-                    f" {self._log_tail(number)}"
+                    f" {self.log_tail(number)}"
                 )
 
-    def _log_tail(self, number: int) -> str:
+    def log_tail(self, number: int) -> str:
         lines = self.layout.log(number).read_text(errors="replace").strip().splitlines()
         return " | ".join(lines[-3:]) or "it said nothing"

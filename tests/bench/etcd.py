@@ -73,7 +73,7 @@ def run_h2load(
             subprocess.Popen(
                 [
                     *("h2load", "-t", "1", "-c", str(share), "-m", str(outstanding)),
-                    *("-D", f"{duration:.0f}", "--warm-up-time", f"{max(1, warmup):.0f}"),
+                    *("-D", f"{duration * 1000:.0f}ms", "--warm-up-time", f"{warmup * 1000:.0f}ms"),
                     *("-d", str(data), "-H", "content-type: application/grpc", "-H", "te: trailers"),
                     *(f"--log-file={directory}/{address.port}.log", f"http://{address}{path}"),
                 ],
@@ -84,9 +84,9 @@ def run_h2load(
             for address, share in zip(addresses, shares, strict=True)
             if share
         ]
-        time.sleep(max(1, warmup))
+        time.sleep(warmup)
         before = meter()
-        time.sleep(round(duration))
+        time.sleep(duration)
         metered = meter() - before
         rate = sum(_rate(load.communicate(timeout=60)[0]) for load in loads)
         latencies = [

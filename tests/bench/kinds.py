@@ -34,7 +34,7 @@ class Coord:
         subprocess.run(command, env=environment_with_bytecode(), stdout=subprocess.DEVNULL, check=True)
 
     def command(self, layout: Layout, number: int) -> list[str]:
-        members = [f"{peer + 1}={LOOPBACK}:{port}" for peer, port in enumerate(layout.peer_ports)]
+        members = [f"{peer + 1}={LOOPBACK}:{layout.from_afar(port)}" for peer, port in enumerate(layout.peer_ports)]
         return [
             *self.program,
             *("--id", str(number + 1)),
@@ -82,7 +82,9 @@ class ZooKeeper:
             **self._settings,
         }
         for peer, ports in enumerate(zip(layout.peer_ports, layout.other_ports, strict=True), 1):
-            settings[f"server.{peer}"] = f"{LOOPBACK}:{ports[0]}:{ports[1]}"
+            # A server listens on the ports of its own line.
+            quorum, election = ports if peer == number + 1 else map(layout.from_afar, ports)
+            settings[f"server.{peer}"] = f"{LOOPBACK}:{quorum}:{election}"
         configuration = directory / "zoo.cfg"
         configuration.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         (directory / "myid").write_text(f"{number + 1}\n")
@@ -112,11 +114,12 @@ class Etcd:
 
     def command(self, layout: Layout, number: int) -> list[str]:
         client = f"http://{LOOPBACK}:{layout.client_ports[number]}"
-        peers = [f"http://{LOOPBACK}:{port}" for port in layout.peer_ports]
+        own = f"http://{LOOPBACK}:{layout.peer_ports[number]}"
+        peers = [f"http://{LOOPBACK}:{layout.from_afar(port)}" for port in layout.peer_ports]
         return [
             *("etcd", "--name", f"n{number}", "--data-dir", str(layout.of(number) / "data")),
             *("--listen-client-urls", client, "--advertise-client-urls", client),
-            *("--listen-peer-urls", peers[number], "--initial-advertise-peer-urls", peers[number]),
+            *("--listen-peer-urls", own, "--initial-advertise-peer-urls", peers[number]),
             *("--initial-cluster", ",".join(f"n{peer}={url}" for peer, url in enumerate(peers))),
             *("--initial-cluster-token", layout.directory.name, "--logger", "zap", "--log-level", "warn"),
         ]

@@ -1,19 +1,26 @@
 """Measurements of an ensemble of any kind: each function makes one measurement."""
 
 import os
+import resource
 import signal
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Literal
 
-from coord.cli.bench.load import LoadError
-from coord.cli.bench.scenario import Scenario, run_scenario
+from coord.cli.bench.load import Load, LoadError
+from coord.cli.bench.scenario import Scenario, run_scenario, znode_fixture
+from coord.cli.bench.workloads import build, key_path
+from coord_protocol.address import Address
 from tests.bench.ensembles import Ensemble, Kind
 from tests.bench.etcd import longest_gap, run_h2load
 from tests.bench.machine import busy_seconds
+from tests.bench.places import Place
 
-FOREIGN_SHARE = 0.15  # share of the machine used by other processes above which a measurement is repeated
+ROOT = "/coord-bench"
+KEYS = 1000
 ATTEMPTS = 3
-WARMUP_SHARE = 0.25  # unmeasured start of a load, relative to its duration; at most a second
+WARMUP_SHARE = 0.2  # unmeasured start of a load, relative to its duration; at most a second
 FAILOVER_SECONDS = 8.0
 FAILOVER_AT = 2.0
 FAILOVER_LOAD = Scenario("set", sessions=32, outstanding=1)
@@ -32,34 +39,53 @@ class Speed:
     """Share of the machine that other processes used during the load."""
 
 
-def speed(ensemble: Ensemble, scenario: Scenario, duration: float, *, on_leader: bool = False) -> Speed:
-    """The result with the least interference from other processes, of up to three runs; one run if the machine is
-    idle."""
-    best: Speed | None = None
+Clients = Literal["everywhere", "at the leader", "at a follower"]
+
+
+def prepare(ensemble: Ensemble) -> None:
+    """Create the znodes that `speed` uses, and allow this process a file for each session.
+
+    All loads share these znodes: between regions, creating and deleting them would take longer than a load.
+    """
+    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    ensemble.await_all()
+    if ensemble.kind.speaks_zookeeper:
+        with znode_fixture(ensemble.addresses) as fixture:
+            fixture.create([ROOT, *(key_path(ROOT, key) for key in range(KEYS))], bytes(100))
+
+
+def speed(ensemble: Ensemble, scenario: Scenario, duration: float, clients: Clients = "everywhere") -> Speed:
+    """Run a load on an ensemble that was passed to `prepare`. Raises `LoadError`.
+
+    A load without any answer is repeated: now and then, ZooKeeper 3.8 holds the write of a single client back.
+    """
+    addresses = ensemble.addresses
+    if clients != "everywhere":
+        leader = ensemble.leader()
+        addresses = [addresses[leader if clients == "at the leader" else leader - 1]]
     for _ in range(ATTEMPTS):
-        made = _speed(ensemble, scenario, duration, on_leader=on_leader)
-        if best is None or made.foreign < best.foreign:
-            best = made
-        if made.foreign <= FOREIGN_SHARE:
-            break
-    assert best is not None
-    return best
+        if made := _speed(ensemble, addresses, scenario, duration):
+            return made
+    raise LoadError(f"{ensemble.kind.name} answered no request in {duration:g} s: use a longer --duration")
 
 
-def _speed(ensemble: Ensemble, scenario: Scenario, duration: float, *, on_leader: bool) -> Speed:
-    addresses = [ensemble.addresses[ensemble.leader()]] if on_leader else ensemble.addresses
+def _speed(ensemble: Ensemble, addresses: Sequence[Address], scenario: Scenario, duration: float) -> Speed | None:
+    warmup = min(1.0, duration * WARMUP_SHARE)
     busy: list[float] = []
 
     def meter() -> float:
-        busy.append(busy_seconds())
+        busy.append(busy_seconds() - ensemble.delay_cpu_seconds())
         return ensemble.cpu_seconds()
 
     if ensemble.kind.speaks_zookeeper:
-        measured = run_scenario(
-            addresses, scenario, warmup=min(1.0, duration * WARMUP_SHARE), duration=duration, meter=meter
-        )
+        workload = build(scenario.mix, ROOT, KEYS, bytes(scenario.size))
+        load = Load(addresses, workload, sessions=scenario.sessions, outstanding=scenario.outstanding)
+        measured = load.run(warmup, duration, meter)
         if measured.errors or measured.out_of_order or measured.went_back:
             raise LoadError(f"{ensemble.kind.name} answered wrongly: {measured}")
+        if not measured.latencies.count:
+            return None
         rate = measured.latencies.count / measured.seconds
         p50, cpu, own = float(measured.latencies.quantile(0.5)), measured.metered, measured.generator_cpu
     else:
@@ -70,7 +96,7 @@ def _speed(ensemble: Ensemble, scenario: Scenario, duration: float, *, on_leader
             sessions=scenario.sessions,
             outstanding=scenario.outstanding,
             size=scenario.size,
-            warmup=1.0,
+            warmup=warmup,
             duration=duration,
             meter=meter,
         )
@@ -102,22 +128,23 @@ def gap(ensemble: Ensemble, how: signal.Signals) -> float:
         ensemble.restart(victim)
 
 
-def cold_start(kind: Kind) -> tuple[float, float]:
+def cold_start(kind: Kind, place: Place) -> tuple[float, float]:
     """Return the seconds from the start of three processes to the first write, and the memory in megabytes of the
     largest when idle."""
-    with Ensemble(kind) as fresh:
+    with Ensemble(kind, place=place) as fresh:
         seconds = fresh.start()
         time.sleep(IDLE_SECONDS)
         return seconds, max(fresh.memory_megabytes())
 
 
 def warm_up(ensemble: Ensemble, seconds: float) -> None:
-    """Run a mix of all loads, so that JIT compilation is done before the measurement."""
+    """Call `prepare`, and run a mix of all loads, so that JIT compilation is done before the measurement."""
     loads = [
         Scenario("set", 64, 1),
         Scenario("set", 16, 64),
         Scenario("get", 64, 1),
         Scenario("sync+get", 64, 1),
     ]
+    prepare(ensemble)
     for scenario in loads:
-        _speed(ensemble, scenario, max(1.0, seconds / len(loads)), on_leader=False)
+        _speed(ensemble, ensemble.addresses, scenario, max(0.3, seconds / len(loads)))

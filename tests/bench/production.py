@@ -15,7 +15,7 @@ from coord_client.sync import connect
 from tests.bench.compare import machine, tell
 from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.kinds import Coord
-from tests.bench.measures import IDLE_SECONDS, speed
+from tests.bench.measures import IDLE_SECONDS, prepare, speed
 from tests.certificates import Authority
 
 MAX_IDLE_MEGABYTES = 35
@@ -120,7 +120,7 @@ def write_rates(kinds: dict[str, Monitored], duration: float, *, is_reversed: bo
         for name in reversed(kinds) if is_reversed else kinds:
             ensemble = ensembles[name] = stack.enter_context(Ensemble(kinds[name]))
             ensemble.start()
-            ensemble.await_all()
+            prepare(ensemble)
         for load, scenario in LOADS.items():
             for name, ensemble in ensembles.items():
                 made = speed(ensemble, scenario, duration)

@@ -1,6 +1,7 @@
 """The comparison's arithmetic, its table, and the commands that it starts. A real comparison needs the other servers
-and half an hour."""
+and some minutes."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -8,15 +9,18 @@ from click.testing import CliRunner
 
 from coord.cli.bench.load import LoadError
 from coord.local.ports import free_ports
-from tests.bench.compare import FIGURES, LOADS, Results, compare, main
+from tests.bench.compare import FRESH, SIGNALS, Plan, Results, compare, main
 from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.etcd import _rate, body
+from tests.bench.figures import CONSENSUS, LOADS, RESOURCES, TARGETS, figures_of
 from tests.bench.kinds import Coord, Etcd, ZooKeeper
 from tests.bench.machine import require
+from tests.bench.places import ONE_MACHINE, PLACES
 from tests.bench.recorded.plot import plot
-from tests.bench.recorded.report import Report, markdown, read
+from tests.bench.recorded.report import Figure, Report, Row, markdown, read
 
 NAMES = ["coord", "ZooKeeper 3.8", "etcd 3.4"]
+FIGURES = figures_of("resources", "loopback")
 
 
 def test_ratio_is_median_of_ratios() -> None:
@@ -40,9 +44,9 @@ def test_table_has_all_rows_and_targets() -> None:
     lines = list(markdown(Report("compare", ["Here."], NAMES, results.rows(FIGURES, NAMES))))
 
     assert lines[0] == "| what | coord | ZooKeeper 3.8 | etcd 3.4 | ratio to ZooKeeper 3.8 | target |"
-    assert lines[2] == "| writes/s, 64 × 1 | 1.50 | 1.00 | – | 1.50 (missed) | ≥ 3 |"
-    assert lines[7] == "| reads after sync/s, 64 × 1 | 1.50 | 1.00 | – | **1.50** | ≥ 1.5 |"
-    assert lines[10] == "| gap in writes after kill -9 of the leader | 1.50 ms | 1.00 ms | – | 1.50 (missed) | ≤ 0.5 |"
+    assert lines[2] == "| writes/s, 1000 × 1 | 1.50 | 1.00 | – | 1.50 (missed) | ≥ 2 |"
+    assert lines[5] == "| reads after sync/s, 64 × 1 | 1.50 | 1.00 | – | **1.50** | ≥ 1.5 |"
+    assert lines[7] == "| gap in writes after kill -9 of the leader | 1.50 ms | 1.00 ms | – | 1.50 (missed) | ≤ 0.5 |"
     assert lines[2 + len(FIGURES) :] == ["", "Printed by `compare`.", "Here."]
     assert {line.count("|") for line in lines[:-3]} == {7}
 
@@ -50,32 +54,96 @@ def test_table_has_all_rows_and_targets() -> None:
 def test_table_shows_missing_figures_as_dashes() -> None:
     lines = list(markdown(Report("", [], NAMES[:2], Results().rows(FIGURES, NAMES[:2]))))
 
-    assert lines[5] == "| reads/s, 64 × 1 | – | – | – | ≥ 4 |"
+    assert lines[3] == "| reads/s, 64 × 1 | – | – | – | ≥ 4 |"
 
 
-def test_every_load_is_in_the_table() -> None:
-    assert LOADS.keys() <= FIGURES.keys()
+def test_table_shows_the_floor_and_a_ratio_without_a_target() -> None:
+    row = Row(Figure("p50", unit="ms"), {"coord": 4, "ZooKeeper 3.8": 8}, 0.5, floor=3)
+
+    lines = list(markdown(Report("", [], NAMES[:2], [row])))
+
+    assert lines[0] == "| what | coord | ZooKeeper 3.8 | at the floor | ratio to ZooKeeper 3.8 | target |"
+    assert lines[2] == "| p50 | 4.00 ms | 8.00 ms | 3.00 ms | 0.50 | – |"
+
+
+@pytest.mark.parametrize(("floor", "is_cut"), [(300, False), (3000, True)])
+def test_plot_says_when_it_cuts_the_bar_of_a_floor(floor: float, *, is_cut: bool) -> None:
+    picture = plot("Here.", [Row(Figure("writes/s"), {"coord": 100}, None, floor)])
+
+    assert f">{floor:,}<" in picture
+    assert ("beyond the scale" in picture) == is_cut
+
+
+def test_each_figure_has_a_measurement_and_each_target_a_figure() -> None:
+    assert {*LOADS, *SIGNALS, *FRESH, "lock"} == {*CONSENSUS, *RESOURCES}
+    assert {key for place in PLACES for key in TARGETS[place]} <= {*CONSENSUS, *RESOURCES}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "remedy"),
+    [("--places zones,moon", "choose from loopback, zones, regions"), ("--only memory", "choose another --suite")],
+)
+def test_impossible_comparison_is_refused(arguments: str, remedy: str) -> None:
+    result = CliRunner().invoke(main, arguments)
+
+    assert result.exit_code == 2
+    assert remedy in result.output
 
 
 @pytest.mark.slow
 @pytest.mark.e2e
 @pytest.mark.needs("zookeeper")
 def test_command_writes_a_data_file_that_can_be_plotted(tmp_path: Path) -> None:
-    result = CliRunner().invoke(main, ["--part=start", "--rounds=1", f"--data={tmp_path}/data.json"])
+    result = CliRunner().invoke(main, f"--places=loopback --suite=resources --only=start --rounds=1 --data={tmp_path}")
 
     assert result.exit_code == 0, result.output
-    report = read(tmp_path / "data.json")
+    report = read(tmp_path / "resources-loopback.json")
     assert "\n".join(markdown(report)) in result.output
-    assert [row.figure for row in report.rows if row.ratio] == [FIGURES["start"], FIGURES["memory"]]
-    assert plot(report, rates=False).count(">ZooKeeper 3.8<") == 2
+    rows = [row for row in report.rows if row.ratio]
+    assert [row.figure for row in rows] == [FIGURES["start"], FIGURES["memory"]]
+    assert plot("Here.", rows).count(">ZooKeeper 3.8<") == 2
 
 
 @pytest.mark.slow
 @pytest.mark.e2e
 def test_only_selected_loads_are_measured() -> None:
-    results = compare([Coord()], rounds=2, duration=0.3, warmup=0, parts=["get-64x1", "latency"])
+    results = compare([Coord()], Plan(ONE_MACHINE, ["get-64x1", "leader"], rounds=2, duration=0.3, jvm_warmup=0))
 
-    assert {key: len(values["coord"]) for key, values in results.values.items()} == {"get-64x1": 2, "latency": 2}
+    assert {key: len(values["coord"]) for key, values in results.values.items()} == {"get-64x1": 2, "leader": 2}
+
+
+@pytest.mark.slow
+@pytest.mark.needs("gcc")
+@pytest.mark.needs_linux("seccomp")
+@pytest.mark.parametrize("name", ["zones", "regions"])
+def test_place_adds_its_delays(name: str) -> None:
+    place = PLACES[name]
+
+    without, delays = ONE_MACHINE.probe(), place.probe()
+
+    assert delays.round_trip_ms >= place.added.round_trip_ms
+    assert delays.fsync_ms >= place.added.fsync_ms
+    # The fastest of the few samples is this exact on a busy machine too.
+    assert delays.round_trip_ms < 1.5 * place.added.round_trip_ms
+    assert delays.fsync_ms < 1.5 * (place.added.fsync_ms + without.fsync_ms)
+
+
+@pytest.mark.slow
+@pytest.mark.e2e
+@pytest.mark.needs("gcc", "zookeeper", "etcd")
+@pytest.mark.needs_linux("seccomp")
+def test_no_server_is_faster_than_the_floor(tmp_path: Path) -> None:
+    """A server that beats the floor would have evaded the relay or the slow disk."""
+    options = "--etcd --only=leader --only=follower --only=lock --rounds=1 --duration=0.6 --warmup=1"
+
+    result = CliRunner().invoke(main, f"--places=zones {options} --data={tmp_path}")
+
+    assert result.exit_code == 0, result.output
+    rows = [row for row in read(tmp_path / "consensus-zones.json").rows if row.medians]
+    assert [list(row.medians) for row in rows] == [NAMES] * 3
+    for row in rows:
+        assert row.floor is not None
+        assert all((value < row.floor) == row.figure.is_rate for value in row.medians.values()), row
 
 
 def test_missing_program_is_reported_with_install_command() -> None:
@@ -123,6 +191,17 @@ def test_etcd_gets_its_peers(tmp_path: Path) -> None:
     command = Etcd().command(layout(tmp_path), 0)
 
     assert "n0=http://127.0.0.1:21,n1=http://127.0.0.1:22,n2=http://127.0.0.1:23" in command
+
+
+def test_members_listen_on_their_own_ports_and_reach_each_other_through_relays(tmp_path: Path) -> None:
+    relayed = replace(layout(tmp_path), relays={port: port + 100 for port in (21, 22, 23, 31, 32, 33)})
+
+    coord, etcd = (" ".join(kind.command(relayed, 0)) for kind in (Coord(), Etcd()))
+    zookeeper = Path(ZooKeeper().command(relayed, 0)[-1]).read_text()
+
+    assert "--peer 127.0.0.1:21 --members 1=127.0.0.1:121,2=127.0.0.1:122," in coord
+    assert "--listen-peer-urls http://127.0.0.1:21 --initial-advertise-peer-urls http://127.0.0.1:121" in etcd
+    assert "server.1=127.0.0.1:21:31\nserver.2=127.0.0.1:122:132\n" in zookeeper
 
 
 def test_etcd_bodies_are_grpc_messages() -> None:

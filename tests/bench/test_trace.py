@@ -19,13 +19,15 @@ from coord.cli.bench.scenario import Scenario, run_scenario
 from tests.bench import generator
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import Coord
+from tests.bench.places import Delays
 from tests.bench.trace.__main__ import main
 from tests.bench.trace.cluster import PROGRAM, TurnTrace
 from tests.bench.trace.marks import Count, Event, Phase, Span, read_marks
 from tests.bench.trace.phases import SYSTEM_CALLS, marked_totals, profile_of
-from tests.bench.trace.steps import Timeline, WriteTrace, trace_of
-from tests.bench.trace.tables import turn_tables, write_table
+from tests.bench.trace.steps import Timeline, Trace, Write, trace_of, writes_of
+from tests.bench.trace.tables import steps_table, turn_tables
 
+MS = 1_000_000
 LEADER = (
     "IDLE 1, WOKEN 3, REQUEST_RECEIVED 6, APPEND_SENT 10, FSYNC_BEGUN 11, FSYNC_ENDED 66, IDLE 78, WOKEN 91,"
     " ACK_RECEIVED 105, APPLY_BEGUN 120, REPLY_SENT 136"
@@ -35,12 +37,12 @@ SLOW = "IDLE 0, WOKEN 11, APPEND_RECEIVED 12, FSYNC_BEGUN 13, FSYNC_ENDED 80, AC
 
 
 def timeline(text: str, index: int = 7) -> Timeline:
-    """Return the timeline of events with times in µs."""
-    return Timeline((Event[name], int(us) * 1000, index) for name, us in map(str.split, text.split(",")))
+    """Return the timeline of events with times in ms."""
+    return Timeline((Event[name], int(ms) * MS, index) for name, ms in map(str.split, text.split(",")))
 
 
 def traced(what: str) -> str:
-    result = CliRunner().invoke(main, f"{what} --keys 10 --warmup 0 --duration 0.5 --json")
+    result = CliRunner().invoke(main, f"{what} --duration 0.5 --json")
     assert result.exit_code == 0, result.output
     return result.stdout
 
@@ -48,19 +50,40 @@ def traced(what: str) -> str:
 def test_write_is_followed_through_first_follower_that_acknowledges_it() -> None:
     leader = timeline(LEADER)
     lagging = timeline("ACK_SENT 12", index=6)
+    servers = [leader, timeline(SLOW), lagging, timeline(FAST)]
 
-    trace = trace_of([0, 153_000], leader, leader, [timeline(SLOW), lagging, timeline(FAST)])
+    trace = trace_of(writes_of([0, 153 * MS], leader), servers, Delays(0, 0))
 
-    assert [step.median_us for step in trace.steps] == list(range(1, 18))
-    assert [step.median_us for step in trace.steps if step.kind == "fsync"] == [9, 11]
-    assert trace.p50_us == 153
+    assert [step.median_ms for step in trace.steps] == list(range(1, 18))
+    assert [step.median_ms for step in trace.steps if step.kind == "fsync"] == [9, 11]
+    assert trace.p50_ms == 153
+
+
+def test_hand_off_is_followed_through_the_disk_of_the_next_holder() -> None:
+    """The follower has a turn while the entry is on its way. That turn does not delay the entry."""
+    leader = timeline("IDLE 0, WOKEN 0, REQUEST_RECEIVED 0, APPEND_SENT 1")
+    follower = timeline(
+        "IDLE 20, WOKEN 32, APPEND_RECEIVED 32, FSYNC_BEGUN 32, FSYNC_ENDED 35, WOKEN 39, APPLY_BEGUN 39, REPLY_SENT 39"
+    )
+    release = Write(Span(0, 44 * MS), 7, leader, follower)
+
+    trace = trace_of([release], [leader, follower], Delays(round_trip_ms=60, fsync_ms=2), is_hand_off=True)
+
+    assert [(step.name, step.median_ms, step.floor_ms) for step in trace.steps if step.median_ms] == [
+        ("leader: handle and propose", 1, 0),
+        ("leader → follower: entry", 31, 30),
+        ("follower: fsync", 3, 2),
+        ("follower: wait for the leader", 4, 0),
+        ("next holder: get the event, read the queue", 5, 0),
+    ]
 
 
 def test_missing_step_is_reported() -> None:
     leader = timeline(LEADER)
+    servers = [leader, timeline(FAST.replace("APPEND_RECEIVED 28,", ""))]
 
-    with pytest.raises(LoadError, match="0 of 1 writes: the event FSYNC_ENDED is missing"):
-        trace_of([0, 153_000], leader, leader, [timeline(FAST.replace("FSYNC_ENDED 45,", ""))])
+    with pytest.raises(LoadError, match="0 of 1 writes: the event APPEND_RECEIVED is missing"):
+        trace_of(writes_of([0, 153 * MS], leader), servers, Delays(0, 0))
 
 
 def test_profile_is_mean_of_servers_within_span() -> None:
@@ -78,23 +101,39 @@ def test_profile_is_mean_of_servers_within_span() -> None:
 
 @pytest.mark.ci
 @pytest.mark.e2e
+@pytest.mark.needs_linux("fdatasync")
 def test_every_step_of_a_write_is_seen(capsys: pytest.CaptureFixture[str]) -> None:
-    traces = convert(json.loads(traced("write")), dict[str, WriteTrace])
+    traces = convert(json.loads(traced("write --keys 10 --warmup 0")), dict[str, Trace])
 
-    assert {role: len(trace.steps) for role, trace in traces.items()} == {"leader": 17, "follower": 26}
+    assert {role: len(trace.steps) for role, trace in traces.items()} == {"leader": 17, "follower": 17}
     for role, trace in traces.items():
-        # Waits for a busy server may be 0, and an ack or a commit may arrive during the receiver's own fsync.
+        # Waits for a busy server may be 0, and the leader's messages may arrive during the receiver's own fsync.
         for step in trace.steps:
-            assert step.median_us > 0 or any(word in step.name for word in ("busy", "own fsync", "ack", "commit"))
-        Console(width=80).print(write_table(role, trace))
+            assert step.median_ms > 0 or any(word in step.name for word in ("busy", "own fsync", "ack", "wait"))
+        Console(width=120).print(steps_table(role, trace))
         assert "follower: fsync" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.e2e
+@pytest.mark.needs("gcc")
+@pytest.mark.needs_linux("seccomp")
+def test_hand_offs_between_regions_are_traced_against_their_floors() -> None:
+    traces = convert(json.loads(traced("lock --place regions")), dict[str, Trace])
+
+    half_trips = {"leader → follower": 1, "leader → leader": 2, "follower → follower": 2, "follower → leader": 3}
+    assert traces.keys() >= {"leader → follower", "follower → leader"}
+    for roles, trace in traces.items():
+        floor = sum(step.floor_ms for step in trace.steps)
+        assert floor == pytest.approx(30 * half_trips[roles] + 2, abs=10)
+        assert floor < trace.p50_ms
 
 
 @pytest.mark.ci
 @pytest.mark.e2e
 @pytest.mark.needs_linux("/proc")
 def test_every_phase_and_system_call_is_seen(capsys: pytest.CaptureFixture[str]) -> None:
-    trace = convert(json.loads(traced("turns")), TurnTrace)
+    trace = convert(json.loads(traced("turns --keys 10 --warmup 0")), TurnTrace)
 
     for profile in (trace.leader, trace.follower):
         unseen = {name for name, value in (profile.cpu_us_per_turn | profile.per_commit).items() if not value}

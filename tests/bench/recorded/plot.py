@@ -1,35 +1,48 @@
 """Rows of a report as SVG: a group of bars for each row, narrow enough for a phone."""
 
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from coord.tour.plot import document, label
-from tests.bench.recorded.report import Report
+from tests.bench.recorded.report import FLOOR, Row
 
-WIDTH: Final = 460
+WIDTH: Final = 480
 MARGIN: Final = 10
 LEFT: Final = 120  # pixels left of the bars, for the names
 LONGEST: Final = 260  # length of the longest bar of a group
 LINE: Final = 18
 OURS: Final = "#1d4ed8"
 THEIRS: Final = "#94a3b8"
+PHYSICS: Final = "#c2410c"
+MAX_FLOOR_RATIO: Final = 4  # a floor's bar is cut if it is this much longer than all others, which would become tiny
 
 
-def plot(report: Report, *, rates: bool) -> str:
-    """Return the picture of the report's rates, or of its costs. Each group has its own linear scale from 0."""
+def plot(caption: str, rows: Sequence[Row]) -> str:
+    """Return the picture of these rows. Each group of bars has its own linear scale from 0."""
     y = LINE
-    parts = [label(MARGIN, y, f"{'Longer' if rates else 'Shorter'} is better. One machine, loopback.", "#555")]
-    for row in report.rows:
-        if row.figure.is_rate != rates or not row.medians:
-            continue
+    parts = [label(MARGIN, y, caption, "#555")]
+    for row in rows:
         y += LINE + MARGIN
-        parts.append(f'<g font-weight="bold">{label(MARGIN, y, row.figure.title)}</g>')
-        for name, value in row.medians.items():
-            y += LINE
-            length = LONGEST * value / max(row.medians.values())
-            colour = OURS if name.startswith("coord") else THEIRS
-            parts += [
-                label(LEFT - 6, y, name, "#555", "end"),
-                f'<rect x="{LEFT}" y="{y - 7}" width="{length:.1f}" height="14" fill="{colour}"/>',
-                label(LEFT + length + 6, y, row.figure.shown(value)),
-            ]
+        parts += [
+            f'<g font-weight="bold">{label(MARGIN, y, row.figure.title)}</g>',
+            label(WIDTH - MARGIN, y, f"{'longer' if row.figure.is_rate else 'shorter'} is better", "#555", "end"),
+            *_bars(row, y + LINE),
+        ]
+        y += LINE * len(row.values)
     return document(WIDTH, y + LINE, parts)
+
+
+def _bars(row: Row, top: int) -> Iterator[str]:
+    longest = max(row.values.values())
+    if longest > MAX_FLOOR_RATIO * max(row.medians.values()):
+        longest = 1.25 * max(row.medians.values())
+    for number, (name, value) in enumerate(row.values.items()):
+        y, length = top + LINE * number, LONGEST * min(1, value / longest)
+        paint = f'fill="{OURS if name.startswith("coord") else THEIRS}"'
+        if name == FLOOR:
+            paint = f'fill="none" stroke="{PHYSICS}"'
+        yield label(LEFT - 6, y, name, PHYSICS if name == FLOOR else "#555", "end")
+        yield f'<rect x="{LEFT}" y="{y - 7}" width="{length:.1f}" height="14" {paint}/>'
+        yield label(LEFT + length + 6, y, row.figure.shown(value))
+        if value > longest:
+            yield label(LEFT + length - 4, y, "beyond the scale →", PHYSICS, "end")

@@ -6,14 +6,16 @@ from pathlib import Path
 
 import msgspec
 
+FLOOR = "at the floor"
+
 
 @dataclass(frozen=True, slots=True)
 class Figure:
     """A quantity that is measured for each candidate."""
 
     title: str
-    target: float
-    """Ratio of the first candidate to the second candidate that should be reached."""
+    target: float | None = None
+    """Ratio of the first candidate to the second candidate that should be reached; None without a goal."""
     unit: str = ""
     """Unit of a cost, of which less is better. Empty for a rate, of which more is better."""
 
@@ -38,6 +40,13 @@ class Row:
     """Median of the rounds for each candidate that was measured."""
     ratio: float | None
     """Median of the rounds' ratios of the first candidate to the second; None unless both were measured."""
+    floor: float | None = None
+    """Value that the network and the disk allow at best; None for a figure that they do not limit."""
+
+    @property
+    def values(self) -> dict[str, float]:
+        """The medians, and the floor as a further candidate with the name FLOOR."""
+        return self.medians if self.floor is None else self.medians | {FLOOR: self.floor}
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,12 +70,14 @@ def write(file: Path, report: Report) -> None:
 
 def markdown(report: Report) -> Iterator[str]:
     """Yield the lines of the table, and of the conditions below it."""
-    yield f"| what | {' | '.join(report.names)} | ratio to {report.names[1]} | target |"
-    yield "|---|" + "--:|" * (2 + len(report.names))
+    has_floor = any(row.floor is not None for row in report.rows)
+    columns = [*report.names, *([FLOOR] if has_floor else [])]
+    yield f"| what | {' | '.join(columns)} | ratio to {report.names[1]} | target |"
+    yield "|---|" + "--:|" * (2 + len(columns))
     for row in report.rows:
         figure = row.figure
-        values = [figure.shown(row.medians[name]) if name in row.medians else "–" for name in report.names]
-        target = f"{'≥' if figure.is_rate else '≤'} {figure.target:g}"
+        values = [figure.shown(row.values[name]) if name in row.values else "–" for name in columns]
+        target = "–" if figure.target is None else f"{'≥' if figure.is_rate else '≤'} {figure.target:g}"
         yield f"| {' | '.join([figure.title, *values, _ratio(row), target])} |"
     yield ""
     yield f"Printed by `{report.command}`."
@@ -76,5 +87,7 @@ def markdown(report: Report) -> Iterator[str]:
 def _ratio(row: Row) -> str:
     if row.ratio is None:
         return "–"
+    if row.figure.target is None:
+        return f"{row.ratio:.2f}"
     is_met = row.ratio >= row.figure.target if row.figure.is_rate else row.ratio <= row.figure.target
     return f"**{row.ratio:.2f}**" if is_met else f"{row.ratio:.2f} (missed)"

@@ -16,17 +16,22 @@ from rich.console import Console
 from coord.cli.bench.command import bench, faults, report, table
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.scenario import Scenario
-from tests.bench.trace.cluster import MEMBERS, trace_turns, trace_write
-from tests.bench.trace.tables import turn_tables, write_table
+from tests.bench.ensembles import SIZE
+from tests.bench.places import PLACES
+from tests.bench.trace.cluster import trace_lock, trace_turns, trace_write
+from tests.bench.trace.steps import Trace
+from tests.bench.trace.tables import steps_table, turn_tables
 
 MAX_SECONDS = 60  # each server writes up to 3 MB of marks per second
+WRITE_OPTIONS = ("size", "keys", "warmup")
 
 
 def _options(*names: str) -> list[click.Parameter]:
-    """Return these options of `coord bench`, and its options for the values, the duration and the output."""
-    return [
-        option for option in bench.params if option.name in {*names, "size", "keys", "duration", "warmup", "as_json"}
-    ]
+    """Return these options of `coord bench`, its options for the duration and the output, and --place."""
+    place = click.Option(
+        ["--place"], type=click.Choice(list(PLACES)), default="loopback", help="Disks and distances to imitate."
+    )
+    return [place, *(option for option in bench.params if option.name in {*names, "duration", "as_json"})]
 
 
 @contextmanager
@@ -34,7 +39,7 @@ def _tracing(seconds: float) -> Iterator[None]:
     """Announce a trace of this length, and turn its errors into messages."""
     if seconds > MAX_SECONDS:
         raise click.UsageError(f"a trace records at most {MAX_SECONDS} s: reduce --duration or --warmup")
-    click.echo(f"tracing a temporary cluster of {MEMBERS} local servers with data in {gettempdir()}", err=True)
+    click.echo(f"tracing a temporary cluster of {SIZE} local servers with data in {gettempdir()}", err=True)
     try:
         yield
     except LoadError as error:
@@ -44,23 +49,35 @@ def _tracing(seconds: float) -> Iterator[None]:
 main = click.Group(help=__doc__)
 
 
-@main.command(params=_options())
-def write(*, size: int, keys: int, duration: float, warmup: float, as_json: bool) -> None:
+@main.command(params=_options(*WRITE_OPTIONS))
+def write(*, place: str, size: int, keys: int, duration: float, warmup: float, as_json: bool) -> None:
     """Show the steps of one write at a time: for a client of the leader, then for a client of a follower."""
     with _tracing(2 * (warmup + duration)):
-        traces = trace_write(Scenario("set", 1, 1, size, keys), warmup, duration)
+        traces = trace_write(PLACES[place], Scenario("set", 1, 1, size, keys), warmup, duration)
+    _show(f"{place}: one write at a time; the client's server", traces, as_json=as_json)
+
+
+@main.command(params=_options())
+def lock(*, place: str, duration: float, as_json: bool) -> None:
+    """Show the steps from the release of a lock to its next holder, by the roles of the two holders' servers."""
+    with _tracing(duration):
+        traces = trace_lock(PLACES[place], duration)
+    _show(f"{place}: hand-off of a lock", traces, as_json=as_json)
+
+
+def _show(title: str, traces: dict[str, Trace], *, as_json: bool) -> None:
     if as_json:
-        click.echo(json.dumps({role: asdict(trace) for role, trace in traces.items()}))
+        click.echo(json.dumps({roles: asdict(trace) for roles, trace in traces.items()}))
     else:
-        Console().print(*[write_table(role, trace) for role, trace in traces.items()])
+        Console().print(*[steps_table(f"{title}: {roles}", trace) for roles, trace in traces.items()])
 
 
-@main.command(params=_options("mix", "sessions", "outstanding", "policy"))
-def turns(*, duration: float, warmup: float, as_json: bool, **load: Any) -> None:
+@main.command(params=_options(*WRITE_OPTIONS, "mix", "sessions", "outstanding", "policy"))
+def turns(*, place: str, duration: float, warmup: float, as_json: bool, **load: Any) -> None:
     """Show CPU time by phase of a turn, system calls and wake-ups under a load. Exits with 1 if an answer was wrong."""
     scenario = Scenario(**load)
     with _tracing(warmup + duration):
-        measured, trace = trace_turns(scenario, warmup, duration)
+        measured, trace = trace_turns(PLACES[place], scenario, warmup, duration)
     if as_json:
         click.echo(json.dumps(report(scenario, measured) | asdict(trace)))
     else:

@@ -2,39 +2,29 @@
 
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from time import perf_counter_ns
 from typing import Final
-
-from anyio.from_thread import start_blocking_portal
 
 from coord.cli.bench.load import LoadError, Measured
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.cli.bench.workloads import Template, Workload
-from coord.local.cluster import LocalCluster, MemberEnded, NoLeader
-from coord.local.ports import NoFreePorts, free_ports
-from coord.local.processes import end
-from coord_client.host_provider import parse_hosts
+from coord.local.ports import NoFreePorts
 from coord_protocol.address import Address
+from tests.bench.ensembles import SIZE, Ensemble, Layout
+from tests.bench.kinds import Coord
+from tests.bench.locks import pass_lock
+from tests.bench.places import Place
 from tests.bench.trace.marks import Count, Span, read_marks
 from tests.bench.trace.phases import Profile, Totals, kernel_totals, marked_totals, profile_of
-from tests.bench.trace.steps import Timeline, WriteTrace, trace_of
+from tests.bench.trace.steps import Timeline, Trace, Write, trace_of, writes_of
 
-MEMBERS: Final = 3
 PROGRAM: Final = (sys.executable, "-m", "tests.bench.trace.server")
-ENVIRONMENT: Final = {"COORD_PEER_SECRET": ""}
-"""Links have no secret, as by default."""
-
-
-@dataclass(frozen=True, slots=True)
-class Member:
-    address: Address
-    pid: int
-    marks: Path
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,67 +35,78 @@ class TurnTrace:
     follower: Profile
 
 
-class TracedCluster(LocalCluster):
-    def __init__(self, directory: Path, mode: str) -> None:
-        """`mode`: the first argument of PROGRAM."""
-        ports = free_ports(2 * MEMBERS)
-        super().__init__(
-            directory,
-            ports[:MEMBERS],
-            ports[MEMBERS:],
-            program=lambda member: [*PROGRAM, mode, str(self._marks(member))],
-        )
-        self.environments = dict.fromkeys(self.members, ENVIRONMENT)
+class Traced(Coord):
+    """coord's servers with marks. `mode`: the first argument of PROGRAM."""
 
-    def describe(self, member: int) -> Member:
-        return Member(parse_hosts(self.address(member))[0][0], self.processes[member].pid, self._marks(member))
+    def __init__(self, mode: str) -> None:
+        self._mode = mode
 
-    async def finish(self, leader: int) -> None:
-        """Stop all members, which completes their marks. Raises `LoadError` if the marks cannot be used."""
-        if await self.leader() != leader:
-            raise LoadError("the leader changed during the measurement: try again on an idle machine")
-        await end([self.processes[leader]])  # first, so that it finds a successor at once
-        await end(self.processes.values())
-        for member, process in self.processes.items():
-            if process.returncode:
-                raise LoadError(self.exit_report(member))
+    def command(self, layout: Layout, number: int) -> list[str]:
+        flags = super().command(layout, number)[len(self.program) :]
+        return [*PROGRAM, self._mode, str(_marks(layout, number)), *flags]
 
-    def _marks(self, member: int) -> Path:
-        return self.directory / f"member-{member}.marks"
+
+def _marks(layout: Layout, number: int) -> Path:
+    return layout.directory / f"{number}.marks"
 
 
 @contextmanager
-def _running(mode: str) -> Iterator[tuple[list[Member], Callable[[], None]]]:
-    """Yield the members, the leader first, and a function that stops them. Raises `LoadError`."""
-    # The members are detached from the terminal, and would outlive this process.
+def _running(mode: str, place: Place) -> Iterator[tuple[Ensemble, list[int]]]:
+    """Yield the ensemble, and the numbers of its servers with the leader first. Raises `LoadError`."""
+    # Without these handlers, the servers would outlive this process.
     handlers = {each: signal.signal(each, signal.default_int_handler) for each in (signal.SIGTERM, signal.SIGHUP)}
     try:
-        with (
-            TemporaryDirectory(prefix="coord-trace-") as directory,
-            start_blocking_portal("trio") as portal,
-            portal.wrap_async_context_manager(TracedCluster(Path(directory), mode)) as cluster,
-        ):
-            portal.call(cluster.start)
-            leader = portal.call(cluster.leader)
-            members = sorted(cluster.members, key=lambda member: member != leader)
-            yield [cluster.describe(member) for member in members], lambda: portal.call(cluster.finish, leader)
-    except (MemberEnded, NoLeader, NoFreePorts, OSError) as error:
+        with Ensemble(Traced(mode), place=place) as ensemble:
+            ensemble.start()
+            ensemble.await_all()
+            leader = ensemble.leader()
+            yield ensemble, sorted(range(SIZE), key=lambda number: number != leader)
+    except (NoFreePorts, OSError) as error:
         raise LoadError(f"cannot run a local cluster: {error}") from None
     finally:
         for each, handler in handlers.items():
             signal.signal(each, handler)
 
 
-def trace_write(scenario: Scenario, warmup: float, duration: float) -> dict[str, WriteTrace]:
+def _finish(ensemble: Ensemble, numbers: Sequence[int]) -> list[Iterator[tuple[int, int, int]]]:
+    """Stop the servers, the leader first, and return their marks in that order. Raises `LoadError`."""
+    if ensemble.leader() != numbers[0]:
+        raise LoadError("the leader changed during the measurement: try again on an idle machine")
+    for group in numbers[:1], numbers[1:]:
+        for number in group:
+            ensemble.signal(number, signal.SIGTERM)
+        for number in group:
+            if code := ensemble.wait(number):
+                raise LoadError(f"server {number + 1} ended with exit code {code}: {ensemble.log_tail(number)}")
+    return [read_marks(_marks(ensemble.layout, number)) for number in numbers]
+
+
+def trace_write(place: Place, scenario: Scenario, warmup: float, duration: float) -> dict[str, Trace]:
     """Trace one write at a time. The result's keys are the roles of the client's server. Raises `LoadError`."""
-    with _running("write") as (members, finish):
-        direct, forwarded = (_starts(member.address, scenario, warmup, duration) for member in members[:2])
-        finish()
-        leader, *followers = (Timeline(read_marks(member.marks)) for member in members)
+    delays = place.probe()
+    with _running("write", place) as (ensemble, numbers):
+        starts = [_starts(ensemble.addresses[number], scenario, warmup, duration) for number in numbers[:2]]
+        servers = [Timeline(marks) for marks in _finish(ensemble, numbers)]
     return {
-        "leader": trace_of(direct, leader, leader, followers),
-        "follower": trace_of(forwarded, followers[0], leader, followers),
+        role: trace_of(writes_of(times, server), servers, delays)
+        for role, times, server in zip(("leader", "follower"), starts, servers, strict=False)
     }
+
+
+def trace_lock(place: Place, duration: float) -> dict[str, Trace]:
+    """Trace the hand-offs of a lock. The result's keys are the roles of the servers of the two holders. Raises
+    `LoadError`."""
+    delays = place.probe()
+    with _running("write", place) as (ensemble, numbers):
+        holdings = pass_lock(ensemble, duration)
+        servers = [Timeline(marks) for marks in _finish(ensemble, numbers)]
+    by_number = dict(zip(numbers, servers, strict=True))
+    by_roles = defaultdict(list)
+    for old, new in pairwise(holdings):
+        roles = " → ".join("leader" if each.server == numbers[0] else "follower" for each in (old, new))
+        span = Span(old.at_ns, new.at_ns)
+        by_roles[roles].append(Write(span, old.release, by_number[old.server], by_number[new.server]))
+    return {roles: trace_of(by_roles[roles], servers, delays, is_hand_off=True) for roles in sorted(by_roles)}
 
 
 class Timed:
@@ -138,23 +139,22 @@ def _starts(address: Address, scenario: Scenario, warmup: float, duration: float
     return starts
 
 
-def trace_turns(scenario: Scenario, warmup: float, duration: float) -> tuple[Measured, TurnTrace]:
+def trace_turns(place: Place, scenario: Scenario, warmup: float, duration: float) -> tuple[Measured, TurnTrace]:
     """Profile the turns under a load. Its first session is on the leader. Raises `LoadError`."""
     times: list[int] = []
     readings: list[list[Totals]] = []
 
     def meter() -> float:
         times.append(perf_counter_ns())
-        readings.append([kernel_totals(member.pid) for member in members])
+        readings.append([kernel_totals(ensemble.pids[number]) for number in numbers])
         return 0.0
 
-    with _running("turns") as (members, finish):
-        addresses = [member.address for member in members]
+    with _running("turns", place) as (ensemble, numbers):
+        addresses = [ensemble.addresses[number] for number in numbers]
         measured = run_scenario(addresses, scenario, warmup=warmup, duration=duration, meter=meter)
-        finish()
         leader, *followers = (
-            marked_totals(read_marks(member.marks), Span(*times)) + (last - first)
-            for member, first, last in zip(members, *readings, strict=True)
+            marked_totals(marks, Span(*times)) + (last - first)
+            for marks, first, last in zip(_finish(ensemble, numbers), *readings, strict=True)
         )
     operations = measured.latencies.count
     commits = 0 if scenario.mix in {"get", "sync+get", "100/0"} else leader[Count.COMMIT]

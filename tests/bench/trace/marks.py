@@ -60,8 +60,6 @@ class Event(IntEnum):
     APPEND_RECEIVED = auto()
     ACK_SENT = auto()
     ACK_RECEIVED = auto()
-    COMMIT_SENT = auto()
-    COMMIT_RECEIVED = auto()
     APPLY_BEGUN = auto()
     REPLY_SENT = auto()
 

@@ -179,8 +179,8 @@ class PhaseRecorder:
 class StepRecorder:
     """Writes marks of the kind `Event`."""
 
-    _SENT = (Event.FORWARD_SENT, Event.APPEND_SENT, Event.ACK_SENT, Event.COMMIT_SENT)
-    _RECEIVED = (Event.FORWARD_RECEIVED, Event.APPEND_RECEIVED, Event.ACK_RECEIVED, Event.COMMIT_RECEIVED)
+    _SENT = (Event.FORWARD_SENT, Event.APPEND_SENT, Event.ACK_SENT)
+    _RECEIVED = (Event.FORWARD_RECEIVED, Event.APPEND_RECEIVED, Event.ACK_RECEIVED)
 
     def __init__(self, write: Write) -> None:
         self._write = write
@@ -214,12 +214,10 @@ class StepRecorder:
             self._mark_messages(messages, self._SENT)
 
     def _mark_messages(self, messages: Sequence[PeerMessage], events: Sequence[Event]) -> None:
-        forward, append, ack, commit = events
+        forward, append, ack = events
         for message in messages:
-            if type(message) is Append:
-                self._mark(commit, message.commit_index)
-                if message.batches:
-                    self._mark(append, message.batches[-1].last)
+            if type(message) is Append and message.batches:
+                self._mark(append, message.batches[-1].last)
             elif type(message) is AppendReply:
                 self._mark(ack, message.match_index)
             elif type(message) is Forward:

@@ -1,33 +1,36 @@
 """Tables of `python -m tests.bench.trace`."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from rich.table import Column, Table
 
 from tests.bench.trace.cluster import TurnTrace
-from tests.bench.trace.steps import FSYNC, NETWORK, WORK, WriteTrace
+from tests.bench.trace.steps import FSYNC, NETWORK, WORK, Step, Trace
 
 
-def write_table(role: str, trace: WriteTrace) -> Table:
-    """Return the steps of a write. `role`: that of the client's server."""
+def steps_table(title: str, trace: Trace) -> Table:
+    """Return the steps of a write or of a hand-off."""
     table = Table(
         "step",
         "kind",
-        Column("median", justify="right"),
-        Column("typical", justify="right"),
-        title=f"one write at a time, in µs; role of the client's server: {role}",
-        caption=f"{trace.traced:,} of {trace.writes:,} writes traced; typical: mean of the writes near p50; medians do "
-        "not add up to p50; busy: rest of the previous turn",
+        *(Column(header, justify="right") for header in ("median", "typical", "floor", "excess")),
+        title=f"{title}; in ms",
+        caption=f"{trace.traced:,} of {trace.writes:,} traced; typical: mean of those near p50; excess: typical minus "
+        "floor; medians do not add up to p50; busy: rest of the previous turn",
     )
     for step in trace.steps:
-        table.add_row(step.name, step.kind, f"{step.median_us:,.0f}", f"{step.typical_us:,.0f}")
+        table.add_row(step.name, step.kind, *_sums([step]))
     table.add_section()
     by_kind = {kind: [step for step in trace.steps if step.kind == kind] for kind in (WORK, NETWORK, FSYNC)}
     for kind, steps in (by_kind | {"all": trace.steps}).items():
-        medians, typical = sum(step.median_us for step in steps), sum(step.typical_us for step in steps)
-        table.add_row("sum", kind, f"{medians:,.0f}", f"{typical:,.0f}")
-    table.add_row("p50 at the client", "", f"{trace.p50_us:,.0f}", "", style="bold")
+        table.add_row("sum", kind, *_sums(steps))
+    table.add_row("p50 at the client", "", f"{trace.p50_ms:.2f}", style="bold")
     return table
+
+
+def _sums(steps: Sequence[Step]) -> list[str]:
+    typical, floor = sum(step.typical_ms for step in steps), sum(step.floor_ms for step in steps)
+    return [f"{ms:.2f}" for ms in (sum(step.median_ms for step in steps), typical, floor, typical - floor)]
 
 
 def turn_tables(trace: TurnTrace, operations: int) -> Iterator[Table]:
