@@ -15,7 +15,7 @@ from coord.cli.common import znode_paths
 from coord.local.embedded import Embedding
 from coord.local.ports import free_ports
 from coord.server.configuration.settings import Settings, TlsSettings
-from coord_client.sync import connect
+from coord_client.four_letter_words import monitor
 from coord_protocol.address import Address
 from tests.certificates import Authority, Papers
 from tests.cli.commands import TEST_TIMEOUT, Shell
@@ -94,27 +94,29 @@ def commands_of(group: click.Group) -> Iterator[tuple[str, click.Command]]:
 
 
 @pytest.mark.ci
-def test_every_command_opens_its_sessions_with_tls(
+def test_every_command_connects_with_tls(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A new command is tested, too, unless it is added to `WITHOUT_CLUSTER`."""
     monkeypatch.chdir(tmp_path)
     Path("subtree.json").write_text('{"path": "/a", "znodes": {"/": {"data": ""}}}')
-    with (
-        serving(tmp_path) as secured,
-        connect(
-            secured.shell.servers, session_timeout=TEST_TIMEOUT, tls=secured.authority.client_context(secured.papers)
-        ) as observer,
-    ):
+    with serving(tmp_path) as secured:
+        tls = secured.authority.client_context(secured.papers)
+
+        def count_requests() -> int:
+            """The log would not show all commands: those that only ask for the status open no session."""
+            return int(monitor(secured.shell.servers, TEST_TIMEOUT, tls)["zk_packets_received"])
+
+        assert count_requests() == count_requests(), "only the commands send requests"
         for name, command in commands_of(main):
             arguments = ARGUMENTS.get(name, "/a" if any(each.required for each in command.params) else "").split()
             run = secured.shell.coord if "--" in arguments else secured.shell.ask
-            before = observer.status().commit_index
+            before = count_requests()
 
             ended = run(*name.split(), *secured.options, *arguments)
 
             assert ended.code in (0, 1), f"{name}: {ended.stderr}"
-            assert observer.status().commit_index > before, f"{name} opened no session"
+            assert count_requests() > before, f"{name} did not reach the server"
             assert "plain text" not in caplog.text, name
 
 
