@@ -11,10 +11,12 @@ from collections import Counter, deque
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from itertools import count, islice, takewhile
+from random import Random
 from typing import NamedTuple
 
 import click
 
+from tests.sim.generator.swarm import draw
 from tests.sim.options import command_for, print_totals, time_option, workloads_option
 from tests.sim.run import DEFAULT_DURATION, run_seed
 
@@ -42,6 +44,11 @@ def try_seed(seed: int, duration: float = DEFAULT_DURATION, workloads: Sequence[
     return Outcome(command, result.failure, result.figures, result.reached)
 
 
+def members_of(seed: int, duration: float) -> int | None:
+    """Return the number of members with which a seed starts; None if it tests only the client library."""
+    return draw(seed, duration, Random(seed))[0].members if seed % RECIPES_EVERY else None
+
+
 @click.command(help=__doc__)
 @click.option(
     "--minutes",
@@ -51,6 +58,7 @@ def try_seed(seed: int, duration: float = DEFAULT_DURATION, workloads: Sequence[
 @click.option("--seeds", "limit", type=click.IntRange(min=1), help="Number of seeds.  [default: no limit]")
 @click.option("--first", type=click.IntRange(min=0), help="First seed.  [default: a random one]")
 @click.option("--processes", type=click.IntRange(min=1), default=os.cpu_count(), help="[default: one for each core]")
+@click.option("--members", type=click.Choice(["1", "3", "5"]), help="Skip seeds with another number of first members.")
 @time_option
 @workloads_option
 def main(
@@ -59,11 +67,13 @@ def main(
     limit: int | None,
     first: int | None,
     processes: int,
+    members: str | None,
     duration: float,
     workloads: tuple[str, ...] | None,
 ) -> None:
     first = secrets.randbelow(10**9) if first is None else first
-    seeds: Iterator[int] = islice(count(first), limit)
+    chosen = (seed for seed in count(first) if members is None or members_of(seed, duration) == int(members))
+    seeds: Iterator[int] = islice(chosen, limit)
     if minutes is not None or limit is None:
         ends_at = time.monotonic() + 60 * (DEFAULT_MINUTES if minutes is None else minutes)
         seeds = takewhile(lambda seed: seed == first or time.monotonic() < ends_at, seeds)
