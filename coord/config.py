@@ -71,14 +71,6 @@ class ReplicaConfig:
     turn_budget: float = 0.005
     """Seconds of a turn after which client requests wait for the next turn. Heartbeats are sent between turns."""
 
-    max_hold: float = 0.010
-    """Maximum seconds for which the leader holds new commands while its previous proposal is uncommitted
-    (`leadership.proposer`). With this limit, slow links still have several entry batches in flight."""
-
-    burst_gap: float = 0.002
-    """Maximum seconds between two proposals of a burst (`leadership.proposer`); above 0. The leader sends held messages
-    this long after the last proposal, so a write that needs a spare follower may be delayed by this time."""
-
     min_session_timeout: float = 2.0
     max_session_timeout: float = 60.0
     """Range of the session timeout that clients may negotiate. ZooKeeper's default is 4 to 40 s (2 to 20 of its
@@ -178,7 +170,6 @@ class ReplicaConfig:
         assert 0 < self.min_session_timeout <= self.max_session_timeout
         assert 0 < self.max_frame_bytes <= LARGEST_FRAME_BYTES, "a longer command would not fit into an entry batch"
         assert self.turn_budget > 0
-        assert self.burst_gap > 0
         assert self.member_change_timeout > 0
         assert self.prune_interval > 0
         assert self.max_outstanding_bytes > 0

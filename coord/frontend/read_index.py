@@ -77,6 +77,12 @@ class ReadIndexWaiters:
         while self._asked and self._asked[0][0] <= request:
             self._confirmed.append((index, self._asked.popleft()[1]))
 
+    def repeat_uncommitted(self, commit_index: Index) -> None:
+        """Ask again for the waiters whose index is not committed. Call this when the leader changes: the new leader may
+        lack these entries, so the log might not reach their index for a long time."""
+        self._fresh += [waiter for index, waiters in self._confirmed if index > commit_index for waiter in waiters]
+        self._confirmed = [entry for entry in self._confirmed if entry[0] <= commit_index]
+
     def release(self, applied: int, budget: Budget) -> None:
         """Call the waiters whose index is applied, until the budget is spent."""
         if self._confirmed:

@@ -38,8 +38,7 @@ What the driver does with a `Ready`
    after a restart, the batches that follow the snapshot (`Stored.snapshot`) come again. Committed batches may be ahead
    of this member's own disk.
 4. **reads** can be answered from a state that has applied their index.
-5. **notices** are sent last: they are for peers only, and no local client waits for them.
-6. **events** are for logs and metrics.
+5. **events** are for logs and metrics.
 
 A long committed log comes in slices of `Config.max_committed_entries`. `next_deadline` is in the past until all slices
 are taken, so that messages are handled in between.

@@ -1,7 +1,7 @@
 """Encoding of messages: one byte for the kind, then fixed fields, big-endian. Framing is done by the transport.
 
-    0  Append           term prev_index prev_term commit_index round count, and for each entry batch: count term length
-       data; a count of 0 stands for one entry that is a configuration
+    0  Append           term prev_index prev_term commit_index durable_index round count, and for each entry batch:
+       count term length data; a count of 0 stands for one entry that is a configuration
     1  AppendReply      term round match_index
     2  AppendRejected   term round prev_index hint_index hint_term
     3  RequestPreVote   term last_index last_term
@@ -49,7 +49,7 @@ from .messages import (
 )
 from .types import MAX_BATCH_BYTES, MAX_BATCHES, MAX_NUMBER, EntryBatch, Integrity
 
-_APPEND = Struct(">BQQQQQI")
+_APPEND = Struct(">BQQQQQQI")
 _BATCH = Struct(">IQI")
 _APPEND_REPLY = Struct(">BQQQ")
 _LEASE_APPEND_REPLY = Struct(">BQQQI")
@@ -142,6 +142,7 @@ def _encode_append(message: Append) -> bytes:
         message.prev_index,
         message.prev_term,
         message.commit_index,
+        message.durable_index,
         message.round,
         len(batches),
     )
@@ -166,7 +167,7 @@ def decode_message(body: bytes) -> Message:
 
 
 def _decode_append(body: bytes) -> Append:
-    _, term, prev_index, prev_term, commit_index, round_, count = _APPEND.unpack_from(body)
+    _, term, prev_index, prev_term, commit_index, durable_index, round_, count = _APPEND.unpack_from(body)
     _check_numbers(term, commit_index, round_)
     _check_log_id(prev_index, prev_term, term)
     if count > MAX_BATCHES:
@@ -196,7 +197,9 @@ def _decode_append(body: bytes) -> Append:
         raise MalformedMessage(f"{len(body) - offset} bytes after the last entry batch")
     if last_index > MAX_NUMBER:
         raise MalformedMessage(f"index {last_index} is out of range")
-    return Append(term, prev_index, prev_term, commit_index, round_, tuple(batches))
+    if durable_index > last_index:
+        raise MalformedMessage(f"the leader's disk is at {durable_index}, after the end of the Append at {last_index}")
+    return Append(term, prev_index, prev_term, commit_index, round_, tuple(batches), durable_index)
 
 
 def _decode(kind: int, body: bytes) -> Message:

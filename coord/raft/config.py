@@ -51,15 +51,13 @@ class Config:
     s, the slowest advances by at least 1 s × (1 - max_clock_drift). A quartz clock is off by less than 0.0002. If the
     limit is exceeded reads may be stale; nothing else is affected."""
 
-    active_period: float = 0.5
-    """Time after a peer's read or command during which the leader delays no message to that peer."""
-
     max_append_bytes: int = 1 << 20
     """Size limit in bytes for the entry batches of one Append. A larger entry batch is sent in an Append of its own. 1
     MiB takes a few milliseconds on a 1 Gbit/s link."""
 
-    max_inflight_appends: int = 64
-    """Highest number of unacknowledged Appends with entries per peer."""
+    max_inflight_appends: int = 4096
+    """Highest number of unacknowledged Appends with entries per peer. A busy leader sends one in each turn, so the
+    number must cover the turns of a round trip between continents."""
 
     max_inflight_bytes: int = 8 << 20
     """Limit for unacknowledged bytes of entries per peer. The Append that exceeds the limit is still sent; later

@@ -1,5 +1,24 @@
 """Follower role: append the leader's entries, answer, and start an election if the leader is silent (Raft paper,
-sections 5.2 and 5.3)."""
+sections 5.2 and 5.3).
+
+A follower commits by itself
+----------------------------
+With three voters, the leader and one follower are a majority. The follower knows its own disk, and the leader tells it
+how far the leader's disk is (`Append.durable_index`). So the follower commits an entry of the leader's term as soon as
+both disks have it, one round trip before the leader could say so. This is safe for these reasons:
+
+1. Raft's proof needs the fact that an entry is on a majority of the disks in the entry's own term, and not that the
+   leader knows this fact (Raft paper, section 5.4.3). Both members have the entry before they enter a later term, and
+   every later leader needs the vote of one of them. So every later leader has the entry.
+2. The leader writes in parallel, so an Append does not prove that its entries are on the leader's disk. Only
+   `durable_index` does. Entries of older terms are committed only with an entry of this term (section 5.4.2).
+3. The leader sends `durable_index` only if this follower's acknowledgement would let the leader itself commit. It sends
+   none to a learner or to a member that recovers, in a joint configuration, or with more than three voters. A later
+   change of the members begins after that index, so it does not concern these entries. A follower may learn of its own
+   loss of data before the leader does, and then ignores the index (`recovery`).
+4. A follower can now acknowledge a write that the leader does not know to be committed. So the index of a linearizable
+   read covers every `durable_index` that the leader has sent (`reads`).
+"""
 
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
@@ -51,6 +70,7 @@ class Follower:
         "deadline",
         "granted",
         "has_yielded",
+        "leader_durable_index",
         "match_index",
         "reads",
         "rejected",
@@ -74,6 +94,8 @@ class Follower:
 
         self.match_index = BEFORE_FIRST
         """Our log equals the leader's log up to this index. The disk may be behind (log.durable_index)."""
+        self.leader_durable_index = BEFORE_FIRST
+        """Highest `durable_index` among the accepted Appends; at most `match_index`."""
         self.round = NO_ROUND
         """Newest round among the accepted Appends."""
         self.replied_match = BEFORE_FIRST
@@ -126,6 +148,7 @@ class Follower:
                 log.extend(missing)
         self.match_index = max(self.match_index, last)
         self.round = max(self.round, message.round)
+        self.leader_durable_index = max(self.leader_durable_index, message.durable_index)
         # After match_index our log may still differ from the leader's log, so the leader's commit index does not apply
         # to those entries.
         raft.commit(min(message.commit_index, self.match_index))
@@ -226,11 +249,15 @@ class Follower:
             raft.answer_read(request, message.index)
 
     def finish_turn(self, raft: "Raft") -> None:
-        """Send one answer for all messages of the leader in this turn, and one request for all reads."""
+        """Commit the entries that both disks have. Send one answer for all messages of the leader in this turn, and one
+        request for all reads."""
         leader = raft.leader
         if leader is None:
             return
         match_index = min(self.match_index, raft.log.durable_index)
+        on_both_disks = min(match_index, self.leader_durable_index)
+        if on_both_disks > raft.commit_index and raft.log.term_at(on_both_disks) == raft.term and not raft.integrity:
+            raft.commit(on_both_disks)
         if match_index > self.replied_match or self.round > self.replied_round:
             self.replied_match = match_index
             self.replied_round = self.round

@@ -5,16 +5,9 @@ Each term has its own Leader object; its state is lost when the leadership ends.
 
 Messages are decided once, at the end of a turn. Each peer gets the entries that it lacks in one Append, or in several
 if they exceed max_append_bytes and the window allows it; the remaining entries follow when acknowledgements open the
-window. A peer that lacks nothing gets an empty Append if a round has started (heartbeat, reads) or the commit index has
-moved since the last Append. So a peer usually gets one message per turn, and often the same object as the other peers.
-
-An Append that only brings a new commit index is a *notice*. If the proposer expects more entries very soon, it delays
-the notices (`notices_at`), because the Append with those entries can bring the commit index. Peers with active clients
-still get their notice at once.
-
-A peer is *spare* if the latest commit was decided without its acknowledgement. While notices are delayed, the leader
-also holds up to `MAX_HELD_ENTRIES` entries for a spare peer ("thrifty" replication: Moraru et al., SOSP 2013). If
-another member is slow in that time, the next commit waits for that member or until `notices_at`.
+window. A peer that lacks nothing gets an empty Append if a round has started (heartbeat, reads), or if the peer could
+commit more entries with it: the commit index has moved, or the leader's disk has (`follower`). So a peer usually gets
+one message per turn, and often the same object as the other peers.
 
 A peer that needs entries that our log no longer contains gets a snapshot offer in place of the empty Append that starts
 a round. Such a peer follows this leader, counts for the quorum and confirms rounds like any other peer.
@@ -46,7 +39,7 @@ from .quorum import Value, agreed, agreed_if_intact, is_majority
 from .reads import ReadRequest, ReadRounds
 from .ready import DiskStalled, MembersChanged, PeerRecovers, QuorumLost, TransferAborted, TransferStarted
 from .recovery import VOTE_EXPIRY_ELECTION_TIMEOUTS, Recovery
-from .types import NO_ROUND, CannotPropose, EntryBatch, Index, Integrity, MemberId, Round
+from .types import BEFORE_FIRST, NO_ROUND, CannotPropose, EntryBatch, Index, Integrity, MemberId, Round
 
 if TYPE_CHECKING:
     from .server import Raft
@@ -55,10 +48,6 @@ if TYPE_CHECKING:
 DISK_STALL_ELECTION_TIMEOUTS: Final = 2
 """Number of election timeouts without an answer from the leader's disk after which the leader transfers the
 leadership."""
-
-MAX_HELD_ENTRIES: Final = 3
-"""Maximum number of entries that the leader holds back for a spare peer. Four single writes thus cost that peer one
-frame and one sync."""
 
 
 class Majority:
@@ -108,17 +97,16 @@ class Leader:
     """State of a member while it leads one term."""
 
     __slots__ = (
-        "_active_period",
         "_disk_moved",
         "_heartbeats",
         "_majorities",
         "_may_be_replaced",
         "_peers",
         "deadline",
-        "notices_at",
         "progress",
         "reads",
         "round",
+        "shared_index",
         "term_start",
         "transfer",
     )
@@ -139,10 +127,8 @@ class Leader:
         self.transfer: Transfer | None = None
         self.deadline = now + raft.config.heartbeat_interval
         """Time of the next heartbeat."""
-        self.notices_at = -inf
-        """Time until which notices are delayed for peers without active clients, and entries are held for spare peers.
-        The proposer sets this time, and requests a turn for it."""
-        self._active_period = raft.config.active_period
+        self.shared_index = BEFORE_FIRST
+        """Highest `Append.durable_index` that this leader has sent. A follower may have committed up to this index."""
         self._heartbeats = Heartbeats(raft.config)
         self._heartbeats.begin(self.round, now)
         self._may_be_replaced = False
@@ -225,6 +211,9 @@ class Leader:
             Majority([self.progress[voter] for voter in voters if voter != raft.member], with_us=raft.member in voters)
             for voters in configuration.majorities
         ]
+        for peer in self._peers:
+            is_intact_voter = peer.member in configuration.voters and peer.recovery is None
+            peer.may_commit = is_intact_voter and not configuration.is_joint and self._is_majority_with(peer.member)
 
     def on_read_request(self, raft: "Raft", request: int) -> None:
         """Queue a read of this member's own client for the next round."""
@@ -347,15 +336,9 @@ class Leader:
                 recovery.is_over = True
                 raft.send(peer.member, SetIntegrity(raft.term, Integrity.INTACT, peer.incarnation))
 
-    def on_read_index(self, sender: MemberId, message: ReadIndex, now: float) -> None:
+    def on_read_index(self, sender: MemberId, message: ReadIndex) -> None:
         """Queue a follower's reads for the next round."""
-        self.on_activity(sender, now)
         self.reads.waiting.append(ReadRequest(sender, message.read_batch))
-
-    def on_activity(self, member: MemberId, now: float) -> None:
-        """Record that a member has clients that may wait for commits."""
-        if member in self.progress:
-            self.progress[member].active_until = now + self._active_period
 
     def on_persisted(self, raft: "Raft", now: float) -> None:
         """Note that the leader's own disk has made progress. The commit index is updated at the end of the turn."""
@@ -432,48 +415,29 @@ class Leader:
         """Commit entries that a majority has, answer reads or start a round for them, and send messages to the
         peers."""
         if self._disk_moved:
-            self._commit(raft)
+            self._disk_moved = False
+            self._advance_commit(raft)
+            if raft.configuration.is_joint:
+                self._end_change(raft)
         if self.reads.waiting and raft.commit_index >= self.term_start:
+            index = self.read_index(raft)
             if self._holds_lease(raft):
-                self._answer(raft, self.reads.take_all(raft.commit_index))
+                self._answer(raft, self.reads.take_all(index))
             else:
                 confirmed = {read.asker for read in self.reads.waiting if self._is_majority_with(read.asker)}
-                self._answer(raft, self.reads.take_of(confirmed, raft.commit_index))
+                self._answer(raft, self.reads.take_of(confirmed, index))
                 if self.reads.waiting:
                     self.round = Round(self.round + 1)
-                    self.reads.start(self.round, raft.commit_index)
+                    self.reads.start(self.round, index)
         self._replicate(raft)
         if self.reads.under_way:
             self._answer_confirmed(raft)
         if self.transfer is not None:
             self._continue_transfer(raft, self.transfer)
 
-    def awaits_majority(self, raft: "Raft") -> bool:
-        """Return whether entries remain uncommitted after the acknowledgements of this turn."""
-        if self._disk_moved:
-            self._commit(raft)
-        return raft.commit_index < raft.log.last_index
-
-    def try_short_turn(self, raft: "Raft") -> bool:
-        """Advance the commit index. Return whether this turn leaves nothing to write, apply, answer or send."""
-        before = raft.commit_index
-        if self._disk_moved:
-            self._commit(raft)
-        if raft.commit_index > before or raft.log.unsaved or self.reads.under_way or self.transfer is not None:
-            return False
-        last_index = raft.log.last_index
-        for peer in self._peers:
-            if peer.is_probing or (peer.is_spare and self._can_hold(raft, peer)):
-                continue
-            if peer.sent_index < last_index or (peer.sent_commit < before and self._is_notice_due(peer, raft.now)):
-                return False
-        return True
-
-    def _commit(self, raft: "Raft") -> None:
-        self._disk_moved = False
-        self._advance_commit(raft)
-        if raft.configuration.is_joint:
-            self._end_change(raft)
+    def read_index(self, raft: "Raft") -> Index:
+        """Return an index that covers every entry that any member may have committed up to this term (`reads`)."""
+        return max(raft.commit_index, self.shared_index)
 
     def _advance_commit(self, raft: "Raft") -> None:
         """Commit entries of our own term by counting replicas. Entries of older terms are committed with them (Raft
@@ -482,8 +446,6 @@ class Leader:
         index = min([majority.agrees_on(ours, _match_index) for majority in self._majorities])
         if index >= self.term_start and index > raft.commit_index:
             raft.commit(index)
-            for peer in self._peers:
-                peer.is_spare = peer.match_index < index
 
     def _end_change(self, raft: "Raft") -> None:
         """Append the new configuration once the joint one is committed, whichever leader started the change (Raft
@@ -496,7 +458,6 @@ class Leader:
     def _leave(self, raft: "Raft", now: float) -> None:
         """Step down after a committed change that removed this member (Ongaro's thesis, section 4.2.2). TimeoutNow lets
         a successor start an election without waiting for the election timeout."""
-        self.notices_at = -inf  # a successor whose entries are held would lose the election
         self._replicate(raft)
         successor = self._successor(raft)
         if successor is not None:
@@ -505,51 +466,40 @@ class Leader:
 
     def _replicate(self, raft: "Raft") -> None:
         """Queue the Appends and snapshot offers that each peer needs in this turn (see the module's docstring)."""
-        last_index, commit_index = raft.log.last_index, raft.commit_index
-        round_, config = self.round, raft.config
-        outbox = raft.outbox
-        # Before a transfer ends our term, peers should learn the commit index. So notices are sent with the other
-        # messages.
-        notices = raft.notices if self.transfer is None else outbox
-        append: Append | None = None  # the last Append that was built; peers with equal sent_index share it
-        size = 0
+        last_index, config = raft.log.last_index, raft.config
+        append: Append | None = None  # the last Append that was built; peers that need the same Append share it
         for peer in self._peers:
-            if peer.is_spare and self._can_hold(raft, peer):
-                continue
             takes_entries = not peer.is_probing and peer.relayed_index != last_index
             while takes_entries and peer.sent_index < last_index and peer.has_room(config):
-                if append is None or append.prev_index != peer.sent_index or not append.batches:
-                    batches = raft.log.following(peer.sent_index, config.max_append_bytes)
-                    append = self._append(raft, peer.sent_index, batches)
-                    size = sum([len(batch.data) for batch in batches])
-                peer.sent_batches(append.batches[-1].last, size)
-                peer.sent_round, peer.sent_commit = round_, commit_index
-                outbox.append((peer.member, append))
-            if peer.sent_round < round_ or (peer.sent_commit < commit_index and self._is_notice_due(peer, raft.now)):
-                if peer.is_behind:
-                    outbox.append((peer.member, self._offer(raft)))
-                else:
-                    # The empty Append follows the last entries that were sent. If those were lost, the peer rejects it,
-                    # and the leader learns of the loss.
-                    if append is None or append.prev_index != peer.sent_index or append.batches:
-                        append = self._append(raft, peer.sent_index, ())
-                    (outbox if peer.sent_round < round_ else notices).append((peer.member, append))
-                peer.sent_round, peer.sent_commit = round_, commit_index
+                batches = raft.log.following(peer.sent_index, config.max_append_bytes)
+                append = self._send_append(raft, peer, batches, append)
+                peer.sent_batches(batches[-1].last, sum([len(batch.data) for batch in batches]))
+            has_news = peer.sent_commit < max(raft.commit_index, self._durable_index_for(raft, peer, peer.sent_index))
+            if peer.is_behind and peer.sent_round < self.round:
+                raft.send(peer.member, self._offer(raft))
+                peer.sent_round = self.round
+            elif peer.sent_round < self.round or (has_news and not peer.is_probing):
+                # The empty Append follows the last entries that were sent. If those were lost, the peer rejects it, and
+                # the leader learns of the loss.
+                append = self._send_append(raft, peer, (), append)
 
-    def _can_hold(self, raft: "Raft", peer: Progress) -> bool:
-        """Return whether a spare peer needs no message in this turn."""
-        lacks_few = raft.log.last_index - peer.sent_index <= MAX_HELD_ENTRIES
-        return lacks_few and peer.sent_round == self.round and not self._is_notice_due(peer, raft.now)
+    def _send_append(
+        self, raft: "Raft", peer: Progress, batches: tuple[EntryBatch, ...], previous: Append | None
+    ) -> Append:
+        """Send the entries that follow `peer.sent_index`. If the Append equals `previous`, that object is sent."""
+        index, commit_index = peer.sent_index, raft.commit_index
+        durable_index = self._durable_index_for(raft, peer, batches[-1].last if batches else index)
+        append = Append(raft.term, index, raft.log.term_at(index), commit_index, self.round, batches, durable_index)
+        if append == previous:
+            append = previous
+        raft.outbox.append((peer.member, append))
+        peer.sent_round, peer.sent_commit = self.round, max(commit_index, durable_index)
+        self.shared_index = max(self.shared_index, durable_index)
+        return append
 
-    def _is_notice_due(self, peer: Progress, now: float) -> bool:
-        """Return whether the peer should learn a new commit index in this turn."""
-        if peer.is_probing:
-            return False
-        return now >= self.notices_at or now < peer.active_until or self.transfer is not None
-
-    def _append(self, raft: "Raft", prev_index: Index, batches: tuple[EntryBatch, ...]) -> Append:
-        prev_term = raft.log.term_at(prev_index)
-        return Append(raft.term, prev_index, prev_term, raft.commit_index, self.round, batches)
+    def _durable_index_for(self, raft: "Raft", peer: Progress, last: Index) -> Index:
+        """Return `Append.durable_index` for an Append to this peer that ends at `last`."""
+        return min(raft.log.durable_index, last) if peer.may_commit else BEFORE_FIRST
 
     def _offer(self, raft: "Raft") -> OfferSnapshot:
         log_id = raft.snapshot
@@ -568,14 +518,14 @@ class Leader:
         (Ongaro's thesis, section 6.4)."""
         self._answer(raft, self.reads.take_confirmed(self._confirmed_round()))
 
-    def _is_majority_with(self, asker: MemberId | None) -> bool:
-        """Return whether the leader and the follower `asker` together are a majority. Then the follower's reads need no
-        round: by asking, the follower has confirmed this leader after those reads arrived."""
+    def _is_majority_with(self, member: MemberId | None) -> bool:
+        """Return whether the leader and this follower together are a majority. Then the follower's reads need no round:
+        by asking, the follower has confirmed this leader after those reads arrived."""
 
-        def is_asker(peer: Progress) -> int:
-            return peer.member == asker
+        def is_member(peer: Progress) -> int:
+            return peer.member == member
 
-        return asker is not None and all(majority.agrees_on(1, is_asker) == 1 for majority in self._majorities)
+        return member is not None and all(majority.agrees_on(1, is_member) == 1 for majority in self._majorities)
 
     def _answer(self, raft: "Raft", reads: list[tuple[Index, ReadRequest]]) -> None:
         for index, request in reads:

@@ -11,8 +11,8 @@ must wait until the lease ends, and it depends on the clocks. Therefore leases a
     lease       The leader knows the time s at which it started a heartbeat's round, by its own clock. Answers to that
                 round or to a later one belong to messages that were sent after s, so each of these promises lasts at
                 least until s + T * (1 - d), by the leader's clock. As long as a majority is bound by promises (during a
-                membership change: a majority of both sets), no other member can become leader, and this leader
-                knows all committed entries.
+                membership change: a majority of both sets), no other member can become leader, and this leader's
+                read index covers all committed entries (`reads`).
 
 d is `Config.max_clock_drift`: while the fastest clock of any member advances by one second, the slowest must advance by
 at least 1 - d. "Clock" means the one that `now` is read from. A clock that stands still while a virtual machine is

@@ -19,7 +19,7 @@ confirms that the member followed the leader when the Append arrived; it says no
 once. `match_index` is the last entry that is both equal to the leader's entry *and on the follower's disk*; its current
 value is reported at once, and the new value when the disk has confirmed the write. A follower answers when either value
 has increased, at most once per turn. So an Append that needs an answer carries a new round (heartbeats, probes, reads).
-An empty Append that only brings a newer commit index carries a round that was answered already, and is not answered.
+An empty Append that only lets the follower commit carries a round that was answered already, and is not answered.
 
 An OfferSnapshot replaces the Append for a peer that needs entries which the leader has removed from its log; it carries
 a round in the same way. The snapshot itself is transferred outside of Raft: the peer fetches it. The leader learns from
@@ -30,7 +30,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from .types import EntryBatch, Index, Integrity, MemberId, Round, Term
+from .types import BEFORE_FIRST, EntryBatch, Index, Integrity, MemberId, Round, Term
 
 ANY_INCARNATION = 0
 """Value of `SetIntegrity.incarnation` that addresses every process of the receiver."""
@@ -75,7 +75,7 @@ class VoteReply(msgspec.Struct, frozen=True, gc=False):
 
 class Append(msgspec.Struct, frozen=True, gc=False):
     """AppendEntries: entry batches that follow (prev_index, prev_term). Without entries it is a heartbeat, a probe or
-    an update of the commit index."""
+    an update of `commit_index` or `durable_index`."""
 
     term: Term
     prev_index: Index
@@ -83,6 +83,9 @@ class Append(msgspec.Struct, frozen=True, gc=False):
     commit_index: Index
     round: Round
     batches: tuple[EntryBatch, ...]
+    durable_index: Index = BEFORE_FIRST
+    """Index up to which the leader's disk has the log, but at most the end of this Append. It allows the receiver to
+    commit by itself (`follower`); 0 if the receiver must wait for `commit_index`."""
 
 
 class AppendReply(msgspec.Struct, frozen=True, gc=False):

@@ -117,10 +117,10 @@ def _check_round(leader: Leader, message: AppendReply | AppendRejected) -> None:
 def _check_append(raft: "Raft", message: Append) -> None:
     """Check the entries: the leader's log and this member's log may diverge only at boundaries between entry batches,
     and only after the last committed entry (Raft paper, sections 5.3 and 5.4)."""
-    log, batches, commit_index = raft.log, message.batches, message.commit_index
-    prev_index = message.prev_index
+    log, batches, prev_index = raft.log, message.batches, message.prev_index
+    to_commit = message.commit_index, message.durable_index
     continues_log = prev_index == log.last_index and message.prev_term == log.last_term
-    if continues_log and commit_index <= prev_index and log.is_boundary(commit_index):
+    if continues_log and max(to_commit) <= prev_index and all(map(log.is_boundary, to_commit)):
         return  # the steady state: see "Speed" in the package's docstring
     if prev_index < log.start.index:
         # The follower continues after its commit index, up to which both logs are equal.
@@ -137,10 +137,11 @@ def _check_append(raft: "Raft", message: Append) -> None:
     if batches and batches[0].first <= log.last_index:
         _check_overlap(raft, batches, agreed)
     end = max(agreed, batches[-1].last if batches else prev_index)
-    if raft.commit_index < commit_index < end:
-        is_new = bool(batches) and prev_index < commit_index < batches[-1].last
-        if not (any(batch.last == commit_index for batch in batches) if is_new else log.is_boundary(commit_index)):
-            raise MalformedMessage(f"it commits index {commit_index}, which is inside an entry batch")
+    for index in to_commit:
+        if raft.commit_index < index < end:
+            is_new = bool(batches) and prev_index < index < batches[-1].last
+            if not (any(batch.last == index for batch in batches) if is_new else log.is_boundary(index)):
+                raise MalformedMessage(f"it commits index {index}, which is inside an entry batch")
 
 
 def _check_overlap(raft: "Raft", batches: tuple[EntryBatch, ...], agreed: Index) -> None:

@@ -70,13 +70,10 @@ class Progress:
     sent_round: Round = NO_ROUND
     """Round of the last message to the peer."""
     sent_commit: Index = BEFORE_FIRST
-    """Leader's commit index at the time of the last message to the peer."""
+    """Highest index that the last Append allowed the peer to commit: its `commit_index` or its `durable_index`."""
 
-    active_until: float = NEVER
-    """Time until which the peer's clients count as active (`Config.active_period`)."""
-
-    is_spare: bool = False
-    """Whether the latest commit was decided without the peer."""
+    may_commit: bool = False
+    """Whether the peer commits by itself, because it and the leader are a majority (`follower`)."""
 
     relayed_index: Index = BEFORE_FIRST
     """Last entry that the driver delivers to the peer itself, instead of the leader. While the log ends at this index,

@@ -1,7 +1,8 @@
 """ReadIndex: linearizable reads without a log entry (Ongaro's thesis, section 6.4).
 
     1  The leader must have committed an entry of its term: before that, its commit index may be too low (etcd #7331).
-    2  The index of a read is the leader's commit index at the start of its round.
+    2  The index of a read is the highest index that any member may have committed at the start of its round: the
+       leader's commit index, or the newest `durable_index` that it has sent (`follower`).
     3  A majority must confirm the leader in a round that started after the request arrived (etcd #20418). A follower
        that asks confirms it by asking. With the leader, it is a majority of three voters, so they need no round.
     4  The member that asked waits until it has applied that index, and then answers from its own state.
@@ -38,17 +39,17 @@ class ReadRounds:
 
     waiting: list[ReadRequest] = field(default_factory=list)
     under_way: deque[tuple[Round, Index, list[ReadRequest]]] = field(default_factory=deque)
-    """(round, commit index at the round's start, reads) of each unconfirmed round, oldest first."""
+    """(round, read index at the round's start, reads) of each unconfirmed round, oldest first."""
 
-    def start(self, round_: Round, commit_index: Index) -> None:
+    def start(self, round_: Round, read_index: Index) -> None:
         """Assign all waiting reads to this round, whose number was not sent in any message yet."""
         assert not self.under_way or self.under_way[-1][0] < round_, "a round is never used twice"
-        self.under_way.append((round_, commit_index, self.waiting))
+        self.under_way.append((round_, read_index, self.waiting))
         self.waiting = []
 
-    def take_of(self, askers: Container[MemberId | None], commit_index: Index) -> list[tuple[Index, ReadRequest]]:
+    def take_of(self, askers: Container[MemberId | None], read_index: Index) -> list[tuple[Index, ReadRequest]]:
         """Remove and return the waiting reads of these followers."""
-        found = [(commit_index, request) for request in self.waiting if request.asker in askers]
+        found = [(read_index, request) for request in self.waiting if request.asker in askers]
         self.waiting = [request for request in self.waiting if request.asker not in askers]
         return found
 
@@ -60,10 +61,10 @@ class ReadRounds:
             confirmed += [(index, request) for request in requests]
         return confirmed
 
-    def take_all(self, commit_index: Index) -> list[tuple[Index, ReadRequest]]:
+    def take_all(self, read_index: Index) -> list[tuple[Index, ReadRequest]]:
         """Remove and return all reads, in order of arrival. A leader with a lease needs no round for them."""
         confirmed = [(index, request) for _, index, requests in self.under_way for request in requests]
-        confirmed += [(commit_index, request) for request in self.waiting]
+        confirmed += [(read_index, request) for request in self.waiting]
         self.under_way.clear()
         self.waiting = []
         return confirmed

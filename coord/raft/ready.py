@@ -36,7 +36,8 @@ class Persist(msgspec.Struct, frozen=True):
 
 
 class ReadReady(msgspec.Struct, frozen=True, gc=False):
-    """A read is linearizable from a state that has applied all entries up to `index`."""
+    """A read is linearizable from a state that has applied all entries up to `index`. The index may not be committed
+    yet. If the leader changes before it is, ask again: the new leader's log may be shorter."""
 
     request: int
     index: Index
@@ -150,9 +151,6 @@ class Ready(msgspec.Struct, frozen=True):
 
     messages: list[Outgoing]
     """Messages that can be sent at once, before `persist` is durable: Raft holds back those that depend on it."""
-    notices: list[Outgoing]
-    """Appends that only bring a newer commit index. Send them last, after the answers to clients that wait for the
-    entries committed in this turn."""
     persist: Persist | None
     committed: list[EntryBatch]
     """Entry batches to apply now, in order; each exactly once in the lifetime of this `Raft` object."""

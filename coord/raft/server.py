@@ -87,7 +87,6 @@ class Raft:
         "leader",
         "log",
         "member",
-        "notices",
         "now",
         "outbox",
         "promise",
@@ -135,8 +134,7 @@ class Raft:
         self.promise = Promise(config, now)
         """Promise to the last leader that this member heard from, in any role and term."""
         self.outbox: list[Outgoing] = []
-        self.notices: list[Outgoing] = []
-        """`outbox` and `notices` become `Ready.messages` and `Ready.notices` at the end of this turn."""
+        """Messages that become `Ready.messages` at the end of this turn."""
         self._reads: list[ReadReady] = []
         self._events: list[RaftEvent] = []
 
@@ -219,7 +217,7 @@ class Raft:
                     role.on_append_rejected(self, sender, message, now)
             case ReadIndex():
                 if isinstance(role, Leader):
-                    role.on_read_index(sender, message, now)
+                    role.on_read_index(sender, message)
             case ReadIndexReply():
                 if isinstance(role, Follower):
                     role.on_read_index_reply(self, message)
@@ -291,10 +289,6 @@ class Raft:
         if not isinstance(self.role, Leader):
             raise CannotPropose(self.leader)
         return self.role.propose(self, data, count)
-
-    def awaits_majority(self) -> bool:
-        """Return whether this member is the leader and has uncommitted entries. Call it after the turn's inputs."""
-        return isinstance(self.role, Leader) and self.role.awaits_majority(self)
 
     def change_members(self, configuration: Configuration, now: float) -> Index:
         """Append a configuration without `outgoing`; return the index of its entry.
@@ -384,14 +378,12 @@ class Raft:
         self.role.finish_turn(self)
         ready = Ready(
             self.outbox,
-            self.notices,
             self._take_persist(),
             self._take_committed() if self._commit_taken < self.commit_index else [],
             self._reads,
             self._events,
         )
         self.outbox = []
-        self.notices = []
         self._reads = []
         self._events = []
         return ready

@@ -195,7 +195,6 @@ class Feed(ApplyListener, TurnListener):
     def next_deadline(self) -> float:
         now = self._core.clock.now
         for link in self.links.attached:
-            # A short turn can add a reply to the stream, and only a full turn sends the stream.
             if link.has_urgent_output or (link.inbox and not self._core.command_queue.is_congested):
                 return now
         if self._waits_until is None:

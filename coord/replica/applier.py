@@ -19,7 +19,7 @@ class ApplyListener(Protocol):
     def may_begin(self, committed_at: float) -> bool:
         """Return whether the next batch, which was committed at the given time, may be applied now.
 
-        If not, the applier asks again in each full turn. The listener must cause a turn when its answer changes.
+        If not, the applier asks again in each turn. The listener must cause a turn when its answer changes.
         """
         return True
 

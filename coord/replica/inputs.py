@@ -7,7 +7,7 @@ from typing import final
 import msgspec
 
 from coord.frontend.inputs import Closed, Drained, Opened, Received, TokenChecked
-from coord.raft.ready import Persist, ReadReady
+from coord.raft.ready import Persist
 from coord.raft.types import EntryBatch, MemberId
 from coord.replica.messages import (
     PeerMessage,
@@ -79,12 +79,9 @@ Input = Received | FromPeer | Persisted | RareInput
 
 
 class ReplicaReady(msgspec.Struct, gc=False):
-    """Work that follows from the inputs of a turn. `Replica.apply` takes `committed` and `reads`."""
+    """Work that follows from the inputs of a turn. `Replica.apply` takes `committed`."""
 
     messages: list[tuple[MemberId, Sequence[PeerMessage]]]
     """One item for each member that gets a frame."""
-    notices: Sequence[tuple[MemberId, Sequence[PeerMessage]]]
-    """Messages that are sent last, after the replies to clients (`coord.raft.ready`)."""
     persist: Persist | None
     committed: list[EntryBatch]
-    reads: list[ReadReady]

@@ -1,6 +1,6 @@
 """The turn of one member, without I/O.
 
-The driver (`coord.server.driver`) calls these methods in each turn. `end_short_turn` may replace the last three calls:
+The driver (`coord.server.driver`) calls these methods in each turn:
 
     advance_time(now, wall_ms)   sets the time of the turn
     handle(input)                takes one input; it is called for each input, in the order of arrival
@@ -21,9 +21,6 @@ from coord.frontend.frontend import Frontend
 from coord.frontend.inputs import Closed, Drained, Opened, Received, Replies, TokenChecked
 from coord.frontend.visibility import Viewer
 from coord.raft import EntryBatch, MalformedMessage, MemberId
-from coord.raft.follower import Follower
-from coord.raft.leader import Leader
-from coord.raft.messages import AppendReply
 from coord.raft.ready import Ready
 from coord.raft.types import Integrity
 from coord.replica.applier import Applier, ApplyListener
@@ -68,10 +65,10 @@ class TurnListener(Protocol):
     """Follows the turns of a replica, for example to keep copies of its state in other processes."""
 
     def next_deadline(self) -> float:
-        """Return the time at which the listener needs a full turn."""
+        """Return the time at which the listener needs a turn."""
 
     def before_requests(self) -> None:
-        """Add the listener's own inputs and commands. This is called first in each full turn."""
+        """Add the listener's own inputs and commands. This is called first in each turn."""
 
     def on_leader(self, leader: MemberId | None) -> None:
         """React to a new term or leader."""
@@ -80,7 +77,7 @@ class TurnListener(Protocol):
         """React to a snapshot of another member, which has replaced the machine's state."""
 
     def end_turn(self) -> None:
-        """End a full turn. The replica has applied its entries, and the hub has not sent their replies yet."""
+        """End a turn. The replica has applied its entries, and the hub has not sent their replies yet."""
 
 
 class Replica:
@@ -255,34 +252,6 @@ class Replica:
             deadline = min(deadline, core.installation.next_deadline())
         return deadline if self._turn_listener is None else min(deadline, self._turn_listener.next_deadline())
 
-    def end_short_turn(self, batch: Sequence[Input]) -> Frames | None:
-        """Return the frames to send after the inputs in `batch` were handled, or None if they need a full turn.
-
-        The only inputs of a short turn are acknowledgements that commit nothing. Half of the turns of a single write
-        are of this kind: the disk's answer on each member, and the second follower's answer on the leader. There is
-        nothing to propose, write or apply, so these turns end without `take_ready` and `apply`.
-
-        The next full turn does whatever else follows from these inputs. So a wrong decision here can delay work until
-        `next_deadline`, but cannot lose it.
-        """
-        for item in batch:
-            if type(item) is FromPeer:
-                if len(item.messages) != 1 or type(item.messages[0]) is not AppendReply:
-                    return None
-            elif type(item) is not Persisted:
-                return None
-        raft = self.raft
-        if raft.outbox or self._subsystems.is_any_due(self.core.clock.now):
-            return None
-        role = raft.role
-        if type(role) is Leader:
-            return [] if role.try_short_turn(raft) else None
-        if type(role) is not Follower or raft.leader is None:
-            return None
-        role.finish_turn(raft)
-        outbox, raft.outbox = raft.outbox, []
-        return [(to, [message]) for to, message in outbox]
-
     def take_ready(self) -> ReplicaReady:
         """Return the work that follows from the inputs of this turn. Raises `RestartNeeded`."""
         core, raft, now = self.core, self.raft, self.core.clock.now
@@ -293,7 +262,8 @@ class Replica:
         raft.advance_time(now)
         if core.installation.is_read:
             self._install_snapshot()
-        if (raft.term, raft.leader) != self._led_by:
+        has_leader_changed = (raft.term, raft.leader) != self._led_by
+        if has_leader_changed:
             self._on_leader_changed()
 
         may_read = not self._applier.is_interrupted
@@ -310,8 +280,11 @@ class Replica:
         if ready.persist is not None and ready.persist.values:
             core.snapshots.stored(ready.persist.values)
         core.reporter.on_raft_ready(ready.events)
-        notices: Frames = [(to, [notice]) for to, notice in ready.notices] if ready.notices else []
-        return ReplicaReady(self._frames(ready, forwards), notices, ready.persist, ready.committed, ready.reads)
+        for read in ready.reads:
+            core.read_index.confirm(read.request, read.index)
+        if has_leader_changed:
+            core.read_index.repeat_uncommitted(raft.commit_index)
+        return ReplicaReady(self._frames(ready, forwards), ready.persist, ready.committed)
 
     def _frames(self, ready: Ready, forwards: list[Forward]) -> Frames:
         """Return one frame for each member that gets messages in this turn. Raft's messages come first."""
@@ -337,8 +310,6 @@ class Replica:
     def apply(self, turn: ReplicaReady) -> Replies:
         """Apply committed entries, as far as the time budget allows, and return the replies to clients."""
         core, applier = self.core, self._applier
-        for read in turn.reads:
-            core.read_index.confirm(read.request, read.index)
         if turn.committed:
             applier.add(turn.committed, core.clock.now)
         if applier.committed and not core.snapshots.is_freezing:
@@ -356,7 +327,7 @@ class Replica:
         return replies
 
     def take_snapshot_work(self) -> list[SnapshotWork]:
-        """Return the disk's next work apart from the log. The driver calls this at the end of a full turn."""
+        """Return the disk's next work apart from the log. The driver calls this at the end of a turn."""
         core = self.core
         if self._applier.is_interrupted:
             return []

@@ -4,7 +4,7 @@ Most subsystems work in the *background*. Their ticks run together, when one of 
 heartbeat. So turns with few requests, which are the most frequent turns, stay cheap. A background subsystem gets its
 ticks only while it may read the state.
 
-An *urgent* subsystem gets a tick in each full turn, after the leader's proposals and before Raft sends them. It must
+An *urgent* subsystem gets a tick in each turn, after the leader's proposals and before Raft sends them. It must
 expect a state in which a command is partly applied. While its `is_idle` is true, it gets no tick.
 """
 
@@ -39,7 +39,7 @@ class Subsystem(Protocol):
     needs."""
 
     is_urgent: bool = False
-    """Whether the subsystem gets a tick in each full turn, instead of working in the background."""
+    """Whether the subsystem gets a tick in each turn, instead of working in the background."""
 
     is_idle: bool = False
     """Whether an urgent subsystem has no work until it handles a message or `on_progress`. It then gets no tick."""
@@ -57,11 +57,7 @@ class Subsystem(Protocol):
         return inf
 
     def on_progress(self) -> None:
-        """React to entries that the machine has applied, or to a write that the disk has confirmed.
-
-        A short turn may follow, which sends nothing from the `Outbox`. So this method only answers clients, or asks for
-        a tick.
-        """
+        """React to entries that the machine has applied, or to a write that the disk has confirmed."""
         return
 
     def on_installed(self) -> None:
@@ -75,7 +71,7 @@ class Subsystem(Protocol):
 
 @dataclass(slots=True)
 class Outbox:
-    """The output of all subsystems. The replica takes it in each full turn."""
+    """The output of all subsystems. The replica takes it in each turn."""
 
     messages: list[tuple[MemberId, PeerMessage]] = field(default_factory=list)
     disk_work: list[SnapshotWork] = field(default_factory=list)
@@ -142,16 +138,12 @@ class Subsystems:
                 subsystem.input_handlers[type(item)](item)
 
     def next_deadline(self) -> float:
-        """Return the time at which a subsystem needs a full turn."""
+        """Return the time at which a subsystem needs a turn."""
         deadline = self._schedule.deadline
         for subsystem in self._urgent:
             if not subsystem.is_idle:
                 deadline = min(deadline, subsystem.next_deadline())
         return deadline
-
-    def is_any_due(self, now: float) -> bool:
-        """Return whether a full turn at this time would give a subsystem work."""
-        return now >= self._schedule.due_at or now >= self.next_deadline()
 
     def tick_background(self, now: float) -> None:
         assert now >= self._schedule.due_at, "the background subsystems get a tick only when the schedule says so"

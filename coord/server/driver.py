@@ -13,20 +13,15 @@ The order of the steps at the end of `drive` matters (see `coord.raft`):
   apply    The replica applies committed entries. This is the long part of a busy turn; the other members already work
            in parallel.
   reply    Clients get watch events before the replies that reveal the same change, and replies in request order.
-  send     Notices of the new commit index go last, because nothing on this server waits for them.
   flush    The loop waits for a fast disk only after the replies, so that clients work in parallel (measured: 9 % more
            writes than with this wait first, with 64 clients and one outstanding request each).
   work     The disk writes a piece of a snapshot, if a snapshot is in progress. A piece takes a millisecond, and delays
            only the next turn.
 
-A turn with only acknowledgements that commit nothing sends a follower's reply, and skips all other steps
-(`Replica.end_short_turn`).
-
 `coord.sim` runs this coroutine with a virtual hub, disk and clock. It awaits only `hub.gather`.
 """
 
 from collections.abc import Sequence
-from math import inf
 from typing import NoReturn, Protocol
 
 from coord.frontend.inputs import Replies
@@ -63,9 +58,8 @@ class DiskQueue(Protocol):
 
     def submit(self, persist: Persist | None) -> None: ...
 
-    def flush(self) -> bool:
-        """Start or finish writing what was submitted in this turn. Return whether the disk's answer already waits in
-        the hub."""
+    def flush(self) -> None:
+        """Start or finish writing what was submitted in this turn."""
         ...
 
     def work(self, items: Sequence[SnapshotWork]) -> None:
@@ -87,24 +81,14 @@ class Clock(Protocol):
 
 async def drive(replica: Replica, hub: Hub, disk: DiskQueue, clock: Clock) -> NoReturn:
     """Run the replica's turns. All changes of the replica's state happen in this loop."""
-    has_input = False
     while True:
-        # If the disk's answer waits in the hub, `gather` returns at once. It then needs no deadline, which allows a
-        # short turn.
-        until = inf if has_input else replica.next_deadline()
-        batch = await hub.gather(until, not replica.is_congested)
-        now = clock.now()
-        replica.advance_time(now, clock.wall_ms())
+        batch = await hub.gather(replica.next_deadline(), not replica.is_congested)
+        replica.advance_time(clock.now(), clock.wall_ms())
         for item in batch:
             replica.handle(item)
-        if batch and now < until and (frames := replica.end_short_turn(batch)) is not None:
-            hub.send(frames)
-            has_input = False
-            continue
         ready = replica.take_ready()
         hub.send(ready.messages)
         disk.submit(ready.persist)
         hub.reply(replica.apply(ready))
-        hub.send(ready.notices)
-        has_input = disk.flush()
+        disk.flush()
         disk.work(replica.take_snapshot_work())

@@ -115,9 +115,6 @@ class SimulatedCluster:
     def _configure(self, server: Server, store: Store) -> ReplicaConfig:
         """Return the configuration of a new process of `server`, which has recovered `store`."""
         profile, member = self.profile, server.member
-        # With the defaults, simulated clients write too slowly for a burst, and ping too often for a quiet follower. So
-        # one seed in seven has values with which both situations occur.
-        burst_gap, active_period = (0.030, 0.010) if profile.seed % 7 == 6 else (0.002, 0.5)
         raft = RaftConfig(
             member=member,
             voters=server.initial_members,
@@ -131,7 +128,6 @@ class SimulatedCluster:
             lease_reads=profile.lease_reads,
             max_clock_drift=LEASE_DRIFT,
             pre_vote_interval=profile.heartbeat,
-            active_period=active_period,
             max_append_bytes=profile.append_bytes,
             max_inflight_appends=profile.appends_in_flight,
             max_inflight_bytes=profile.inflight_bytes,
@@ -149,8 +145,6 @@ class SimulatedCluster:
             compare_interval=40 * profile.heartbeat,
             tick=profile.tick,
             audit=profile.audit,
-            max_hold=0.0 if profile.seed % 5 < 2 else 0.010,  # with 0, more entry batches are in flight
-            burst_gap=burst_gap,
             # A test may replace these four constants for a run. The defaults of the fields would not follow.
             max_frame_bytes=MAX_FRAME_BYTES,
             max_waiting_bytes=MAX_WAITING_BYTES,

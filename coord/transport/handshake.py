@@ -135,7 +135,7 @@ class Versions(NamedTuple):
         return f"version {self.lowest}" if self.lowest == self.highest else f"versions {self.lowest} to {self.highest}"
 
 
-SUPPORTED_VERSIONS = Versions(1, 1)
+SUPPORTED_VERSIONS = Versions(2, 2)
 """Versions that this release supports. A release that changes a frame must add a version and keep the older version, so
 that members of both releases can run together during an upgrade."""
 

@@ -110,7 +110,6 @@ def test_lost_entry_is_sent_again_after_the_last_policy_is_cleared() -> None:
     lose(world, lambda sender, receiver, message: isinstance(message, RelayedAppend))
     other.request(OpCode.DELETE, DeleteRequest(policy_path("/c"), -1))
     world.turn(head.member)
-    world.now += 2 * world.leader.config.max_hold
     send_set(head, b"new")
     world.turn(head.member)
     world.settle()
@@ -144,7 +143,7 @@ def test_plain_write_does_not_wait_for_a_relayed_entry_that_is_lost() -> None:
     world.settle()
 
     send_set(other, b"plain", "/")
-    world.pass_time(world.leader.config.max_hold)
+    world.settle()
 
     assert take_code(other) == take_code(head) == Code.OK
 

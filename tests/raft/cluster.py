@@ -335,11 +335,11 @@ class Cluster:
         if raft is None:
             return
         ready = raft.take_ready()
-        for to, message in ready.messages + ready.notices:
+        for to, message in ready.messages:
             assert to != number, "a member does not send messages to itself"
             self.witness.sent(number, to, message, member.disk.stored)
             self.wire.append(Letter(number, to, message))
-        self.sent += len(ready.messages) + len(ready.notices)
+        self.sent += len(ready.messages)
         if ready.persist is not None:
             member.disk.queue.append(ready.persist)
         self.events += [(number, event) for event in ready.events]
@@ -351,7 +351,6 @@ class Cluster:
             self.answers.append(answer)
             least = member.reads.pop(answer.request)
             assert answer.index >= least, f"a stale read: {answer.index}, but {least} was committed before it"
-            assert answer.index <= self.committed, "a read of what is not committed"
 
     def _take(self, member: Member, raft: Raft, committed: list[EntryBatch]) -> None:
         self.witness.applied(raft, committed)

@@ -299,6 +299,7 @@ def test_follower_votes_after_minimum_election_timeout() -> None:
 def test_leader_refuses_vote_and_stays_leader() -> None:
     """The leader itself checks whether it still has a majority."""
     raft = leader()
+    raft.take_ready()
 
     raft.step(THREE, request_vote(7, "1/1"), 0.1)
     raft.step(THREE, request_pre_vote(7, "1/1"), 0.1)

@@ -77,6 +77,7 @@ def test_leader_answers_no_read_before_no_op_is_committed() -> None:
     """Its commit index may be lower than that of the previous leader (etcd #7331; Ongaro's thesis, section 6.4, step
     1)."""
     raft = leader("1/1 1/2")
+    raft.take_ready()
     raft.read_index(7, 0.0)
     assert take_messages(raft) == []
     acked(raft, TWO, 2, round_=1)
@@ -321,4 +322,4 @@ def test_leader_answers_learner_after_voters_confirm() -> None:
 
     acked(raft, TWO, 2, round_=3)
 
-    assert "4: read-index t1 #55 1" in take_messages(raft)
+    assert "4: read-index t1 #55 2" in take_messages(raft)

@@ -23,7 +23,7 @@ from tests.tiers import seeds
 
 from .network_profile import NetworkProfile
 from .storm import Storm, run_storm
-from .texts import append, disk, follower, half, leader, member, save, save_and_take_messages, sent_in, take_messages
+from .texts import append, disk, follower, half, leader, member, save, save_and_take_messages, take_messages
 
 ONE, TWO, THREE = (MemberId(number) for number in (1, 2, 3))
 LOST, UNSURE, INTACT = Integrity.LOST, Integrity.UNSURE, Integrity.INTACT
@@ -196,7 +196,7 @@ def test_lagging_member_elects_no_leader_without_committed_entries() -> None:
     assert save_and_take_messages(raft) == [], "it does not ask for votes, as it has too little itself"
     for index, term, granted in ((7, 1, False), (8, 1, True), (3, 2, True)):
         raft.step(THREE, RequestPreVote(Term(9), Index(index), Term(term)), 30.0)
-        assert sent_in(raft.take_ready()) == [(THREE, PreVoteReply(Term(9 if granted else 1), granted))]
+        assert raft.take_ready().messages == [(THREE, PreVoteReply(Term(9 if granted else 1), granted))]
 
 
 def test_late_rejection_is_no_loss() -> None:

@@ -254,9 +254,9 @@ def test_leader_pipelines_appends() -> None:
     raft = leader()
 
     raft.propose(b"x", 1, 0.0)
-    assert take_messages(raft)[0] == "2: append t1 1/1 [1/2] c0 r1"
+    assert take_messages(raft)[0] == "2: append t1 1/1 [1/2] c0 d1 r1"
     raft.propose(b"x", 1, 0.0)
-    assert take_messages(raft)[0] == "2: append t1 1/2 [1/3] c0 r1"
+    assert take_messages(raft)[0] == "2: append t1 1/2 [1/3] c0 d1 r1"
 
 
 def test_leader_sends_proposals_of_turn_in_one_append() -> None:
@@ -266,7 +266,7 @@ def test_leader_sends_proposals_of_turn_in_one_append() -> None:
     raft.propose(b"x", 1, 0.0)
     raft.propose(b"y", 2, 0.0)
 
-    assert take_messages(raft) == ["2: append t1 1/1 [1/2 1/3-4] c0 r1", "3: append t1 1/1 [1/2 1/3-4] c0 r1"]
+    assert take_messages(raft) == ["2: append t1 1/1 [1/2 1/3-4] c0 d1 r1", "3: append t1 1/1 [1/2 1/3-4] c0 d1 r1"]
 
 
 def test_leader_splits_appends_at_max_append_bytes() -> None:
@@ -277,9 +277,9 @@ def test_leader_splits_appends_at_max_append_bytes() -> None:
         raft.propose(b"xx", 1, 0.0)
 
     assert [line for line in take_messages(raft) if line.startswith("2")] == [
-        "2: append t1 1/1 [1/2 1/3] c0 r1",
-        "2: append t1 1/3 [1/4 1/5] c0 r1",
-        "2: append t1 1/5 [1/6] c0 r1",
+        "2: append t1 1/1 [1/2 1/3] c0 d1 r1",
+        "2: append t1 1/3 [1/4 1/5] c0 d1 r1",
+        "2: append t1 1/5 [1/6] c0 d1 r1",
     ]
 
 
@@ -290,7 +290,7 @@ def test_leader_sends_large_entry_batch_alone() -> None:
     raft.propose(b"x" * 99, 1, 0.0)
     raft.propose(b"y", 1, 0.0)
 
-    assert take_messages(raft)[:2] == ["2: append t1 1/1 [1/2] c0 r1", "2: append t1 1/2 [1/3] c0 r1"]
+    assert take_messages(raft)[:2] == ["2: append t1 1/1 [1/2] c0 d1 r1", "2: append t1 1/2 [1/3] c0 d1 r1"]
 
 
 @pytest.mark.parametrize("limits", [{"max_inflight_appends": 2}, {"max_inflight_bytes": 6}])
@@ -327,12 +327,13 @@ def test_full_window_does_not_delay_heartbeats() -> None:
 
 
 def test_leader_sends_commit_index_at_once() -> None:
-    """Clients of the followers wait for it."""
-    raft = leader()
+    """With five voters, the clients of the followers wait for it."""
+    raft = leader(voters=(1, 2, 3, 4, 5))
 
     acked(raft, TWO, 1)
+    acked(raft, THREE, 1)
 
-    assert take_messages(raft) == ["2: append t1 1/1 [] c1 r1", "3: append t1 1/1 [] c1 r1"]
+    assert take_messages(raft) == [f"{peer}: append t1 1/1 [] c1 r1" for peer in (2, 3, 4, 5)]
     assert take_messages(raft) == []
 
 
@@ -352,7 +353,7 @@ def test_heartbeat_starts_new_round() -> None:
 
     raft.advance_time(0.05)
 
-    assert take_messages(raft) == ["2: append t1 1/1 [] c0 r2", "3: append t1 1/1 [] c0 r2"]
+    assert take_messages(raft) == ["2: append t1 1/1 [] c0 d1 r2", "3: append t1 1/1 [] c0 d1 r2"]
 
 
 def test_leader_steps_back_one_term_per_rejection() -> None:
@@ -361,9 +362,9 @@ def test_leader_steps_back_one_term_per_rejection() -> None:
 
     rejected(raft, TWO, at=5, hint="2/4")
 
-    assert take_messages(raft)[0] == "2: append t5 1/2 [] c0 r2"
+    assert take_messages(raft)[0] == "2: append t5 1/2 [] c0 d2 r2"
     acked(raft, TWO, 2, round_=2)
-    assert take_messages(raft) == ["2: append t5 1/2 [3/3 3/4 4/5 5/6] c0 r2"]
+    assert take_messages(raft) == ["2: append t5 1/2 [3/3 3/4 4/5 5/6] c0 d6 r2"]
 
 
 def test_leader_rounds_hint_down_to_boundary() -> None:
@@ -372,7 +373,7 @@ def test_leader_rounds_hint_down_to_boundary() -> None:
 
     rejected(raft, TWO, at=9, hint="2/5")
 
-    assert take_messages(raft)[0] == "2: append t3 1/1 [] c0 r2"
+    assert take_messages(raft)[0] == "2: append t3 1/1 [] c0 d1 r2"
 
 
 def test_lost_append_causes_one_step_back() -> None:
@@ -383,7 +384,7 @@ def test_lost_append_causes_one_step_back() -> None:
         take_messages(raft)
 
     rejected(raft, TWO, at=2, hint="1/1")
-    assert take_messages(raft)[0] == "2: append t1 1/1 [] c0 r2"
+    assert take_messages(raft)[0] == "2: append t1 1/1 [] c0 d1 r2"
     acked(raft, TWO, 1, round_=2)
     assert "2: append t1 1/1 [1/2 1/3 1/4] c1 r2" in take_messages(raft)
     rejected(raft, TWO, at=3, hint="1/1")
@@ -449,7 +450,7 @@ def test_leader_probes_connecting_peer_at_once() -> None:
 
     raft.peer_up(TWO, 0.0)
 
-    assert "2: append t1 1/1 [] c0 r2" in take_messages(raft)
+    assert "2: append t1 1/1 [] c0 d1 r2" in take_messages(raft)
 
 
 def test_leader_ignores_repeated_acknowledgement() -> None:

@@ -39,7 +39,7 @@ def with_peer_behind() -> Raft:
     snapshot."""
     raft = leader("3/31", start="3/30")
     rejected(raft, TWO, at=31, hint="1/5")
-    assert take_messages(raft) == ["2: offer t4 3/30 r2", "3: append t4 4/32 [] c30 r2"]
+    assert take_messages(raft) == ["2: offer t4 3/30 r2", "3: append t4 4/32 [] c30 d32 r2"]
     return raft
 
 
@@ -299,7 +299,7 @@ def test_leader_offers_snapshot_once_per_round() -> None:
     raft = with_peer_behind()
 
     raft.propose(b"x", 1, 0.0)
-    assert take_messages(raft) == ["3: append t4 4/32 [4/33] c30 r2"]
+    assert take_messages(raft) == ["3: append t4 4/32 [4/33] c30 d32 r2"]
     raft.advance_time(raft.next_deadline())
 
     assert take_messages(raft)[0] == "2: offer t4 3/30 r3"
@@ -324,7 +324,7 @@ def test_leader_sends_entries_after_installed_snapshot() -> None:
 
     acked(raft, TWO, 30, round_=2)
 
-    assert take_messages(raft) == ["2: append t4 3/30 [3/31 4/32] c30 r2"]
+    assert take_messages(raft) == ["2: append t4 3/30 [3/31 4/32] c30 d32 r2"]
 
 
 def test_leader_offers_newest_snapshot_after_old_one() -> None:
@@ -386,7 +386,7 @@ def test_leader_repeats_offer_after_lost_connection() -> None:
     raft = with_peer_behind()
 
     raft.peer_lost(TWO, 0.0)
-    assert take_messages(raft) == ["2: offer t4 3/30 r3", "3: append t4 4/32 [] c30 r3"]
+    assert take_messages(raft) == ["2: offer t4 3/30 r3", "3: append t4 4/32 [] c30 d32 r3"]
     raft.peer_up(TWO, 0.0)
 
     assert take_messages(raft)[0] == "2: offer t4 3/30 r4"
@@ -401,7 +401,7 @@ def test_leader_ignores_old_rejection_of_peer_behind() -> None:
     acked(raft, TWO, 30, round_=2)
     rejected(raft, TWO, at=31, hint="1/5", round_=1)
 
-    assert take_messages(raft) == ["2: append t4 3/30 [3/31 4/32] c30 r2"]
+    assert take_messages(raft) == ["2: append t4 3/30 [3/31 4/32] c30 d32 r2"]
 
 
 def test_peer_with_older_term_at_start_is_behind() -> None:

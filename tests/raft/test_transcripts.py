@@ -46,8 +46,8 @@ def test_single_member_elects_itself() -> None:
 
 
 def test_leader_replicates_and_commits_entries() -> None:
-    """Appends are sent while the leader's disk works. The commit index follows at once and is not answered (Raft paper,
-    section 5.3)."""
+    """Appends are sent while the leader's disk works. The leader's durable index follows at once and is not answered
+    (Raft paper, section 5.3)."""
     play = Play()
     play.elect(1)
     propose(play, 1, count=3)

@@ -34,7 +34,7 @@ def test_leader_replicates_to_target_first() -> None:
     """A target that lacks entries cannot win an election (step 2)."""
     raft = leader()
     raft.propose(b"x", 1, 0.0)
-    save(raft)
+    save_and_take_messages(raft)
 
     raft.transfer_leadership(0.0, to=TWO)
     assert take_messages(raft) == []

@@ -15,7 +15,6 @@ from coord.raft.messages import (
     Message,
     NewerTerm,
     OfferSnapshot,
-    Outgoing,
     PreVoteReply,
     ReadIndex,
     ReadIndexReply,
@@ -55,10 +54,20 @@ def show_log(raft: Raft) -> str:
     return " ".join(map(show_batch, raft.log.batches))
 
 
-def append(prev: str = "0/0", entries: str = "", *, term: int = 1, commit: int = 0, round_: int = 1) -> Append:
+def append(
+    prev: str = "0/0", entries: str = "", *, term: int = 1, commit: int = 0, round_: int = 1, durable: int = 0
+) -> Append:
     """Return an Append with the given entry batches."""
     prev_term, _, prev_index = prev.partition("/")
-    return Append(Term(term), Index(int(prev_index)), Term(int(prev_term)), Index(commit), Round(round_), runs(entries))
+    return Append(
+        Term(term),
+        Index(int(prev_index)),
+        Term(int(prev_term)),
+        Index(commit),
+        Round(round_),
+        runs(entries),
+        Index(durable),
+    )
 
 
 def render(message: Message) -> str:
@@ -67,7 +76,9 @@ def render(message: Message) -> str:
         case Append():
             entries = " ".join(map(show_batch, message.batches))
             prev = f"{message.prev_term}/{message.prev_index}"
-            return f"append t{message.term} {prev} [{entries}] c{message.commit_index} r{message.round}"
+            # The leader's disk is shown only if it lets the follower commit more than the commit index does.
+            disk = f" d{message.durable_index}" if message.durable_index > message.commit_index else ""
+            return f"append t{message.term} {prev} [{entries}] c{message.commit_index}{disk} r{message.round}"
         case AppendReply(term, round_, match):
             return f"appended t{term} m{match} r{round_}"
         case AppendRejected(term, round_, prev, index, hint_term):
@@ -176,17 +187,12 @@ def save(raft: Raft, now: float = 0.0) -> Ready:
     return ready
 
 
-def sent_in(ready: Ready) -> list[Outgoing]:
-    """Return all messages of a turn."""
-    return ready.messages + ready.notices
-
-
 def take_messages(raft: Raft) -> list[str]:
     """End the turn; return its messages as texts such as "2: vote yes t1", with the receiver first."""
-    return [f"{to}: {render(message)}" for to, message in sent_in(raft.take_ready())]
+    return [f"{to}: {render(message)}" for to, message in raft.take_ready().messages]
 
 
 def save_and_take_messages(raft: Raft) -> list[str]:
     """Like `take_messages`, including the messages after the disk write of this turn is complete."""
     ready = save(raft)
-    return [f"{to}: {render(message)}" for to, message in sent_in(ready)] + take_messages(raft)
+    return [f"{to}: {render(message)}" for to, message in ready.messages] + take_messages(raft)

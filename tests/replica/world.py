@@ -189,7 +189,6 @@ class World:
         self.readers: dict[MemberId, InlineReader] = {}
         self.disks: dict[MemberId, SnapshotDisk] = {}
         self._inbox: dict[MemberId, list[Input]] = defaultdict(list)
-        voters = tuple(MemberId(member) for member in range(1, size + 1))
         self._template = ReplicaConfig(
             Config(
                 member=MemberId(1),
@@ -214,6 +213,10 @@ class World:
             snapshot_piece_pause=snapshot_piece_pause,
             **settings,
         )
+        self._start_cluster(size, levels)
+
+    def _start_cluster(self, size: int, levels: Mapping[int, int]) -> None:
+        voters = tuple(MemberId(member) for member in range(1, size + 1))
         for member in voters:
             self._start(member, voters, levels.get(member, LATEST_FEATURE_LEVEL))
         self.run_until_led()
@@ -340,17 +343,11 @@ class World:
     def turn(self, member: MemberId) -> None:
         self._turn_reader(member)
         replica = self.replicas[member]
-        until = replica.next_deadline()
         replica.advance_time(self.now, int(self.now * 1000))
-        batch = self._inbox.pop(member, [])
-        for item in batch:
+        for item in self._inbox.pop(member, []):
             replica.handle(item)
-        if batch and self.now < until and (frames := replica.end_short_turn(batch)) is not None:
-            for to, messages in frames:
-                self._deliver(member, to, list(messages))
-            return
         turn = replica.take_ready()
-        for to, messages in (*turn.messages, *turn.notices):
+        for to, messages in turn.messages:
             self._deliver(member, to, list(messages))
         if turn.persist is not None and member not in self.stalled:
             self.give(member, Persisted(turn.persist.token))

@@ -12,12 +12,12 @@ from coord.frontend.inputs import Received, Replies
 from coord.raft import Config, MemberId, Persist, Stored
 from coord.replica.core import Surroundings
 from coord.replica.inputs import FromPeer, Input, Persisted
-from coord.replica.leadership.proposer import MIN_BURST
 from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import SnapshotWork
 from coord.server.driver import drive
-from tests.replica.test_notices import WRITE, quiet_world, write
+from coord_protocol.requests import OpCode, SetDataRequest
+from tests.replica.world import World
 
 ME = MemberId(1)
 
@@ -47,9 +47,8 @@ class Recorder:
         assert persist is not None, "a single member votes for itself at once"
         self.asked.append("submit")
 
-    def flush(self) -> bool:
+    def flush(self) -> None:
         self.asked.append("flush")
-        return False
 
     def work(self, items: Sequence[SnapshotWork]) -> None:
         self.asked.append("work")
@@ -76,7 +75,7 @@ async def test_replies_are_sent_before_the_disk_is_flushed() -> None:
     with pytest.raises(Enough):
         await drive(replica, recorder, recorder, recorder)
 
-    assert recorder.asked == ["send", "submit", "reply", "send", "flush", "work"]
+    assert recorder.asked == ["send", "submit", "reply", "flush", "work"]
 
 
 @coroutine
@@ -107,7 +106,7 @@ class Member(Recorder):
             self._members[to].inbox.append(FromPeer(self._replica.member, list(parts)))
 
     def reply(self, replies: Replies) -> None:
-        self.asked += ["full turn", *["answer"] * len(replies.chunks)]
+        self.asked += ["answer"] * len(replies.chunks)
 
     def submit(self, persist: Persist | None) -> None:
         if persist is not None:
@@ -118,10 +117,12 @@ class Member(Recorder):
         return self._replica.now
 
 
-def test_write_of_a_burst_takes_four_full_turns_and_four_frames() -> None:
-    world, writer, _ = quiet_world()
-    write(writer, MIN_BURST)
-    writer.request(*WRITE)
+def test_write_takes_three_frames_for_each_follower() -> None:
+    """These are the entry, the leader's durable index, and the acknowledgement. No frame brings the commit index."""
+    world = World(3)
+    writer = world.client(world.leader.member)
+    writer.connect()
+    writer.request(OpCode.SET_DATA, SetDataRequest("/", b"new", -1))
     members: dict[MemberId, Member] = {}
     for replica in world.replicas.values():
         Member(replica, members)
@@ -132,11 +133,10 @@ def test_write_of_a_burst_takes_four_full_turns_and_four_frames() -> None:
             member.driver.send(None)
 
     counts = Counter(call for member in members.values() for call in member.asked if call not in ("flush", "work"))
-    assert counts == {"turn": 8, "full turn": 4, "frame": 4, "sync": 3, "answer": 1}
+    assert counts == {"turn": 10, "frame": 6, "sync": 3, "answer": 1}
 
 
 def test_single_member_starts_without_waiting_for_a_timer() -> None:
-    """The disk's answer makes it the leader, so that turn must not be a short one."""
     replica = single_member()
     member = Member(replica, {})
 

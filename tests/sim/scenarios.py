@@ -204,6 +204,7 @@ CHANGES_DURING_EXPIRIES = recipe("changes", *_EXPIRIES).but(think=0.04)
 
 HEALTHY = scenario("queue queue probe probe probe", 1.5, network=SLOW_NETWORK)
 FIVE_MEMBERS = scenario("probe " * 3, 1.5, members=5, network=SLOW_NETWORK)
+FOLLOWERS_COMMIT_FIRST = HEALTHY.but(think=0.02, client_delay=0.0002)
 UNEVEN_DISKS = scenario("queue", 1.5, hardware=SLOW_DISKS)
 DISTANT_REGISTERS = scenario("register " * 4, 1.5, network=SLOW_NETWORK, think=0.02)
 REORDERED = scenario("queue queue", 1.5, network=PACKETS, think=0.04)

@@ -245,8 +245,8 @@ async def test_linked_members_can_send_both_ways(journal: Journal) -> None:
         assert (at_one.member, at_two.member) == (TWO, ONE)
         assert await at_two.receive() == TALK
         assert await at_one.receive() == TALK[:1]
-        await journal.wait_for("INFO linked to member 2 (its incarnation 5, protocol 1)")
-        await journal.wait_for("INFO linked to member 1 (its incarnation 5, protocol 1)")
+        await journal.wait_for("INFO linked to member 2 (its incarnation 5, protocol 2)")
+        await journal.wait_for("INFO linked to member 1 (its incarnation 5, protocol 2)")
 
 
 async def test_each_pair_of_members_has_one_link() -> None:

@@ -8,22 +8,15 @@ The lease clock advances with the local monotonic clock, but by at most `max_clo
 `advance_time`. A leader process that was stopped, or a leader that was partitioned, therefore never advances the clock
 by more than `max_clock_step` at once. So leases do not expire because of time in which clients could not renew them.
 
-Group commit: blocks are held while the previous entry batch waits for its majority, because the disks are busy anyway.
-The next batch is then fuller, and its Append carries the commit index, which saves each follower a turn.
-
-Bursts: if many proposals follow each other within `burst_gap`, another Append will probably follow just as soon. So the
-leader does not send the commit index in a message of its own, but leaves it to that Append. It also holds the last few
-entries for a spare follower (`coord.raft.leader`). Followers with active clients get the commit index at once. The
-leader recognizes these followers by their blocks: even a member whose clients only read sends a keep-alive command in
-each tick.
+The blocks of a turn are proposed at the end of that turn, without waiting for earlier entry batches. A wait would add
+up to a round trip to each write. Group commit happens at each member's disk instead (`coord.storage.disk`).
 """
 
 from collections.abc import Collection
 from math import inf
 
 from coord.config import MAX_BATCH_BYTES, ReplicaConfig
-from coord.raft import MemberId, Raft
-from coord.raft.leader import Leader
+from coord.raft import Raft
 from coord.replica.leadership.expiry import Expiry
 from coord.replica.leadership.membership_changes import ChangeGuard, MembershipChanges
 from coord.replica.leadership.state_limit import StateLimit
@@ -31,17 +24,6 @@ from coord.replica.leadership.upgrades import Upgrades
 from coord.replica.snapshots.writer import SnapshotWriter
 from coord.tree import commands
 from coord.tree.machine import Machine
-
-MAX_HELD_BYTES = 128 * 1024
-"""Bytes of held blocks at which they are proposed at once: a larger batch saves nothing."""
-
-MIN_BURST = 16
-"""Value of `Proposer._burst_score` from which proposals count as a burst. A recipe, such as a lock, makes fewer
-proposals in a row."""
-
-PAUSE_COST = 2
-"""Amount by which a pause between two proposals lowers the burst score, per `burst_gap` of its length. So one slow sync
-does not end a long burst."""
 
 
 class Proposer:
@@ -51,11 +33,8 @@ class Proposer:
         self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter, now: float
     ) -> None:
         self._max_step = config.max_clock_step
-        self._max_hold = config.max_hold
-        self._burst_gap = config.burst_gap
         self._raft = raft
-        assert isinstance(raft.role, Leader), "only a leader proposes"
-        self._leader = raft.role
+        assert raft.is_leader, "only a leader proposes"
         self._machine = machine
         self._changes = MembershipChanges(config, raft, machine, snapshots)
         self._upgrades = Upgrades(raft, machine)
@@ -67,12 +46,6 @@ class Proposer:
         """Time of the last call of `advance_time`, by the local clock."""
         self._blocks: list[tuple[bytes, int]] = []
         """Accepted blocks that are not proposed yet, each with its number of commands."""
-        self._bytes = 0
-        self._proposed_at = -inf
-        self._burst_score = 0.0
-        """Rises by 1 with each proposal within `burst_gap` of the previous proposal, up to twice `MIN_BURST`."""
-        self.held_until = inf
-        """Latest time at which held blocks are proposed, or held messages are sent; infinity if none are held."""
         self.is_disk_full = False
         """Whether to refuse commands that need space (`coord.replica.integrity.disk_space`)."""
         self._last_taken = {member: (origin.incarnation, origin.last_seq) for member, origin in machine.origins.items()}
@@ -126,25 +99,15 @@ class Proposer:
         if incarnation < known_incarnation or first != last + 1:
             return
         self._last_taken[member] = (incarnation, first + count - 1)
-        self._leader.on_activity(MemberId(member), self._advanced_at)
         if self.is_disk_full:
             block = commands.without_growth(block)
         self._blocks.append((block, count))
-        self._bytes += len(block)
 
     def propose(self, now: float, wall_ms: int) -> None:
         """Propose all accepted blocks, in entry batches of bounded size. Without blocks, propose an empty batch if a
-        lease is due. The blocks wait during a leadership transfer, and for group commit."""
-        leader = self._leader
-        self.held_until = leader.notices_at if now < leader.notices_at else inf
+        lease is due. The blocks wait during a leadership transfer."""
         if not (self._blocks or self._is_lease_due) or not self._raft.can_propose:
             return
-        until = self._proposed_at + self._max_hold
-        if now < until and self._bytes < MAX_HELD_BYTES and not self._is_lease_due and self._raft.awaits_majority():
-            self.held_until = min(self.held_until, until)
-            return
-        self._update_burst(now)
-        self._proposed_at = now
         self._is_lease_due = False
         self._clock_in_flight = clock_ms = int(self._clock * 1000)
         if not self._blocks:
@@ -161,17 +124,4 @@ class Proposer:
             count += commands_in_it
         assert count >= len(batch), "an entry batch has an index for each command"
         self._raft.propose(commands.batch_data(clock_ms, wall_ms, batch), count, now)
-        self._blocks, self._bytes = [], 0
-
-    def _update_burst(self, now: float) -> None:
-        """Add a proposal to the burst score, and hold the leader's notices during a burst. A proposal of
-        `MAX_HELD_BYTES` or more ends the burst."""
-        pause = now - self._proposed_at
-        if self._bytes >= MAX_HELD_BYTES:
-            self._burst_score, self._leader.notices_at = 1.0, now
-        elif pause >= self._burst_gap:
-            self._burst_score = max(1.0, self._burst_score - PAUSE_COST * (pause / self._burst_gap))
-        elif self._burst_score < 2 * MIN_BURST:
-            self._burst_score += 1
-        if self._burst_score >= MIN_BURST:
-            self.held_until = self._leader.notices_at = now + self._burst_gap
+        self._blocks = []

@@ -36,9 +36,12 @@ class FreshnessRequests:
     def _check(self, request: Request, reply: Reply) -> None:
         asked = FreshnessRequest.decode(request.frame, BODY)
         encode = partial(self._encode_reply, asked.max_age_ms)
+        must_wait = asked.check == ConsistencyCheck.LINEARIZABLE
         if asked.check == ConsistencyCheck.LEADER:
-            check_leader(self._raft, self._machine)
-        if asked.check != ConsistencyCheck.LINEARIZABLE:
+            leader = check_leader(self._raft, self._machine)
+            # A follower may have acknowledged a write that the leader has not applied yet (`coord.raft.follower`).
+            must_wait = leader.shared_index > self._machine.applied_index
+        if not must_wait:
             reply.answer(encode)
         elif request.caller.has_session:
             reply.answer_when_current(encode)
@@ -64,11 +67,12 @@ class FreshnessRequests:
         return UNKNOWN_AGE if self._current_at == NEVER else round((now - self._current_at) * 1000)
 
 
-def check_leader(raft: Raft, machine: Machine) -> None:
-    """Raise `RequestRefused`, with the leader's address for clients, unless this server is the leader."""
+def check_leader(raft: Raft, machine: Machine) -> Leader:
+    """Return the leader's role if this server is the leader. Otherwise raise `RequestRefused`, with the leader's
+    address for clients."""
     leader = raft.leader
-    if raft.is_leader:
-        return
+    if isinstance(raft.role, Leader):
+        return raft.role
     if leader is None:
         raise RequestRefused(Code.NOT_LEADER, "no leader is known")
     announced, info = machine.members.announced.get(leader), raft.configuration.info_of(leader)

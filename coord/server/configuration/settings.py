@@ -449,7 +449,6 @@ class Settings:
                 incarnation=incarnation,
                 priority=self.priority,
                 heartbeat_interval=self.timing.heartbeat,
-                active_period=5 * self.timing.tick,  # a follower reports its reading clients once per tick
                 election_timeout=self.timing.election,
                 pre_vote_interval=self.timing.heartbeat,  # ties are broken only until a pre-vote is repeated
                 lease_reads=self.timing.lease_reads,

@@ -90,11 +90,9 @@ class VirtualDisk:
         if not self._in_progress and not self._is_inline:
             self._begin()
 
-    def flush(self) -> bool:
-        if self._in_progress or not self._queue:
-            return False
-        self._begin()
-        return self._is_inline  # an inline write takes no virtual time, so its answer is already delivered
+    def flush(self) -> None:
+        if self._queue and not self._in_progress:
+            self._begin()
 
     @property
     def _is_inline(self) -> bool:

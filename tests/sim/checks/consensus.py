@@ -9,7 +9,9 @@
     one vote per term       unless the member knows that it has lost data
     durable promises        votes and acknowledgements are on the sender's disk before they are sent
     durable commits         committed entries are on the disks of a majority
-    current-term commits    a leader counts replicas only for entries of its own term
+    current-term commits    a member counts replicas only for entries of the current term
+    commits of followers    a follower commits before its leader only if the two are a majority: both are intact voters
+                            of a configuration that is not joint, and both disks have the entries
     members follow the log  a member uses the newest configuration in its log
     one change at a time    majorities of a configuration overlap with those of the one before it. When a change starts,
                             the previous configuration is committed, and so is an entry of the leader's own term
@@ -36,7 +38,7 @@ from coord.raft.configuration import (
     encode_configuration,
 )
 from coord.raft.leader import Leader
-from coord.raft.messages import AppendReply, Message, OfferSnapshot, RecoveringReply, RequestVote, VoteReply
+from coord.raft.messages import Append, AppendReply, Message, OfferSnapshot, RecoveringReply, RequestVote, VoteReply
 from coord.raft.quorum import is_majority
 from coord.raft.server import Raft
 from coord.raft.stored import Stored
@@ -197,6 +199,9 @@ class InvariantChecker:
                 claim = (message.last_term, message.last_index)
                 if ends != claim:
                     raise Violation("durable promises", f"member {sender} claims a log that is not on its disk")
+            case Append(durable_index=index) if index > 0:
+                self._check_ack(sender, index, disk)
+                self._check_may_commit(self._lives[sender].raft, to)
             case AppendReply(match_index=index) if index > 0:
                 self._check_ack(sender, index, disk)
             case OfferSnapshot(index=index, snapshot_term=term):
@@ -217,6 +222,16 @@ class InvariantChecker:
         if term > self._losses.get(voter, 0) and len(given) > 1:
             candidates = " and ".join(map(str, sorted(given)))
             raise Violation("one vote per term", f"member {voter} voted for {candidates} in term {term}")
+
+    def _check_may_commit(self, leader: Raft, follower: MemberId) -> None:
+        """Check that a leader may let this follower commit by itself."""
+        configuration = leader.log.memberships[-1].configuration
+        pair = {leader.member, follower}
+        if configuration.outgoing or follower not in configuration.voters or not _is_quorum(configuration, pair):
+            raise Violation("commits of followers", f"leader {leader.member} lets {follower} commit in {configuration}")
+        peer = leader.role.progress.get(follower) if isinstance(leader.role, Leader) else None
+        if peer is not None and peer.recovery is not None:
+            raise Violation("commits of followers", f"leader {leader.member} lets {follower} commit while it recovers")
 
     def _check_ack(self, member: MemberId, index: Index, disk: Stored) -> None:
         if index <= disk.start.index:
@@ -325,8 +340,8 @@ class InvariantChecker:
                 )
 
     def _check_committed(self, seen: _Seen, raft: Raft, disks: Collection[tuple[MemberId, Stored]]) -> None:
-        """Check that there is one history, and that only a leader extends it, with entries of its own term that are on
-        the disks of a majority (Raft paper, section 5.4.2)."""
+        """Check that there is one history, and that a member extends it only with entries of the current term that are
+        on the disks of a majority (Raft paper, section 5.4.2)."""
         end, log = self.end, raft.log
         if raft.commit_index <= end:
             term = self.term_at(raft.commit_index)
@@ -340,15 +355,22 @@ class InvariantChecker:
                     f"member {raft.member} commits another entry batch at {raft.commit_index} than others",
                 )
             return
-        if not raft.is_leader:
-            raise Violation(
-                "State Machine Safety", f"member {raft.member} commits {raft.commit_index} before its leader does"
-            )
+        if not log.has(end, self.term_at(end) or Term(0)):
+            raise Violation("State Machine Safety", f"member {raft.member} commits a log that lacks the entry {end}")
         fresh = log.between(end, raft.commit_index, raft.commit_index)
         holders = {member for member, disk in disks if _ending_at(disk.batches, raft.commit_index) == fresh[-1]}
-        # Check with the configuration before this turn: one that was added in this turn needs more members, or was
-        # added because these entries are committed.
-        if not _is_quorum(seen.configuration, holders):
+        if raft.is_leader:
+            # Check with the configuration before this turn: one that was added in this turn needs more members, or was
+            # added because these entries are committed.
+            configuration = seen.configuration
+        elif raft.integrity:
+            raise Violation("commits of followers", f"member {raft.member} commits first, although it has lost data")
+        else:
+            # The follower's log may already have the start of a later change, or not yet the end of a committed one.
+            # `sent` has checked that the leader's configuration was not joint.
+            in_effect = next(one for one in reversed(log.memberships) if one.index <= raft.commit_index)
+            configuration = Configuration(in_effect.configuration.voters)
+        if not _is_quorum(configuration, holders):
             raise Violation("durable commits", f"{fresh[-1].last} is durable on {sorted(holders)} only")
         if fresh[-1].term != raft.term:
             raise Violation("current-term commits", "an entry of an older term committed by counting (figure 8)")

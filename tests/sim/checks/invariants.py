@@ -241,7 +241,7 @@ class Invariants:
             committed = self.consensus.end
             self.consensus.check(raft, Disks(self._durable), Disks(self._before_loss))
             used = self._configurations[raft.member] = self._configurations[raft.member][1], raft.configuration
-            if raft.commit_index > committed:
+            if raft.commit_index > committed and raft.is_leader:
                 self._quorums.check_commit(raft.member, raft.term, raft.commit_index, used)
             return ready
 
@@ -381,13 +381,16 @@ class Invariants:
 
     def _check_read_index(self, member: MemberId, asker: MemberId, message: ReadIndexReply) -> None:
         """Check that the leader has committed an entry of its own term. Before that, it does not know the commit index
-        (Ongaro's thesis, section 6.4). Also check that a majority has confirmed it."""
-        term = self.consensus.term_at(message.index)
+        (Ongaro's thesis, section 6.4). Also check that the answer covers the commits of all members, and that a
+        majority has confirmed the leader."""
+        log = self._rafts[member].log
+        term = log.term_at(message.index) if message.index > log.start.index else self.consensus.term_at(message.index)
         if term != message.term:
             raise Violation(
                 "a leader answers reads only from its own term on",
                 f"member {member} leads term {message.term}, answers with {message.index} of term {term}",
             )
+        self._quorums.check_read_index(member, asker, message)
         if not self._rafts[member].config.lease_reads:
             self._quorums.check_read(member, message.term, asker, message.read_batch, self._configurations[member])
 

@@ -2,6 +2,7 @@
 
     commit      an intact majority, or all voters, have acknowledged the entry
     read        a majority has followed the leader after a follower sent the read; not checked with leases
+    read index  covers every entry that any member had committed when a follower sent the read
     recovery    a member gets its vote back after it has acknowledged all entries that were committed before its report
 
 A wrong decision harms a client only if further faults follow at once, which is rare. These checks need no such faults.
@@ -13,7 +14,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 
 from coord.raft.configuration import Configuration
-from coord.raft.messages import AppendReply, Message, ReadIndex, RecoveringReply, SetIntegrity
+from coord.raft.messages import AppendReply, Message, ReadIndex, ReadIndexReply, RecoveringReply, SetIntegrity
 from coord.raft.types import Integrity, MemberId, Term
 from coord.sim.violation import Violation
 
@@ -31,6 +32,9 @@ class _Sent:
 
     reads: dict[int, int] = field(default_factory=dict)
     """Number of the message by read batch."""
+
+    committed: dict[int, int] = field(default_factory=dict)
+    """Highest commit index of all members when each read batch was sent."""
 
     missing: dict[int, int] = field(default_factory=dict)
     """Index that each recovering incarnation must acknowledge; 0 if it has."""
@@ -58,6 +62,7 @@ class Quorums:
                         sent.missing[incarnation] = 0
             case ReadIndex(_, read_batch):
                 sent.reads[read_batch] = self._count
+                sent.committed[read_batch] = committed
             case SetIntegrity(term, Integrity.INTACT, incarnation):
                 if missing := self._sent[sender, term][receiver].missing.get(incarnation, 0):
                     raise Violation(
@@ -76,6 +81,15 @@ class Quorums:
             raise Violation(
                 "a commit needs an intact majority or all voters",
                 f"leader {leader} commits {index} with members {sorted(holders)}, of which {sorted(intact)} are intact",
+            )
+
+    def check_read_index(self, leader: MemberId, asker: MemberId, reply: ReadIndexReply) -> None:
+        """Check the index with which a leader answers a follower's read batch."""
+        committed = self._sent[leader, reply.term][asker].committed[reply.read_batch]
+        if reply.index < committed:
+            raise Violation(
+                "a read index covers the commits of all members",
+                f"leader {leader} answers member {asker} with {reply.index}, but {committed} was committed before",
             )
 
     def check_read(

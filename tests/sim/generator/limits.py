@@ -49,7 +49,6 @@ SCALED: Final = (
     "frontend.flow.intake.MAX_UNREAD_BYTES",
     "frontend.handlers.changes.MAX_PAGE_BYTES",
     "frontend.handlers.listings.MAX_CACHED_BYTES",
-    "replica.leadership.proposer.MAX_HELD_BYTES",
     "readers.link.MAX_DELEGATED_BYTES",
     "readers.link.MAX_LAG_BYTES",
     "readers.link.PROBE_BYTES",
@@ -72,7 +71,6 @@ SCALED: Final = (
 
 SMALLEST: Final = {
     # Sizes of steps, batches, messages and caches. Clients notice nothing but delays.
-    "raft.leader.MAX_HELD_ENTRIES": 1,
     "raft.types.MAX_BATCHES": 1,
     "frontend.command_queue.MAX_SEALED_BYTES": 1,
     "replica.integrity.state_comparison.ROWS": 2,
@@ -107,8 +105,6 @@ SMALLEST: Final = {
     "frontend.router.MAX_CACHED_ROUTES": 1,
     "frontend.visibility.MAX_CHECKED_ENTRIES": 1,
     "replica.leadership.expiry.MAX_CHECKED_ZNODES": 1,
-    "replica.leadership.proposer.MAX_HELD_BYTES": 1,
-    "replica.leadership.proposer.MIN_BURST": 2,
     "backends.crdt.deltas.MAX_REBUILT": 2,
     "backends.crdt.exchange.MAX_PART_CHANGES": 2,
     "frontend.read_index._STEP": 1,
