@@ -1,6 +1,7 @@
 """A follower commits by itself when it and the leader are a majority (`coord.raft.follower`)."""
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 
@@ -44,11 +45,9 @@ def test_follower_commits_when_both_disks_have_the_entry(is_leader_first: bool) 
     raft.step(ONE, append("1/1", "1/2", commit=1), 0.0)
     persist = raft.take_ready().persist
     assert persist is not None
-    disks = [
-        lambda: raft.step(ONE, append("1/2", commit=1, durable=2), 0.0),
-        lambda: raft.persisted(persist.token, 0.0),
-    ]
-    first, second = disks if is_leader_first else reversed(disks)
+    leader_stores = partial(raft.step, ONE, append("1/2", commit=1, durable=2), 0.0)
+    follower_stores = partial(raft.persisted, persist.token, 0.0)
+    first, second = (leader_stores, follower_stores) if is_leader_first else (follower_stores, leader_stores)
 
     first()
     assert raft.take_ready().committed == []

@@ -589,7 +589,7 @@ def take_spaced(queue: WriteQueue, *writes: Persist) -> list[object]:
 
     writer = threading.Thread(target=put_all)
     writer.start()
-    group = [*queue.take_all()]
+    group: list[object] = [*queue.take_all()]
     writer.join()
     return group
 
