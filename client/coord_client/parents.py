@@ -38,8 +38,8 @@ async def create_in_containers(
     The parents and the znode are created in one transaction, because servers never delete a container that has not had
     a child. A missing chroot becomes a persistent znode.
 
-    A refused write takes as long as a successful write. So after one refusal, reads find all missing parents.
-    `is_parent_missing`: whether a write of the caller was just refused for that reason.
+    A refused write takes as long as a successful write. So after one refusal, reads find all missing parents. Pass
+    `is_parent_missing` if a create of this znode has just failed with `NoNode`: the reads then come first.
 
     If the servers do not know `Create.automatic`, the parents become persistent znodes too. An ordinary container is
     not used, because it would be deleted with any data that an application has stored in it.

@@ -37,7 +37,7 @@ What the driver does with a `Ready`
 3. **committed** entry batches are applied now, in order. Each batch comes once in the lifetime of a `Raft` object;
    after a restart, the batches that follow the snapshot (`Stored.snapshot`) come again. Committed batches may be ahead
    of this member's own disk.
-4. **reads** can be answered from a state that has applied their index.
+4. **reads** can be answered from a state that has applied their index, which may not be committed yet (`ReadReady`).
 5. **events** are for logs and metrics.
 
 A long committed log comes in slices of `Config.max_committed_entries`. `next_deadline` is in the past until all slices

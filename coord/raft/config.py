@@ -27,7 +27,7 @@ class Config:
     processes, whose messages may arrive late."""
 
     priority: int = DEFAULT_PRIORITY
-    """With priority 0, this member becomes a candidate 2T later than the others. Raft treats all other values alike."""
+    """With priority 0, this member delays its candidacy by two election timeouts. Raft ignores other values."""
 
     heartbeat_interval: float = 0.05
     """Interval at which a leader sends a message to every peer, even without new entries."""

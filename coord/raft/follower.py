@@ -3,21 +3,25 @@ sections 5.2 and 5.3).
 
 A follower commits by itself
 ----------------------------
-With three voters, the leader and one follower are a majority. The follower knows its own disk, and the leader tells it
-how far the leader's disk is (`Append.durable_index`). So the follower commits an entry of the leader's term as soon as
-both disks have it, one round trip before the leader could say so. This is safe for these reasons:
+With two or three voters, the leader and one follower are a majority. The follower knows its own disk, and the leader
+tells it how far the leader's disk is (`Append.durable_index`). So the follower commits an entry of the leader's term as
+soon as both disks have it, one round trip before the leader could say so. This is safe for these reasons:
 
 1. Raft's proof needs the fact that an entry is on a majority of the disks in the entry's own term, and not that the
    leader knows this fact (Raft paper, section 5.4.3). Both members have the entry before they enter a later term, and
-   every later leader needs the vote of one of them. So every later leader has the entry.
+   every later leader needs the vote of one of them. So every later leader has the entry, even if it was elected before
+   the Append arrived. Entries of older terms are committed only with an entry of this term (section 5.4.2).
 2. The leader writes in parallel, so an Append does not prove that its entries are on the leader's disk. Only
-   `durable_index` does. Entries of older terms are committed only with an entry of this term (section 5.4.2).
+   `durable_index` does.
 3. The leader sends `durable_index` only if this follower's acknowledgement would let the leader itself commit. It sends
-   none to a learner or to a member that recovers, in a joint configuration, or with more than three voters. A later
-   change of the members begins after that index, so it does not concern these entries. A follower may learn of its own
-   loss of data before the leader does, and then ignores the index (`recovery`).
-4. A follower can now acknowledge a write that the leader does not know to be committed. So the index of a linearizable
-   read covers every `durable_index` that the leader has sent (`reads`).
+   none to a learner or to a member that recovers, in a joint configuration, or with more than three voters. The
+   follower's own configuration does not matter. A later configuration follows the entry in the log, so a candidate that
+   uses that configuration has the entry.
+4. If one of the two members loses the entry, its vote does not count for a majority until it has the whole log of a
+   confirmed leader (`recovery`). That log contains the entry, whether or not the leader knows of the commit. A follower
+   may learn of its own loss of data before the leader does, and then ignores `durable_index`.
+5. A follower can acknowledge a write to its client before the leader knows that the write is committed. So the index of
+   a linearizable read covers every `durable_index` that the leader has sent (`reads`).
 """
 
 from math import inf
@@ -212,13 +216,14 @@ class Follower:
 
     def on_time(self, raft: "Raft", now: float) -> None:
         """Start a pre-vote, because the leader is silent (Raft paper, section 5.2; Ongaro's thesis, section 9.6). A
-        member without a vote waits."""
+        member without a vote waits. A member with priority 0 first lets the other members try."""
         if raft.promise.binds(now):
             # The other followers are bound until the same time if they received the leader's last message: a random
             # delay lets one of them be first.
             self.deadline = raft.promise.until + raft.config.heartbeat_interval * raft.jitter()
         elif raft.promotable and not raft.config.priority and not self.has_yielded:
-            raft.become_follower(raft.term, None, now, wait=2 * raft.config.election_timeout).has_yielded = True
+            follower = raft.become_follower(raft.term, None, now, wait=2 * raft.config.election_timeout)
+            follower.has_yielded = True
         elif raft.promotable:
             raft.become_candidate(now, pre=True)
         elif raft.leader is not None:

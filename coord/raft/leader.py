@@ -106,7 +106,7 @@ class Leader:
         "progress",
         "reads",
         "round",
-        "shared_index",
+        "sent_durable_index",
         "term_start",
         "transfer",
     )
@@ -127,7 +127,7 @@ class Leader:
         self.transfer: Transfer | None = None
         self.deadline = now + raft.config.heartbeat_interval
         """Time of the next heartbeat."""
-        self.shared_index = BEFORE_FIRST
+        self.sent_durable_index = BEFORE_FIRST
         """Highest `Append.durable_index` that this leader has sent. A follower may have committed up to this index."""
         self._heartbeats = Heartbeats(raft.config)
         self._heartbeats.begin(self.round, now)
@@ -424,6 +424,7 @@ class Leader:
             if self._holds_lease(raft):
                 self._answer(raft, self.reads.take_all(index))
             else:
+                # A follower has confirmed this leader by asking. If the two are a majority, its reads need no round.
                 confirmed = {read.asker for read in self.reads.waiting if self._is_majority_with(read.asker)}
                 self._answer(raft, self.reads.take_of(confirmed, index))
                 if self.reads.waiting:
@@ -436,8 +437,8 @@ class Leader:
             self._continue_transfer(raft, self.transfer)
 
     def read_index(self, raft: "Raft") -> Index:
-        """Return an index that covers every entry that any member may have committed up to this term (`reads`)."""
-        return max(raft.commit_index, self.shared_index)
+        """Return the highest index that any member may have committed in this term (`reads`)."""
+        return max(raft.commit_index, self.sent_durable_index)
 
     def _advance_commit(self, raft: "Raft") -> None:
         """Commit entries of our own term by counting replicas. Entries of older terms are committed with them (Raft
@@ -467,18 +468,18 @@ class Leader:
     def _replicate(self, raft: "Raft") -> None:
         """Queue the Appends and snapshot offers that each peer needs in this turn (see the module's docstring)."""
         last_index, config = raft.log.last_index, raft.config
-        append: Append | None = None  # the last Append that was built; peers that need the same Append share it
+        append: Append | None = None  # the last Append that was sent, to any peer
         for peer in self._peers:
             takes_entries = not peer.is_probing and peer.relayed_index != last_index
             while takes_entries and peer.sent_index < last_index and peer.has_room(config):
                 batches = raft.log.following(peer.sent_index, config.max_append_bytes)
                 append = self._send_append(raft, peer, batches, append)
                 peer.sent_batches(batches[-1].last, sum([len(batch.data) for batch in batches]))
-            has_news = peer.sent_commit < max(raft.commit_index, self._durable_index_for(raft, peer, peer.sent_index))
+            committable = max(raft.commit_index, self._durable_index_for(raft, peer, peer.sent_index))
             if peer.is_behind and peer.sent_round < self.round:
                 raft.send(peer.member, self._offer(raft))
                 peer.sent_round = self.round
-            elif peer.sent_round < self.round or (has_news and not peer.is_probing):
+            elif peer.sent_round < self.round or (peer.sent_commit < committable and not peer.is_probing):
                 # The empty Append follows the last entries that were sent. If those were lost, the peer rejects it, and
                 # the leader learns of the loss.
                 append = self._send_append(raft, peer, (), append)
@@ -486,7 +487,7 @@ class Leader:
     def _send_append(
         self, raft: "Raft", peer: Progress, batches: tuple[EntryBatch, ...], previous: Append | None
     ) -> Append:
-        """Send the entries that follow `peer.sent_index`. If the Append equals `previous`, that object is sent."""
+        """Send `batches`, which follow `peer.sent_index`. An equal `previous` is reused, to be encoded only once."""
         index, commit_index = peer.sent_index, raft.commit_index
         durable_index = self._durable_index_for(raft, peer, batches[-1].last if batches else index)
         append = Append(raft.term, index, raft.log.term_at(index), commit_index, self.round, batches, durable_index)
@@ -494,7 +495,7 @@ class Leader:
             append = previous
         raft.outbox.append((peer.member, append))
         peer.sent_round, peer.sent_commit = self.round, max(commit_index, durable_index)
-        self.shared_index = max(self.shared_index, durable_index)
+        self.sent_durable_index = max(self.sent_durable_index, durable_index)
         return append
 
     def _durable_index_for(self, raft: "Raft", peer: Progress, last: Index) -> Index:
@@ -519,8 +520,7 @@ class Leader:
         self._answer(raft, self.reads.take_confirmed(self._confirmed_round()))
 
     def _is_majority_with(self, member: MemberId | None) -> bool:
-        """Return whether the leader and this follower together are a majority. Then the follower's reads need no round:
-        by asking, the follower has confirmed this leader after those reads arrived."""
+        """Return whether the leader and this follower together are a majority; False for None, the leader itself."""
 
         def is_member(peer: Progress) -> int:
             return peer.member == member

@@ -1,8 +1,8 @@
 """Measures the round trips to the other members, for `coord doctor`.
 
-Heartbeats measure only the links of the leader, and only while there is a leader. The links between followers matter
-after the next election. So each request for the status makes this member ping the other members, and a later status
-has the results. A cluster whose status is not requested sends no pings.
+Heartbeats measure only the leader's links (`MemberStatus.round_trip_ms`). The links between followers matter after the
+next election. So each request for the status makes this member ping the other members, and a later status has the
+results (`MemberStatus.pings_ms`). A cluster whose status is not requested sends no pings.
 
 A member gets the next ping only when it has answered the previous ping. So a short stall spoils only one sample.
 """

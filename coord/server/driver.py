@@ -2,7 +2,7 @@
 
 A server works in turns. Each turn handles all inputs that became ready since the last one, and then sends one frame to
 each peer, one write to the disk and one chunk to each client. While the disk or the network is busy, the next turn's
-batch grows. Group commit and back-pressure result from this and need no code of their own.
+batch grows. Back-pressure and most of the group commit result from this; `coord.storage.disk` does the rest.
 
 The order of the steps at the end of `drive` matters (see `coord.raft`):
 

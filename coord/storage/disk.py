@@ -105,7 +105,7 @@ class WriteQueue:
         self._items: SimpleQueue[_LogWork] = SimpleQueue()
         self._group_wait = group_wait
         self._expects_group = False
-        """Set when an item has had to wait for the worker, and cleared when a wait for a second item was in vain."""
+        """Whether to wait for a second item. Set when an item finds the worker busy; cleared when a wait times out."""
 
     def put(self, item: _LogWork) -> None:
         self._items.put(item)

@@ -158,10 +158,10 @@ class Handshakes:
         else:  # a returning client must not see older data than before, so it waits for all committed entries
             self._read_index.add(partial(self._attach_when_current, connection, request))
 
-    def _attach_when_current(self, connection: Connection, request: ConnectRequest, commit_index: int) -> None:
+    def _attach_when_current(self, connection: Connection, request: ConnectRequest, read_index: int) -> None:
         if connection.phase is not Phase.ATTACHING:
             return
-        if request.last_zxid_seen > commit_index:
+        if request.last_zxid_seen > read_index:
             # Data was lost, or restored from a backup, so the client needs a new session (python-zk/kazoo#42).
             self._refuse(connection)
         elif self.needs_new_session(request):

@@ -1,6 +1,6 @@
 """Moves the leadership to the voter with the highest priority, when that voter has been able to lead for some time.
 
-Elections are still decided by the logs. Raft only delays the candidacy of a member with priority 0. Afterwards the
+Elections are still decided by the logs. Raft only delays the candidacy of a member with priority 0. The elected
 leader transfers the leadership to a voter whose priority is higher than its own, so equal priorities never move it.
 
 Two members exchange a `PriorityReport` once per election timeout, unless both have the default priority. A cluster
@@ -88,7 +88,8 @@ class Priorities(Subsystem):
         self._expected_leader: MemberId | None = None
         """Last known leader, or the target of this member's transfer."""
         self._due_index = self._next_due_index = core.raft.commit_index
-        """Commit index of at least `MAX_DELAY` ago, and the commit index that replaces it at `_next_due_at`."""
+        """An able member has reached `_due_index`, the commit index of at least `MAX_DELAY` ago. `_next_due_index`
+        replaces it at `_next_due_at`."""
         self._next_due_at = -inf
         self.message_handlers = {PriorityReport: self._on_report}
 

@@ -450,7 +450,7 @@ class Settings:
                 priority=self.priority,
                 heartbeat_interval=self.timing.heartbeat,
                 election_timeout=self.timing.election,
-                pre_vote_interval=self.timing.heartbeat,  # ties are broken only until a pre-vote is repeated
+                pre_vote_interval=self.timing.heartbeat,  # should exceed a round trip (`Candidate.goes_before`)
                 lease_reads=self.timing.lease_reads,
                 max_clock_drift=self.timing.max_clock_drift,
             ),

@@ -243,7 +243,7 @@ def read_reuses_the_round_under_way(patch: pytest.MonkeyPatch) -> None:
 
 @bug(scenarios.HEALTHY, "a sync shows everything known before it", is_slow=True)
 def answer_to_an_earlier_batch_serves_all_reads(patch: pytest.MonkeyPatch) -> None:
-    """A read is answered with a commit index from before it was requested."""
+    """A read is answered with a read index from before it was requested."""
 
     def take_answered(self: ForwardedReads, read_batch: int) -> list[int]:
         requests = [request for _, requests in self.asked for request in requests]
@@ -273,7 +273,7 @@ def sync_does_not_wait_until_the_index_is_applied(patch: pytest.MonkeyPatch) -> 
 
 @bug(scenarios.HEALTHY, "a sync shows everything known before it")
 def synced_read_joins_the_round_under_way(patch: pytest.MonkeyPatch) -> None:
-    """A member answers a linearizable read with the commit index of an earlier request."""
+    """A member answers a linearizable read with the read index of an earlier request."""
     add = ReadIndexWaiters.add
 
     def join(self: ReadIndexWaiters, waiter: Any) -> None:

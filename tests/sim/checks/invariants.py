@@ -8,7 +8,7 @@ Raft's invariants are in `tests.sim.checks.consensus`. This module checks the ot
 - No lease ends while its holder believes that it has it.
 - A member numbers its commands as the state expects.
 - A level or a policy is active only if all members support it.
-- Reads are answered only by a leader that knows the commit index.
+- Reads are answered only by a leader that has committed an entry of its own term.
 - Decisions of a leader have a quorum (`quorums`), and merges lose and repeat nothing (`merges`).
 - No client sees a change of a chain subtree before all lease holders have it (`chain`).
 - A server that cannot serve lets its clients go (`patience`).

@@ -99,7 +99,7 @@ async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
         probe.mntr = await cluster.monitor(probe.address, PROBE_TIMEOUT)
     if probe.status is not None and probe.status.leader is None:
         return
-    # A new session takes up to two writes, each with two round trips between the members.
+    # A new session takes up to two writes, each with up to two round trips between the members.
     links = links_of([probe.status] if probe.status is not None else [])
     timeout = PROBE_TIMEOUT + 4 * max((link.round_trip_ms / 1000 for link in links), default=0.0)
     try:
@@ -304,10 +304,11 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
 
 def _check_disk(check: str, status: ServerStatus) -> Finding:
     """Show the syncs of a member. `check_timing` judges whether its slow syncs fit the settings."""
-    for syncs in syncs_of([status]):
-        message = f"a sync of member {syncs.member} takes {syncs.median_ms:.2f} ms, a slow sync {syncs.slow_ms:.2f} ms"
-        return judge_median_sync(check, message, syncs.median_ms)
-    return unknown(check, "no data: it has not synced anything yet")
+    if status.disk.p50_ms is None:
+        return unknown(check, "no data: it has not synced anything yet")
+    [syncs] = syncs_of([status])
+    message = f"a sync of member {syncs.member} takes {syncs.median_ms:.2f} ms, a slow sync {syncs.slow_ms:.2f} ms"
+    return judge_median_sync(check, message, syncs.median_ms)
 
 
 def _check_clocks(probes: Sequence[Probe]) -> Iterator[Finding]:

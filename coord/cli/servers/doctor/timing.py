@@ -80,13 +80,13 @@ def _slow_ms(disk: DurationStatistics) -> float | None:
 
 
 class _Need(NamedTuple):
-    """What the measurements demand of one setting. Durations are in seconds."""
+    """Lower limits for one setting, which follow from the measurements. Durations are in seconds."""
 
     setting: str
     cause: str
-    """The measurements, with their members."""
+    """Description of the measurements, with their members."""
     effect: str
-    """What happens below `least`."""
+    """Description of the consequences of a value below `least`."""
     least: float
     """Lowest value without a warning."""
     good: float
