@@ -195,7 +195,7 @@ class Feed(ApplyListener, TurnListener):
     def next_deadline(self) -> float:
         now = self._core.clock.now
         for link in self.links.attached:
-            if link.has_urgent_output or (link.inbox and not self._core.command_queue.is_congested):
+            if link.inbox and not self._core.command_queue.is_congested:
                 return now
         if self._waits_until is None:
             return self._probe_at

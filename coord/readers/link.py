@@ -101,11 +101,6 @@ class ReaderLink:
         return not self.is_closed and self.lag_ticks < SLOW_TICKS
 
     @property
-    def has_urgent_output(self) -> bool:
-        """Whether the stream has unsent messages that clients of the reader may wait for."""
-        return self.has_clients and bool(self._unsent)
-
-    @property
     def has_many_answers(self) -> bool:
         """Whether more than `WINDOW_BYTES` of replies are unconfirmed, so that the reader's proxies must pause."""
         return self.answer_bytes - self._answers_handled > WINDOW_BYTES

@@ -137,7 +137,7 @@ class Versions(NamedTuple):
 
 SUPPORTED_VERSIONS = Versions(2, 2)
 """Versions that this release supports. A release that changes a frame must add a version and keep the older version, so
-that members of both releases can run together during an upgrade."""
+that members of both releases can run together during an upgrade. No release has had version 1."""
 
 
 class Methods(IntFlag):
