@@ -72,6 +72,25 @@ def leader_of(statuses: Collection[ServerStatus]) -> int | None:
     return newest.leader
 
 
+def describe_preferred(statuses: Iterable[ServerStatus], leader: int | None) -> str:
+    """Return a message that names the voter with the highest priority, or "" if no voter outranks `leader`."""
+    priorities = {
+        number: known.priority
+        for status in sorted(statuses, key=lambda status: status.member == leader)  # the leader's knowledge decides
+        for number, known in status.members.items()
+        if known.part is Part.VOTER and known.priority is not None
+    }
+    if leader not in priorities:
+        return ""
+    preferred = max(priorities, key=priorities.__getitem__)
+    if priorities[preferred] == priorities[leader]:
+        return ""
+    return (
+        f"member {preferred} has a higher priority than the leader, member {leader},"
+        " and takes over when it has been healthy for long enough"
+    )
+
+
 def max_silence_ms(leader: ServerStatus) -> float:
     """Return the time for which a healthy member may be silent. With long round trips, heartbeats are rare."""
     return MAX_SILENCE_MS if leader.timing is None else max(MAX_SILENCE_MS, leader.timing.election * 1000)

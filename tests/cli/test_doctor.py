@@ -221,6 +221,20 @@ def test_unhealthy_server_is_named(third: Probe, check: str, verdict: Verdict) -
     assert [(each.check, each.verdict) for each in findings] == [(check, verdict)]
 
 
+@pytest.mark.parametrize(
+    ("priorities", "preferred"),
+    [((2, 1, 0), []), ((1, 1, 0), []), ((1, None, 0), []), ((1, 2, 0), [2]), ((0, 1, 2), [3])],
+)
+def test_voter_that_outranks_the_leader_is_named(priorities: tuple[int | None, ...], preferred: list[int]) -> None:
+    members = {each: replace(known, priority=priorities[each - 1]) for each, known in statuses.LEADER.members.items()}
+
+    findings = check_servers([probe(each, members=members) for each in members])
+
+    assert [(each.verdict, each.message.partition(",")[0]) for each in findings if each.verdict > Verdict.OK] == [
+        (Verdict.WARN, f"member {number} has a higher priority than the leader") for number in preferred
+    ]
+
+
 def test_cluster_without_leader_is_bad() -> None:
     found = verdicts(list(check_servers([probe(each, leader=None, role=Role.CANDIDATE) for each in (1, 2, 3)])))
 

@@ -72,7 +72,7 @@ async def test_leadership_is_transferred(tmp_path: Path) -> None:
         assert (again.code, again.text) == (0, f"member {target} leads already\n")
         refused = await run(cluster, "transfer", "7")
         assert refused.code == 1
-        assert "member 7 has no vote and cannot lead; who could: " in refused.stderr
+        assert "member 7 is not a voter and cannot lead; the other voters are: " in refused.stderr
         transferred = await run(cluster, "transfer")
         assert transferred.code == 0
         assert await leader(cluster) != target

@@ -14,7 +14,7 @@ from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.survey import ask_cluster, statuses_of
 from coord.cli.common.tables import PlainTable
-from coord.tui.diagnosis import diagnose, link_problems
+from coord.tui.diagnosis import describe_preferred, diagnose, link_problems
 from coord_client import Client
 from coord_client.members import member_addresses
 from coord_protocol.address import Address
@@ -66,6 +66,8 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
         return
     _table(status, leader).print()
     print_lines(diagnosis.lines() if leader is None else link_problems(status).values())
+    if preferred := describe_preferred(statuses, leader):
+        click.echo(preferred)
     if status.change.doing:
         print_lines([f"under way: {status.change.doing}"])
     elif status.change.failure:
@@ -154,8 +156,8 @@ def move(cluster: ClusterOptions, *, id: int, address: str) -> None:
 def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
     """Transfer leadership to member TO, or to the best follower by priority and log.
 
-    The leadership returns after some seconds if another member has a higher priority. A member with priority 0 is
-    refused as TO.
+    The transfer is temporary if another member has a higher priority. A member with priority 0 is refused as TO.
+    Without TO, such a member is chosen if no other follower is healthy.
 
     Only the leader can do this, so operators without a password run it on the leader's machine.
     """
@@ -178,20 +180,18 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
             if status.leader not in (None, leader):
                 return status.leader
             if status.leader == leader and not status.is_handing_over:
-                raise Failure(f"member {leader} is still the leader: no other member took over in time", ExitCode.NO)
+                successor = f"member {to}" if to else "the chosen follower"
+                raise Failure(
+                    f"member {leader} is still the leader: {successor} did not take over in time;"
+                    " `coord status` shows whether it is down or lags",
+                    ExitCode.NO,
+                )
             await trio.sleep(POLL_INTERVAL)
 
     now_leads = cluster.at(address).run(hand_over, writes=True)
     click.echo(f"member {now_leads} leads")
-    members = next(status.members for status in statuses_of(answers) if status.member == leader)
-    priorities = {number: known.priority or 0 for number, known in members.items() if known.part is Part.VOTER}
-    preferred = max(priorities, key=priorities.__getitem__)
-    if priorities[preferred] > priorities.get(now_leads, 0):
-        click.echo(
-            f"member {preferred} has a higher priority, and takes over when it has been healthy for some seconds;"
-            " to prevent that, change the setting `priority`",
-            err=True,
-        )
+    if preferred := describe_preferred(statuses_of(answers), now_leads):
+        click.echo(f"{preferred}; to prevent that, change the setting `priority`", err=True)
 
 
 def _change(

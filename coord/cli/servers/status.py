@@ -15,7 +15,7 @@ from coord.cli.common.exit_codes import ExitCode
 from coord.cli.common.lines import print_lines
 from coord.cli.common.survey import OTHER_CLUSTER, StatusAnswer, ask_cluster, statuses_of
 from coord.cli.common.tables import PlainTable
-from coord.tui.diagnosis import diagnose
+from coord.tui.diagnosis import describe_preferred, diagnose
 from coord.tui.readers import state_of
 from coord.tui.subtrees import subtree_rows
 from coord_client.members import member_addresses
@@ -40,6 +40,8 @@ def status(cluster: ClusterOptions, *, as_json: bool) -> None:
     else:
         table(answers).print()
         print_priorities(statuses)
+        if preferred := describe_preferred(statuses, diagnosis.leader):
+            click.echo(preferred)
         print_readers(statuses)
         print_subtrees(statuses)
         print_lines(answer.problem for answer in answers if answer.problem)

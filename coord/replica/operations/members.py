@@ -72,10 +72,12 @@ class MemberRequests(Subsystem):
         others = [voter for voter in raft.configuration.voters if voter != raft.member]
         if target == raft.member:
             raise RequestRefused(Code.CHANGE_REFUSED, f"member {target} leads already")
-        if (target and target not in others) or not others:
-            listed = ", ".join(map(str, others)) or "none"
+        if not others:
+            raise RequestRefused(Code.CHANGE_REFUSED, f"member {raft.member} is the only voter; add another member")
+        if target and target not in others:
+            listed = ", ".join(map(str, others))
             raise RequestRefused(
-                Code.CHANGE_REFUSED, f"member {target} has no vote and cannot lead; who could: {listed}"
+                Code.CHANGE_REFUSED, f"member {target} is not a voter and cannot lead; the other voters are: {listed}"
             )
         if target and raft.config.priority and not self._priorities.priority_of(MemberId(target)):
             raise RequestRefused(

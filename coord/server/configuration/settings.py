@@ -296,7 +296,7 @@ class Settings:
     )
     priority: int = setting(
         DEFAULT_PRIORITY,
-        "Preference for this member as the leader: 0 to 1000.",
+        "Preference for this member as the leader, from 0 to 1000. The highest priority leads.",
         "The leadership moves to the voter with the highest priority when that voter has been healthy for ten times "
         "`timing.election`. A member with priority 0 leads only when no other member can.",
     )

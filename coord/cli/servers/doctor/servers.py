@@ -17,7 +17,7 @@ from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, unknown
 from coord.cli.servers.doctor.handshake import find_obstacle
 from coord.cli.servers.doctor.machine import judge_median_sync
 from coord.cli.servers.doctor.timing import check_timing, links_of, syncs_of
-from coord.tui.diagnosis import diagnose, max_silence_ms
+from coord.tui.diagnosis import describe_preferred, diagnose, max_silence_ms
 from coord.version import __version__
 from coord_client import Client
 from coord_client.concurrency import for_each
@@ -227,6 +227,9 @@ def _check_quorum(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
         yield bad("leader", f"members report different leaders ({reported})", remedy)
     else:
         yield ok("leader", f"member {diagnosis.leader} in term {newest.term}")
+        if preferred := describe_preferred(statuses, diagnosis.leader):
+            remedy = "if that member runs and does not lag, wait, or name it in `coord member transfer`"
+            yield warn("priority", preferred, remedy)
     yield check_voters(sum(known.part is Part.VOTER for known in newest.members.values()))
     yield from _check_members(statuses)
     yield _check_lag(led)
