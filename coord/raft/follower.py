@@ -235,7 +235,8 @@ class Follower:
         """Prepare for an election if the lost peer is the leader, or the candidate that has this member's vote."""
         if member == raft.leader:
             raft.distrust(member, now)
-        if member == raft.leader or (raft.leader is None and member == raft.voted_for):
+        # A member that has yielded keeps its deadline. Otherwise a link that keeps breaking would postpone it for ever.
+        if member == raft.leader or (raft.leader is None and member == raft.voted_for and not self.has_yielded):
             # A random delay below one heartbeat interval: the other members saw the broken connection too, and the
             # first candidate needs a lead of one round trip.
             raft.become_follower(raft.term, None, now, wait=raft.config.heartbeat_interval * raft.jitter())

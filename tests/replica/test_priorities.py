@@ -309,6 +309,21 @@ def test_member_with_priority_0_leads_if_it_has_the_newest_log_and_hands_over_so
     assert seconds_until_led_by(world, 3) < 1.0
 
 
+def test_member_with_priority_0_leads_although_the_link_to_the_old_leader_keeps_breaking() -> None:
+    """The old leader crashes again after each start. Member 3 cannot win, because its log is older."""
+    world = World(3, priorities={2: 0})
+    world.cut_off = {THREE}
+    write(world)
+    world.cut_off = {ONE}
+
+    for _ in range(5):
+        world.give(TWO, PeerUp(ONE))
+        world.give(TWO, PeerLost(ONE))
+        world.pass_time(0.8, STEP)
+
+    assert leader_of(world) is not None
+
+
 def test_requested_transfer_is_refused_for_priority_0_and_is_temporary_for_a_lower_priority() -> None:
     world = World(3, priorities={1: 2, 3: 0})
     operator = world.client(is_operator=True)
