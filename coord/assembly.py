@@ -107,7 +107,7 @@ def build_server(
     deltas = DeltaStore(core, notifier, stored.values)
     exchange, crdt_backend = Exchange(core, deltas), CrdtBackend(core, deltas, disk_space)
     priorities = Priorities(core, disk_space)
-    members = MemberRequests(core, priorities)
+    members, freshness = MemberRequests(core, priorities), FreshnessRequests(core)
     auditor = Auditor(clock, machine, surroundings.on_event) if config.audit else None
 
     def status(viewer: Viewer) -> ServerStatus:
@@ -118,7 +118,7 @@ def build_server(
         members,
         BackupRequests(core),
         ProofRequests(core),
-        FreshnessRequests(core),
+        freshness,
         StatusRequests(machine, status),
     )
     features = Features(
@@ -147,6 +147,7 @@ def build_server(
             chain,
             crdt_backend,
             members,
+            freshness,
         ],
         apply_listeners=[state_comparison] if feed is None else [state_comparison, feed],
         turn_listener=feed,

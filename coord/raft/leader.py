@@ -387,9 +387,8 @@ class Leader:
     def on_time(self, raft: "Raft", now: float) -> None:
         """Step down if no majority answered within the election timeout (check-quorum; Ongaro's thesis, section 6.2).
         Otherwise start a heartbeat: a round that every peer must answer."""
-        timeout, heard_at = raft.config.election_timeout, self.heard_at(now)
-        if now - heard_at >= timeout:
-            raft.promise.heard_at = heard_at
+        timeout = raft.config.election_timeout
+        if now - self.heard_at(now) >= timeout:
             raft.emit(QuorumLost(raft.term))
             raft.become_follower(raft.term, None, now)
             return

@@ -62,8 +62,7 @@ class Promise:
         """Time at which the promise ends, by this member's clock."""
         self.renew(now)  # the member may have given a promise just before a restart
         self.heard_at = NEVER
-        """Time of the latest message of a leader since the start. If this member was the leader itself and lost its
-        majority: time of the latest answer of a majority."""
+        """Time of the latest message of a leader since the start."""
 
     def renew(self, now: float) -> None:
         """Extend the promise after a message of the leader."""

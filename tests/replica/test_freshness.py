@@ -1,5 +1,7 @@
 """Requests that check the server before a read: its age, its role, and everything committed before."""
 
+from dataclasses import replace
+
 import pytest
 
 from coord.raft.types import MemberId
@@ -77,6 +79,55 @@ def test_age_of_a_leader_counts_from_the_last_answer_of_a_majority(world: World)
     world.pass_time(0.3)
     assert leader.raft.is_leader
     assert 300 <= check(client).age_ms <= 400
+    world.pass_time(0.3)
+    assert not leader.raft.is_leader
+    assert 600 <= check(client).age_ms <= 700
+
+
+@pytest.mark.parametrize("is_at_leader", [True, False])
+def test_age_covers_a_write_that_only_a_follower_knows_to_be_committed(world: World, is_at_leader: bool) -> None:
+    """The third member answers the leader, but its disk is stalled. So the leader stays, and cannot commit."""
+    leader = world.leader.member
+    writing, stalled = (member for member in world.replicas if member != leader)
+    reader, writer = connected(world, leader if is_at_leader else stalled), connected(world, writing)
+    world.stalled.add(stalled)
+    writer.request(OpCode.SET_DATA, SetDataRequest("/a", b"new", -1))
+    world.turn(writing)
+    world.unheard.add(writing)
+    world.settle()
+    assert writer.take()[2] == Code.OK
+
+    world.pass_time(0.4)
+
+    assert reader.call(OpCode.GET_DATA, GetDataRequest("/a", False), GetDataResponse).data == b"old"
+    assert 400 <= check(reader).age_ms <= 500
+
+
+def test_age_of_a_follower_that_hears_the_leader_but_lacks_committed_entries(world: World) -> None:
+    follower, leader = follower_of(world), world.leader
+    reader, writer = connected(world, follower), connected(world, leader.member)
+    leader.raft.config = replace(leader.raft.config, max_inflight_appends=1)
+    world.stalled.add(follower)
+    for data in b"sent", b"not sent":
+        assert writer.ask(OpCode.SET_DATA, SetDataRequest("/a", data, -1))[0] == 0
+
+    world.pass_time(0.4)
+
+    assert reader.call(OpCode.GET_DATA, GetDataRequest("/a", False), GetDataResponse).data != b"not sent"
+    assert 350 <= check(reader).age_ms <= 500
+
+
+def test_age_stays_low_while_the_leader_always_has_uncommitted_entries(world: World) -> None:
+    leader = world.leader
+    reader, writer = connected(world, leader.member), connected(world, leader.member)
+    for _ in range(50):
+        writer.request(OpCode.SET_DATA, SetDataRequest("/a", b"new", -1))
+        world.now += 0.01
+        world.take_turns(1)
+    world.unheard = set(world.replicas) - {leader.member}
+    writer.request(OpCode.SET_DATA, SetDataRequest("/a", b"new", -1))
+
+    assert check(reader).age_ms <= 150
 
 
 def test_only_the_leader_accepts_the_level_leader(world: World) -> None:

@@ -10,9 +10,11 @@ from coord.frontend import reply_encoding
 from coord.frontend.reply import Handler, Reply
 from coord.frontend.request import BODY, Request, RequestRefused
 from coord.raft import Raft
+from coord.raft.follower import Follower
 from coord.raft.leader import Leader
 from coord.raft.lease import NEVER
 from coord.replica.core import Core
+from coord.replica.subsystem import Subsystem
 from coord.tree.machine import Machine
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ConsistencyCheck, Freshness, FreshnessRequest
@@ -22,8 +24,9 @@ UNKNOWN_AGE = -1
 """`Freshness.age_ms` of a server that has not heard from a leader since its start."""
 
 
-class FreshnessRequests:
-    """The handler of the request that checks how recent this server's state is."""
+class FreshnessRequests(Subsystem):
+    """The handler of the request that checks how recent this server's state is. The class is also a subsystem, because
+    a busy server always lacks the newest entries: its age is the time that it needs to apply them."""
 
     def __init__(self, core: Core) -> None:
         self._raft = core.raft
@@ -31,6 +34,8 @@ class FreshnessRequests:
         self._clock = core.clock
         self._current_at = NEVER
         """Latest time at which this server is known to have had all committed writes."""
+        self._awaited: tuple[int, float] = 0, NEVER
+        """An index, and the value of `_current_at` once that index is applied."""
         self.handlers: Mapping[int, Handler] = {OpCode.FRESHNESS: self._check}
 
     def _check(self, request: Request, reply: Reply) -> None:
@@ -60,11 +65,28 @@ class FreshnessRequests:
 
     def _age_ms(self) -> int:
         """Return the time since this server had all committed writes, as far as a leader has told it."""
-        raft, now = self._raft, self._clock.now
-        if self._machine.applied_index >= raft.commit_index:
-            heard_at = raft.role.heard_at(now) if isinstance(raft.role, Leader) else raft.promise.heard_at
-            self._current_at = max(self._current_at, heard_at)
+        now = self._clock.now
+        self.tick(now)
         return UNKNOWN_AGE if self._current_at == NEVER else round((now - self._current_at) * 1000)
+
+    def tick(self, now: float) -> None:
+        applied, newest = self._machine.applied_index, self._newest_known(now)
+        for index, heard_at in self._awaited, newest:
+            if applied >= index:
+                self._current_at, self._awaited = max(self._current_at, heard_at), newest
+
+    def _newest_known(self, now: float) -> tuple[int, float]:
+        """Return an index that covers all writes that any member may have acknowledged, and the time of that knowledge.
+        A follower may acknowledge writes beyond the leader's commit index (`coord.raft.follower`)."""
+        raft, role, log = self._raft, self._raft.role, self._raft.log
+        if raft.leader is None or log.term_at(raft.commit_index) != raft.term:
+            return self._awaited  # before the first commit of a term, the commit index may be too low
+        if isinstance(role, Leader):
+            return role.read_index(raft), role.heard_at(now)
+        assert isinstance(role, Follower), "a candidate knows no leader"
+        reported = log.reported_commit if log.reported_term == raft.term else 0
+        offered = 0 if role.offer is None else role.offer.log_id.index
+        return max(raft.commit_index, role.leader_durable_index, reported, offered), raft.promise.heard_at
 
 
 def check_leader(raft: Raft, machine: Machine) -> Leader:
