@@ -47,8 +47,8 @@ class Candidate:
         config = raft.config
         if self.pre:
             wait = config.pre_vote_interval
-        else:
-            wait = min(config.election_timeout, config.heartbeat_interval * (1 << min(self.attempt, 16)))
+        else:  # two heartbeats at first: with the default settings, one is less than a round trip between regions
+            wait = min(config.election_timeout, config.heartbeat_interval * (2 << min(self.attempt, 16)))
         return wait * (1 + raft.jitter())
 
     def goes_before(self, raft: "Raft", sender: MemberId, message: RequestPreVote) -> bool:

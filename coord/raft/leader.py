@@ -222,7 +222,7 @@ class Leader:
     def start_transfer(self, raft: "Raft", target: MemberId | None, now: float) -> None:
         """Stop accepting proposals and transfer the leadership to `target`, or to the best successor."""
         if target is None:
-            target = self._successor(raft)
+            target = self.best_successor(raft)
         if target is None:
             return
         assert target in self.progress, f"{target} is not a peer"
@@ -234,12 +234,12 @@ class Leader:
         """Transfer the leadership because the leader's disk does not respond, provided that another voter's disk is
         ahead. Otherwise the majority would commit without the leader, and the leader's unwritten entries would use more
         and more memory."""
-        successor = self._successor(raft)
+        successor = self.best_successor(raft)
         if successor is not None and self.progress[successor].match_index > raft.log.durable_index:
             raft.emit(DiskStalled(raft.term, raft.disk_silence(now)))
             self.start_transfer(raft, successor, now)
 
-    def _successor(self, raft: "Raft") -> MemberId | None:
+    def best_successor(self, raft: "Raft") -> MemberId | None:
         """Return the best successor among the other voters, or None if no other voter is intact."""
         voters = [peer for peer in self._peers if peer.member in raft.configuration.voters and peer.recovery is None]
         best = max(voters, key=Progress.rank_as_successor, default=None)
@@ -459,7 +459,7 @@ class Leader:
         """Step down after a committed change that removed this member (Ongaro's thesis, section 4.2.2). TimeoutNow lets
         a successor start an election without waiting for the election timeout."""
         self._replicate(raft)
-        successor = self._successor(raft)
+        successor = self.best_successor(raft)
         if successor is not None:
             raft.send(successor, TimeoutNow(raft.term))
         raft.become_follower(raft.term, None, now)

@@ -220,7 +220,7 @@ def test_advised_settings_work(round_trip: float, sync: float, works: Any) -> No
 @pytest.mark.parametrize(
     ("works", "flags", "check"),
     [
-        (wins_first_election, {"timing.heartbeat": 0.14}, "timing.heartbeat"),
+        (wins_first_election, {"timing.heartbeat": 0.07}, "timing.heartbeat"),
         (transfers_leadership, {"timing.heartbeat": 0.05, "timing.election": 0.5}, "timing.election"),
         (moves_shortest_session, {"timing.min_session": 1.5}, "timing.min_session"),
     ],

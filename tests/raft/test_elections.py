@@ -139,6 +139,18 @@ def test_candidate_waits_for_slow_disk() -> None:
     assert take_messages(raft) == ["2: vote? t1 0/0", "3: vote? t1 0/0"]
 
 
+def test_first_attempt_lasts_for_a_round_trip_between_regions() -> None:
+    """With the default settings, and even with the shortest random wait."""
+    raft = member()
+    raft.jitter = lambda: 0.0
+    raft.become_candidate(1.0, pre=False)
+    save(raft, 1.002)
+
+    raft.step(TWO, VoteReply(Term(1), granted=True), 1.094)
+
+    assert raft.is_leader
+
+
 def test_candidate_asks_connecting_member_at_once() -> None:
     """The first member of a starting cluster sent its requests before the other members were up."""
     raft = member()

@@ -336,3 +336,17 @@ def test_requested_transfer_is_refused_for_priority_0_and_is_temporary_for_a_low
     assert operator.ask(OpCode.TRANSFER_LEADERSHIP, TransferLeadershipRequest(2))[0] == Code.OK
     assert leader_of(world) == 2
     assert seconds_until_led_by(world, 1) == pytest.approx(WAIT, abs=0.3)
+
+
+def test_operator_cannot_transfer_to_priority_0_by_naming_no_member() -> None:
+    world = World(3, priorities={1: 2, 3: 0})
+    operator = world.client(is_operator=True)
+    operator.connect()
+    world.cut_off.add(TWO)
+    world.give(ONE, PeerLost(TWO))
+    world.pass_time(0.1)
+
+    code, text = operator.ask(OpCode.TRANSFER_LEADERSHIP, TransferLeadershipRequest(0))
+
+    assert code == Code.CHANGE_REFUSED
+    assert b"member 3 has priority 0" in text

@@ -68,7 +68,7 @@ class MemberRequests(Subsystem):
         """Start a transfer of the leadership, and reply at once. The server's status shows whether it succeeds."""
         raft = self._raft
         target = TransferLeadershipRequest.decode(request.frame, BODY).member  # 0 leaves the choice to the leader
-        check_leader(raft, self._machine)
+        leader = check_leader(raft, self._machine)
         others = [voter for voter in raft.configuration.voters if voter != raft.member]
         if target == raft.member:
             raise RequestRefused(Code.CHANGE_REFUSED, f"member {target} leads already")
@@ -79,13 +79,14 @@ class MemberRequests(Subsystem):
             raise RequestRefused(
                 Code.CHANGE_REFUSED, f"member {target} is not a voter and cannot lead; the other voters are: {listed}"
             )
-        if target and raft.config.priority and not self._priorities.priority_of(MemberId(target)):
+        successor = MemberId(target) or leader.best_successor(raft)
+        if successor is not None and raft.config.priority and not self._priorities.priority_of(successor):
             raise RequestRefused(
                 Code.CHANGE_REFUSED,
-                f"member {target} has priority 0 and leads only when no other member can;"
+                f"member {successor} has priority 0 and leads only when no other member can;"
                 " choose another member, or restart it with a higher priority",
             )
-        raft.transfer_leadership(raft.now, MemberId(target) if target else None)
+        raft.transfer_leadership(raft.now, successor)
         reply.succeed()
 
     # ZooKeeper's request

@@ -4,7 +4,7 @@ Any voter may lead next, with any other voter in its majority. So R is the round
 sync of the slowest disk. These steps must fit into a timer:
 
     step                                 takes      timer
-    collecting votes, first attempt      R + 2F     1 to 2 heartbeats, which is also the pause between pre-votes
+    collecting votes, first attempt      R + 2F     2 to 4 heartbeats
     collecting votes, later attempts     R + 2F     twice as long each time, up to 1 to 2 election timeouts
     answering a heartbeat                R          the election timeout, also for `lease_reads`
     transferring the leadership          2R + 2F    the election timeout
@@ -136,7 +136,7 @@ def _needs(statuses: Sequence[ServerStatus], links: Sequence[Link]) -> Iterator[
         medians = {each.member: each.median_ms for each in syncs if each.member in voters}
         trip, sync, cause = _slowest(voting_links, medians, "a sync")
         votes, transfer = trip + 2 * sync, 2 * (trip + sync)
-        effect = f"votes take {_text(votes)}, so the first attempt of each election fails"
+        effect = f"votes take {_text(votes)}, so the first attempt of an election may fail"
         yield _Need("heartbeat", cause, effect, least=votes / 2, good=votes)
 
         slow = {each.member: each.slow_ms for each in syncs if each.member in voters}
