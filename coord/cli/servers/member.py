@@ -156,8 +156,8 @@ def move(cluster: ClusterOptions, *, id: int, address: str) -> None:
 def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
     """Transfer leadership to member TO, or to the best follower by priority and log.
 
-    The transfer is temporary if another member has a higher priority. A member with priority 0 is refused as TO.
-    Without TO, such a member is chosen if no other follower is healthy.
+    The transfer is temporary if another member has a higher priority. A transfer to a member with priority 0 is
+    refused.
 
     Only the leader can do this, so operators without a password run it on the leader's machine.
     """

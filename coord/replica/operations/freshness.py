@@ -45,7 +45,7 @@ class FreshnessRequests(Subsystem):
         if asked.check == ConsistencyCheck.LEADER:
             leader = check_leader(self._raft, self._machine)
             # A follower may have acknowledged a write that the leader has not applied yet (`coord.raft.follower`).
-            must_wait = leader.sent_durable_index > self._machine.applied_index
+            must_wait = request.caller.has_session and leader.sent_durable_index > self._machine.applied_index
         if not must_wait:
             reply.answer(encode)
         elif request.caller.has_session:
