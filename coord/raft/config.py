@@ -56,8 +56,8 @@ class Config:
     MiB takes a few milliseconds on a 1 Gbit/s link."""
 
     max_inflight_appends: int = 4096
-    """Highest number of unacknowledged Appends with entries per peer. A busy leader sends one in each turn, so the
-    number must cover the turns of a round trip between continents."""
+    """Highest number of unacknowledged Appends with entries per peer. A leader with a fast disk may send one in each
+    turn, so the number must cover the turns of a round trip between continents."""
 
     max_inflight_bytes: int = 8 << 20
     """Limit for unacknowledged bytes of entries per peer. The Append that exceeds the limit is still sent; later

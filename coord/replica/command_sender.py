@@ -94,14 +94,15 @@ class CommandSender:
         if self._unchecked:
             return self._clock.now
         if not self._queue.receivers and not self._must_resend:  # no command of this member is under way
-            return inf
+            return inf if self.proposer is None else self.proposer.held_until
         if self._queue.can_seal:
             return self._clock.now
         if not self._can_send():
             return inf
         if self._must_resend:
             return self._clock.now
-        return self._progress_at + self._config.resend_after if self._queue.outstanding_bytes else inf
+        resend_at = self._progress_at + self._config.resend_after if self._queue.outstanding_bytes else inf
+        return resend_at if self.proposer is None else min(resend_at, self.proposer.held_until)
 
     def send(self) -> list[Forward]:
         """Pass on the new commands. Return the messages for the leader, if the leader is another member."""

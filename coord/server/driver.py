@@ -2,7 +2,7 @@
 
 A server works in turns. Each turn handles all inputs that became ready since the last one, and then sends one frame to
 each peer, one write to the disk and one chunk to each client. While the disk or the network is busy, the next turn's
-batch grows. Back-pressure and most of the group commit result from this; `coord.storage.disk` does the rest.
+batch grows. Back-pressure results from this. The leader's proposer and `coord.storage.disk` add group commit.
 
 The order of the steps at the end of `drive` matters (see `coord.raft`):
 

@@ -10,10 +10,6 @@ heartbeats and reads. So the disk's latency is measured, and each write is done 
 The order is kept, because inline writes are done only when the worker has finished all its work. Writes that need new
 space are always left to the worker, because they wait while the disk is full.
 
-Clients that one commit has woken send their next writes at almost the same time: the next holder of a lock and the
-previous holder, for example. If a slow sync began with the first of these writes, the second write would wait for two
-syncs. So the worker waits briefly for a second write, as long as writes have recently come in groups (`WriteQueue`).
-
 A disk error ends the process. `fail` is called once, from the thread that got the error. After that, `submit` and
 `work` raise the error too, and that thread posts no more answers.
 """
@@ -50,10 +46,6 @@ STALL_SECONDS = 25e-3  # half a heartbeat interval; after such a write the loop 
 STALL_MEMORY_SECONDS = 1.0
 """Seconds after a stalled write during which the disk counts as slow."""
 SAMPLES = 32  # number of recent writes that `Pace` considers: 30 ms at a thousand writes a second
-
-GROUP_WAIT_SECONDS = 1e-3
-"""Longest wait of an idle disk for a second write. It covers a watch event, a read and the next write of a client that
-is next to its server, and is below the sync of a slow disk. Measured in three zones: 8 % more hand-offs of a lock."""
 
 
 class Pace:
@@ -95,37 +87,6 @@ _OrderedWork = _ClusterId | _SummaryRequest | CutLog | ReadLogHash | ReadProof
 _LogWork = Persist | _OrderedWork | None
 
 
-class WriteQueue:
-    """Work for the log's worker thread, which takes it in groups.
-
-    The idea is that of PostgreSQL's `commit_delay` and of ext4's `max_batch_time`. A single writer never waits.
-    """
-
-    def __init__(self, group_wait: float = GROUP_WAIT_SECONDS) -> None:
-        self._items: SimpleQueue[_LogWork] = SimpleQueue()
-        self._group_wait = group_wait
-        self._expects_group = False
-        """Whether to wait for a second item. Set when an item finds the worker busy; cleared when a wait times out."""
-
-    def put(self, item: _LogWork) -> None:
-        self._items.put(item)
-
-    def take_all(self) -> list[_LogWork]:
-        """Return all queued items; wait if the queue is empty. The item None means that the disk is being closed."""
-        was_idle = self._items.empty()
-        items = [self._items.get()]
-        if not was_idle:
-            self._expects_group = True
-        elif self._expects_group:
-            try:
-                items.append(self._items.get(timeout=self._group_wait))
-            except Empty:
-                self._expects_group = False
-        while not self._items.empty():
-            items.append(self._items.get())
-        return items
-
-
 class Disk:
     """Disk of a server. All methods must be called from the loop's thread."""
 
@@ -148,7 +109,7 @@ class Disk:
         """Inline write that is started, and is finished at the end of this turn."""
         self._start_seconds = 0.0
         """Seconds that the start of the inline write took."""
-        self._queue = WriteQueue()
+        self._queue: SimpleQueue[_LogWork] = SimpleQueue()
         self._snapshot_queue: SimpleQueue[tuple[SnapshotWork, _SummaryRequest | None] | None] = SimpleQueue()
         self._enqueued = 0
         """Number of items handed to the worker. Written by the loop only."""
@@ -258,7 +219,7 @@ class Disk:
         """Main function of the log's worker thread."""
         with suppress(Exception):  # `fail` has informed the loop
             while True:
-                writes = self._queue.take_all()
+                writes = self._take_all()
                 persists: list[Persist] = []
                 for item in writes:
                     if isinstance(item, Persist):
@@ -318,3 +279,12 @@ class Disk:
         answer = self._store.carry_out(item, value)
         if answer is not None:
             self._post(answer)
+
+    def _take_all(self) -> list[_LogWork]:
+        """Return all queued items; wait if the queue is empty. The item None means that the disk is being closed."""
+        writes = [self._queue.get()]
+        try:
+            while True:
+                writes.append(self._queue.get_nowait())
+        except Empty:
+            return writes

@@ -3,7 +3,6 @@
 import errno
 import os
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -30,7 +29,7 @@ from coord.replica.snapshots.disk_work import (
     WriteReceived,
 )
 from coord.storage import Disk, DiskFailed, Files, RealFiles, Store
-from coord.storage.disk import FAST_SECONDS, SAMPLES, STALL_MEMORY_SECONDS, STALL_SECONDS, Pace, WriteQueue
+from coord.storage.disk import FAST_SECONDS, SAMPLES, STALL_MEMORY_SECONDS, STALL_SECONDS, Pace
 from coord.storage.errors import ForeignDirectory
 from coord.storage.history import LogSummary
 from coord.storage.snapshot_files import SnapshotFiles
@@ -573,40 +572,3 @@ def test_real_files_report_an_error_at_the_start_of_a_sync(tmp_path: Path) -> No
     with pytest.raises(OSError, match="Illegal seek"):
         files.start_sync("pipe")
     files.close()
-
-
-def write_of(token: int) -> Persist:
-    return Persist(token, None, None, [])
-
-
-def take_spaced(queue: WriteQueue, *writes: Persist) -> list[object]:
-    """Return the next group of an idle worker, while these writes arrive with short pauses."""
-
-    def put_all() -> None:
-        for write in writes:
-            time.sleep(0.02)
-            queue.put(write)
-
-    writer = threading.Thread(target=put_all)
-    writer.start()
-    group: list[object] = [*queue.take_all()]
-    writer.join()
-    return group
-
-
-def test_idle_worker_waits_for_a_second_write_after_writes_have_overlapped() -> None:
-    queue = WriteQueue(group_wait=WAIT)
-    assert take_spaced(queue, write_of(1), write_of(2)) == [write_of(1)]
-    assert queue.take_all() == [write_of(2)]
-
-    assert take_spaced(queue, write_of(3), write_of(4)) == [write_of(3), write_of(4)]
-
-
-def test_single_writer_waits_only_once() -> None:
-    """A second wait would take both of the last two writes."""
-    queue = WriteQueue(group_wait=0.2)
-    queue.put(write_of(1))
-    queue.take_all()
-    assert take_spaced(queue, write_of(2)) == [write_of(2)]
-
-    assert take_spaced(queue, write_of(3), write_of(4)) == [write_of(3)]

@@ -8,12 +8,17 @@ The lease clock advances with the local monotonic clock, but by at most `max_clo
 `advance_time`. A leader process that was stopped, or a leader that was partitioned, therefore never advances the clock
 by more than `max_clock_step` at once. So leases do not expire because of time in which clients could not renew them.
 
-The blocks of a turn are proposed at the end of that turn, without waiting for earlier entry batches. A wait would add
-up to a round trip to each write. Group commit happens at each member's disk instead (`coord.storage.disk`).
+Group commit: blocks are held while the leader's disk writes the previous entry batch, because they would wait for that
+disk anyway. All members then sync the same batches, one after another. Blocks never wait for acknowledgements.
+
+Clients that one commit has woken send their next writes at almost the same time: the next holder of a lock and the
+previous holder, for example. The second write would just miss the first write's sync. So if writes have recently
+overlapped, a single block waits briefly for a second block, as with PostgreSQL's `commit_delay`.
 """
 
 from collections.abc import Collection
 from math import inf
+from typing import Final
 
 from coord.config import MAX_BATCH_BYTES, ReplicaConfig
 from coord.raft import Raft
@@ -24,6 +29,13 @@ from coord.replica.leadership.upgrades import Upgrades
 from coord.replica.snapshots.writer import SnapshotWriter
 from coord.tree import commands
 from coord.tree.machine import Machine
+
+MAX_HOLD: Final = 0.010
+"""Seconds after the previous proposal at which blocks stop waiting for the leader's disk. If that disk stalls, the
+followers commit without it."""
+
+GROUP_WAIT: Final = 0.001
+"""Seconds for which a single block waits for a second block; less than the sync of a slow disk."""
 
 
 class Proposer:
@@ -46,6 +58,13 @@ class Proposer:
         """Time of the last call of `advance_time`, by the local clock."""
         self._blocks: list[tuple[bytes, int]] = []
         """Accepted blocks that are not proposed yet, each with its number of commands."""
+        self._proposed_at = -inf
+        self._expects_group = False
+        """Set when a block has to wait for the disk, and cleared when a wait for a second block was in vain."""
+        self._has_waited_for_disk = False
+        """Whether the held blocks have waited for the disk. They then do not wait for a second block too."""
+        self.held_until = inf
+        """Latest time at which the held blocks are proposed; infinity if none are held."""
         self.is_disk_full = False
         """Whether to refuse commands that need space (`coord.replica.integrity.disk_space`)."""
         self._last_taken = {member: (origin.incarnation, origin.last_seq) for member, origin in machine.origins.items()}
@@ -105,9 +124,13 @@ class Proposer:
 
     def propose(self, now: float, wall_ms: int) -> None:
         """Propose all accepted blocks, in entry batches of bounded size. Without blocks, propose an empty batch if a
-        lease is due. The blocks wait during a leadership transfer."""
+        lease is due. The blocks wait during a leadership transfer, and for group commit."""
         if not (self._blocks or self._is_lease_due) or not self._raft.can_propose:
+            self.held_until = inf
             return
+        if not self._is_lease_due and self._holds(now):
+            return
+        self._proposed_at, self.held_until, self._has_waited_for_disk = now, inf, False
         self._is_lease_due = False
         self._clock_in_flight = clock_ms = int(self._clock * 1000)
         if not self._blocks:
@@ -125,3 +148,18 @@ class Proposer:
         assert count >= len(batch), "an entry batch has an index for each command"
         self._raft.propose(commands.batch_data(clock_ms, wall_ms, batch), count, now)
         self._blocks = []
+
+    def _holds(self, now: float) -> bool:
+        """Return whether the blocks wait for group commit. If they do, `held_until` is the end of the wait."""
+        log = self._raft.log
+        if log.unsaved:
+            return False  # this turn writes to the disk anyway
+        if log.durable_index < log.last_index:
+            self._expects_group = self._has_waited_for_disk = True
+            self.held_until = self._proposed_at + MAX_HOLD
+        elif self._expects_group and len(self._blocks) == 1 and not self._has_waited_for_disk:
+            self.held_until = min(self.held_until, now + GROUP_WAIT)
+            self._expects_group = now < self.held_until
+        else:
+            return False
+        return now < self.held_until

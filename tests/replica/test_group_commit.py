@@ -1,0 +1,77 @@
+"""The leader holds writes while its disk is busy, and briefly if it expects a second write."""
+
+import pytest
+
+from coord.replica.leadership.proposer import GROUP_WAIT, MAX_HOLD
+from coord_protocol.requests import OpCode, SetDataRequest
+from tests.replica.slow_world import SlowWorld
+
+ROUND_TRIP, SYNC = 0.06, 0.002
+
+
+class Writer:
+    """A client of the leader, in a cluster with slow links and disks."""
+
+    def __init__(self, sync: float = SYNC) -> None:
+        self._world = world = SlowWorld(0.0, 0.0, {})
+        self._client = world.client(world.leader.member)
+        self._client.connect()
+        world.run(0.5)
+        world.round_trip, world.sync = ROUND_TRIP, sync
+        self._seen = world.leader.raft.last_index
+
+    def write(self, *pauses: float) -> list[int]:
+        """Send one write before each pause. Return the sizes of the batches that were proposed since the last call."""
+        for pause in pauses:
+            self._client.request(OpCode.SET_DATA, SetDataRequest("/", b"new", -1))
+            self._world.run(pause)
+        return self.wait(0.0)
+
+    def wait(self, seconds: float) -> list[int]:
+        self._world.run(seconds)
+        log = self._world.leader.raft.log
+        seen, self._seen = self._seen, log.last_index
+        return [batch.count for batch in log.batches if batch.first > seen]
+
+
+def test_writes_share_a_batch_that_follows_the_sync_at_once() -> None:
+    writer = Writer()
+
+    assert writer.write(0.0005, 0.0005, 0.0005) == [1]
+
+    assert writer.wait(0.0006) == [2]
+
+
+def test_writes_do_not_wait_for_acknowledgements() -> None:
+    assert Writer().write(*[1.1 * SYNC] * 5) == [1] * 5
+
+
+def test_writes_do_not_wait_long_for_a_stalled_disk() -> None:
+    writer = Writer(sync=0.1)
+
+    assert writer.write(0.001, MAX_HOLD - 0.0011) == [1]
+
+    assert writer.wait(0.0002) == [1]
+
+
+@pytest.fixture
+def after_overlap() -> Writer:
+    """Return a writer whose second write has just missed a sync. That write is not delayed beyond the sync."""
+    writer = Writer()
+    assert writer.write(0.0015, 0.0006) == [1, 1]
+    writer.wait(2 * SYNC)
+    return writer
+
+
+def test_write_waits_for_a_second_write_after_writes_have_overlapped(after_overlap: Writer) -> None:
+    for _ in range(3):
+        assert after_overlap.write(GROUP_WAIT / 2, 0.0) == [2]
+        after_overlap.wait(2 * SYNC)
+
+
+def test_single_writer_waits_only_once(after_overlap: Writer) -> None:
+    assert after_overlap.write(0.9 * GROUP_WAIT) == []
+    assert after_overlap.wait(0.2 * GROUP_WAIT) == [1]
+    after_overlap.wait(2 * SYNC)
+
+    assert after_overlap.write(0.0) == [1]
