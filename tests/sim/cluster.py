@@ -47,6 +47,8 @@ class Backup(NamedTuple):
 
     image: DiskImage
     model: Durable
+    is_damaged: bool = False
+    """Whether the disk was damaged, and lacks a part of the model. No process had recovered from it yet."""
 
 
 class CheckedCluster:
@@ -119,7 +121,7 @@ class CheckedCluster:
             server.kill(loses_power=True)
         image = server.image.durable_copy()
         image.id = server.image.id + 1
-        return Backup(image, self.invariants.model_of(server))
+        return Backup(image, self.invariants.model_of(server), self.invariants.is_damaged(server))
 
     def change_disk(
         self, server: Server, initial_members: tuple[MemberId, ...], *, is_lost: bool, backup: Backup | None = None
@@ -137,6 +139,8 @@ class CheckedCluster:
             self.invariants.lost.discard(server.member)
         server.image = DiskImage(self.rng) if backup is None else backup.image
         self.invariants.on_disk(server, None if backup is None else backup.model)
+        if backup is not None and backup.is_damaged:
+            self.invariants.on_damage(server)
 
     def mark_unmerged(self, server: Server) -> None:
         """Mark that writes of this former member may be lost. The leader waits until a member has handed

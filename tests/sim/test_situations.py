@@ -10,7 +10,7 @@ from coord.replica.snapshots.writer import SnapshotWriter
 from coord.sim.profile import Hardware
 from tests.sim import scenarios
 from tests.sim.faults.kinds import CutFollowers, RollBack, SlowDisk, Upgrade
-from tests.sim.faults.moves import Add
+from tests.sim.faults.moves import Add, DamageLog, PutBack
 from tests.sim.generator.limits import scaled
 from tests.sim.generator.swarm import with_bulk, with_limits
 from tests.sim.programs.program import Program
@@ -31,6 +31,14 @@ ALL_SUBTREES = "texts tally stale_reads register"
 )
 def test_all_kinds_of_subtrees_break_no_rule(mixed: Scenario, situation: str) -> None:
     mixed.but(has_chain=True, think=0.2).reach(situation)
+
+
+@pytest.mark.ci
+def test_copy_of_a_damaged_disk_is_put_back() -> None:
+    """The copy lacks entries that its member had confirmed. The checks must not blame the recovery for that."""
+    faults = DamageLog(1.0, 2, 0.3), PutBack(1.1, 2, 0.2, 1.5)
+
+    scenario("queue", 3.5, *faults, **FAST_ELECTIONS).reach("old copy put back")
 
 
 LONG_CHAIN_VALUES = with_bulk(with_limits(replace(chain(4.0).profile, workloads=()), scaled(128)))

@@ -151,6 +151,10 @@ class Invariants:
         """Return a copy of the model of a server's disk."""
         return self._durable[server.member].copy()
 
+    def is_damaged(self, server: Server) -> bool:
+        """Return whether a server's disk was damaged, and the server has not started since."""
+        return server.member in self._damaged
+
     def on_damage(self, server: Server, *, is_silent: bool = False) -> None:
         """Record that the disk of a stopped server was damaged. `is_silent`: only the leader can notice it."""
         self.lost.add(server.member)
