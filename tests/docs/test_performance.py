@@ -78,7 +78,6 @@ CLAIMS: dict[str, Callable[[], bool]] = {
 """The sentences of the page that interpret the results. The README and the page "Comparison" repeat some of them."""
 
 
-@pytest.mark.skipif("--rounds 1 " in recorded("consensus-zones").command, reason="a single round supports no claim")
 @pytest.mark.parametrize("sentence", CLAIMS)
 def test_recorded_results_support_the_claim(sentence: str) -> None:
     assert CLAIMS[sentence]()
