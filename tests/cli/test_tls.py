@@ -15,7 +15,7 @@ from coord.cli.common import znode_paths
 from coord.local.embedded import Embedding
 from coord.local.ports import free_ports
 from coord.server.configuration.settings import Settings, TlsSettings
-from coord_client.four_letter_words import monitor
+from coord_client.four_letter_words import ask, monitor
 from coord_protocol.address import Address
 from tests.certificates import Authority, Papers
 from tests.cli.commands import TEST_TIMEOUT, Shell
@@ -70,7 +70,8 @@ def serving(directory: Path, days: int = 365) -> Iterator[Secured]:
     authority = Authority(directory)
     own = authority.issue("127.0.0.1", days=days)
     tls = TlsSettings(ca=authority.pem, cert=own.cert, key=own.key, required=True)
-    with Embedding(Settings(client=Address("127.0.0.1", free_ports(1)[0]), tls=tls), in_memory=True) as server:
+    settings = Settings(client=Address("127.0.0.1", free_ports(1)[0]), tls=tls, four_letter_words=("*",))
+    with Embedding(settings, in_memory=True) as server:
         yield Secured(Shell(server.address), authority, authority.issue("alice"))
 
 
@@ -101,22 +102,17 @@ def test_every_command_connects_with_tls(
     monkeypatch.chdir(tmp_path)
     Path("subtree.json").write_text('{"path": "/a", "znodes": {"/": {"data": ""}}}')
     with serving(tmp_path) as secured:
-        tls = secured.authority.client_context(secured.papers)
-
-        def count_requests() -> int:
-            """The log would not show all commands: those that only ask for the status open no session."""
-            return int(monitor(secured.shell.servers, TEST_TIMEOUT, tls)["zk_packets_received"])
-
-        assert count_requests() == count_requests(), "only the commands send requests"
+        servers, tls = secured.shell.servers, secured.authority.client_context(secured.papers)
         for name, command in commands_of(main):
             arguments = ARGUMENTS.get(name, "/a" if any(each.required for each in command.params) else "").split()
             run = secured.shell.coord if "--" in arguments else secured.shell.ask
-            before = count_requests()
+            ask(servers, "srst", TEST_TIMEOUT, tls)  # resets the counters, and drops the cached answer of `mntr`
 
             ended = run(*name.split(), *secured.options, *arguments)
 
             assert ended.code in (0, 1), f"{name}: {ended.stderr}"
-            assert count_requests() > before, f"{name} did not reach the server"
+            # The log would not show all commands: those that only ask for the status open no session.
+            assert int(monitor(servers, TEST_TIMEOUT, tls)["zk_packets_received"]), f"{name} did not reach the server"
             assert "plain text" not in caplog.text, name
 
 
