@@ -151,32 +151,44 @@ def removed_member_never_stands(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Raft, "promotable", property(lambda self: self.configuration.has_vote(self.member)))
 
 
-BUGS: list[tuple[Bug, int]] = [
-    (learners_are_counted, 1),
-    (new_majority_is_enough, 6),
-    (old_majority_is_enough, 1),
-    (changes_come_before_the_no_op, 3),
-    (changes_overtake_each_other, 1),
-    (configuration_holds_from_the_commit_on, 2),
-    (truncation_leaves_the_configuration, 1),
-    (joint_configuration_is_skipped, 1),
-    (joint_configuration_ends_before_it_is_committed, 1),
-    (joint_configuration_is_not_ended_by_a_later_leader, 1),
-    (removed_leader_counts_itself, 4),
-    (snapshot_brings_no_configuration, 2),
-    (removed_member_never_stands, 88),
+BUGS: list[Bug] = [
+    learners_are_counted,
+    new_majority_is_enough,
+    old_majority_is_enough,
+    changes_come_before_the_no_op,
+    changes_overtake_each_other,
+    configuration_holds_from_the_commit_on,
+    truncation_leaves_the_configuration,
+    joint_configuration_is_skipped,
+    joint_configuration_ends_before_it_is_committed,
+    joint_configuration_is_not_ended_by_a_later_leader,
+    removed_leader_counts_itself,
+    snapshot_brings_no_configuration,
 ]
-"""Each bug with a seed that finds it."""
+
+TRIES = 1000
 
 
-@pytest.mark.ci
-@pytest.mark.parametrize(("bug", "seed"), BUGS, ids=[bug.__name__ for bug, _ in BUGS])
-def test_random_schedule_finds_bug(bug: Bug, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The same seed passes without the bug."""
-    storm = Storm(seed, 3, NETWORK, USUAL)
-    run_storm(seed, 3.0, storm)
-
-    bug(monkeypatch)
-
-    with pytest.raises(AssertionError):
+def is_found_by(seed: int) -> bool:
+    try:
         run_storm(seed, 3.0, Storm(seed, 3, NETWORK, USUAL))
+    except AssertionError:
+        return True
+    return False
+
+
+@pytest.mark.parametrize(
+    "bug",
+    [
+        *(pytest.param(bug, marks=pytest.mark.ci) for bug in BUGS),
+        pytest.param(removed_member_never_stands, marks=[pytest.mark.slow, pytest.mark.timeout(600)]),
+    ],
+)
+def test_random_schedule_finds_bug(bug: Bug) -> None:
+    """The seed that finds the bug passes without it."""
+    with pytest.MonkeyPatch.context() as patch:
+        bug(patch)
+        seed = next(filter(is_found_by, range(1, TRIES)), None)
+
+    assert seed is not None, f"none of {TRIES} seeds finds the bug"
+    assert not is_found_by(seed)
