@@ -419,7 +419,7 @@ class Log:
     """A sequence of entries that all clients see in the same order; see `coord_client.recipes.log`.
 
     `client` is an open client, and `path` is the log's znode. Any number of tasks may use one object. Keep the object
-    for further appends: its first append takes three more round trips."""
+    for further appends: its first append takes one more write."""
 
     path: str
 
