@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
 
+from coord.readers.feed import MAX_WAIT
 from coord.sim.network.links import NetworkProfile
 from coord.sim.profile import LEASE_DRIFT, ClusterProfile, Hardware
 from coord.storage.records import SECTOR_BYTES
@@ -172,8 +173,12 @@ class Profile(ClusterProfile):
     @property
     def is_gentle(self) -> bool:
         """Whether machines and network are fast enough to serve the clients at all times, except during faults."""
+        # Long values may overload a reader. Its server then lags by up to `MAX_WAIT`, for which the shortest session of
+        # a real server leaves room, but not the short sessions of most runs.
+        waits_for_readers = self.hardware.readers and "bulk" in self.workloads
         return (
             self.keeps_drift
+            and not (waits_for_readers and self.session_timeout[0] < 3 * MAX_WAIT)
             and self.network.is_stream
             and not self.network.spike
             and self.network.slowest <= GENTLE_DELAY
