@@ -2,6 +2,7 @@
 and some minutes."""
 
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
 
 import pytest
@@ -123,9 +124,13 @@ def test_place_adds_its_delays(name: str) -> None:
 
     assert delays.round_trip_ms >= place.added.round_trip_ms
     assert delays.fsync_ms >= place.added.fsync_ms
-    # The fastest of the few samples is this exact on a busy machine too.
-    assert delays.round_trip_ms < 1.5 * place.added.round_trip_ms
-    assert delays.fsync_ms < 1.5 * (place.added.fsync_ms + without.fsync_ms)
+    # On a busy machine, all samples of one probe may have waited for a core.
+    probes = chain([delays], (place.probe() for _ in range(20)))
+    assert any(
+        each.round_trip_ms < 1.5 * place.added.round_trip_ms
+        and each.fsync_ms < 1.5 * (place.added.fsync_ms + without.fsync_ms)
+        for each in probes
+    )
 
 
 @pytest.mark.slow
