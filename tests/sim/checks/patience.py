@@ -21,6 +21,14 @@ class Waits:
         self._leaderless_since = inf
         self._since: dict[tuple[ConnectionId, float], float] = {}
         """Time since which a connection waits, by its id and the time of its last confirmed message."""
+        on_leader = frontend.on_leader
+
+        def observed_on_leader(*, is_known: bool) -> None:
+            if is_known:  # a reader that lags may hear of a leader and of its end in the same turn
+                self._leaderless_since = inf
+            on_leader(is_known=is_known)
+
+        frontend.on_leader = observed_on_leader  # type: ignore[method-assign]
 
     def on_turn_end(self) -> None:
         now, connections = self._frontend.now, self._frontend.connections
