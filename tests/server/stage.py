@@ -54,6 +54,8 @@ class Stage:
         end = monotonic() + seconds
         while monotonic() < end:
             batch += await self.hub.gather(end, take_clients)
+        for _ in range(2):  # a busy machine may have left no time for the turns that accept a client and read from it
+            batch += await self.hub.gather(end, take_clients)
         self.seen += batch
         return batch
 
