@@ -61,6 +61,9 @@ CLAIMS: dict[str, Callable[[], bool]] = {
     "With many clients, coord handles more writes than the other two systems.": lambda: leads(
         "loopback", "set-64x1", "set-16x64"
     ),
+    "A single write is slower than in ZooKeeper,": lambda: (
+        not leads("loopback", "leader") and not is_level("loopback", "leader")
+    ),
     "coord leads in the write at a follower, in all three rates of writes, and in the lock.": (
         lambda: leads("zones", "follower", "set-6x1", "set-64x1", "set-16x64", "lock")
     ),

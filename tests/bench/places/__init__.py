@@ -30,6 +30,7 @@ from coord.local.ports import LOOPBACK, free_ports
 from coord.platform.sockets import send_without_delay
 from tests.bench.machine import require
 
+MIN_SAMPLES = 10  # a single stall of the disk must not fill the whole probe
 PROBE_SECONDS: Final = 0.25  # for each of the two delays
 PROBE_TIMEOUT: Final = 10.0
 BLOCK_BYTES: Final = 4096
@@ -139,9 +140,9 @@ def fastest_fsync_ms() -> float:
 
 
 def _fastest_ms(action: Callable[[], None]) -> float:
-    seconds = []
+    seconds: list[float] = []
     end = time.perf_counter() + PROBE_SECONDS
-    while (begin := time.perf_counter()) < end:
+    while (begin := time.perf_counter()) < end or len(seconds) < MIN_SAMPLES:
         action()
         seconds.append(time.perf_counter() - begin)
     return min(seconds) * 1000
