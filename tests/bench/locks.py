@@ -1,6 +1,6 @@
 """Contenders that pass one lock around. Each releases the lock as soon as it holds it, and then queues again.
 
-coord and ZooKeeper get the same requests, those of ZooKeeper's lock recipe, so that the servers are compared and not
+coord and ZooKeeper both get the requests of ZooKeeper's lock recipe, so that the servers are compared and not
 the client libraries. etcd has a lock service, which is called through its JSON gateway.
 """
 

@@ -37,7 +37,7 @@ REGIONS = (60.0,) * 5
 def status(
     member: int, pings: dict[int, tuple[float, ...]] | None = None, syncs: tuple[float, ...] = (2.0,) * 5, **timing: Any
 ) -> ServerStatus:
-    """The status of one of three members. Pings and syncs are in ms; by default they are those of three regions."""
+    """Return the status of one of three members. Pings and syncs are in ms, and the defaults imitate three regions."""
     disk = Durations()
     for milliseconds in syncs:
         disk.add(milliseconds / 1000)

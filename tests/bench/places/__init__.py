@@ -62,7 +62,7 @@ class Delays:
 class Place:
     name: str
     added: Delays
-    """Delays in addition to those of the machine's loopback and disk."""
+    """Delays that this place adds to the machine's own round trip and fsync."""
 
     def with_slow_disk(self, command: Sequence[str]) -> list[str]:
         """Return a command that runs `command` with this place's disk, under the same process id."""

@@ -95,7 +95,7 @@ class Write(NamedTuple):
 
 
 def writes_of(starts: Sequence[int], server: Timeline) -> list[Write]:
-    """Return the writes of a single client of `server`, each of which ends when the next one starts."""
+    """Return the writes of a single client of `server`. Each write ends when the next write starts."""
     return [Write(Span(*pair), server.last(Event.REPLY_SENT, pair[1])[1], server, server) for pair in pairwise(starts)]
 
 
