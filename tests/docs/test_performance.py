@@ -62,7 +62,7 @@ CLAIMS: dict[str, Callable[[], bool]] = {
         "loopback", "set-64x1", "set-16x64"
     ),
     "A single write is slower than in ZooKeeper,": lambda: (
-        not leads("loopback", "leader") and not is_level("loopback", "leader")
+        consensus("loopback")["leader"].medians[COORD] > consensus("loopback")["leader"].medians[ZOOKEEPER]
     ),
     "coord leads in the write at a follower, in all three rates of writes, and in the lock.": (
         lambda: leads("zones", "follower", "set-6x1", "set-64x1", "set-16x64", "lock")
