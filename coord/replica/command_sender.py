@@ -93,8 +93,9 @@ class CommandSender:
         """Return the time at which `send` has work."""
         if self._unchecked:
             return self._clock.now
+        held_until = inf if self.proposer is None else self.proposer.held_until(self._clock.now)
         if not self._queue.receivers and not self._must_resend:  # no command of this member is under way
-            return inf if self.proposer is None else self.proposer.held_until
+            return held_until
         if self._queue.can_seal:
             return self._clock.now
         if not self._can_send():
@@ -102,7 +103,7 @@ class CommandSender:
         if self._must_resend:
             return self._clock.now
         resend_at = self._progress_at + self._config.resend_after if self._queue.outstanding_bytes else inf
-        return resend_at if self.proposer is None else min(resend_at, self.proposer.held_until)
+        return min(resend_at, held_until)
 
     def send(self) -> list[Forward]:
         """Pass on the new commands. Return the messages for the leader, if the leader is another member."""

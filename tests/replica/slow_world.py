@@ -18,6 +18,8 @@ class SlowWorld(World):
         self._real = load_settings(None, flags).replica_config(1, 1)
         self._under_way: list[tuple[float, MemberId, Input]] = []
         self.round_trip = self.sync = 0.0
+        self.other_syncs: dict[MemberId, float] = {}
+        """Seconds of a sync, for the members whose disks differ from `sync`."""
         super().__init__(size)
         self.round_trip, self.sync = round_trip, sync
 
@@ -32,7 +34,8 @@ class SlowWorld(World):
         super()._start(member, voters, level)
 
     def give(self, member: MemberId, item: Input) -> None:
-        delay = self.round_trip / 2 if isinstance(item, FromPeer) else self.sync if isinstance(item, Persisted) else 0.0
+        sync = self.other_syncs.get(member, self.sync)
+        delay = self.round_trip / 2 if isinstance(item, FromPeer) else sync if isinstance(item, Persisted) else 0.0
         if delay:
             self._under_way.append((self.now + delay, member, item))
             if isinstance(item, Persisted):

@@ -10,26 +10,27 @@ ROUND_TRIP, SYNC = 0.06, 0.002
 
 
 class Writer:
-    """A client of the leader, in a cluster with slow links and disks."""
+    """A client in a cluster with slow links and disks."""
 
-    def __init__(self, sync: float = SYNC) -> None:
-        self._world = world = SlowWorld(0.0, 0.0, {})
-        self._client = world.client(world.leader.member)
+    def __init__(self, sync: float = SYNC, *, round_trip: float = ROUND_TRIP, at_leader: bool = True) -> None:
+        self.world = world = SlowWorld(0.0, 0.0, {})
+        leader = world.leader.member
+        self._client = world.client(leader if at_leader else min(set(world.replicas) - {leader}))
         self._client.connect()
         world.run(0.5)
-        world.round_trip, world.sync = ROUND_TRIP, sync
+        world.round_trip, world.sync = round_trip, sync
         self._seen = world.leader.raft.last_index
 
     def write(self, *pauses: float) -> list[int]:
         """Send one write before each pause. Return the sizes of the batches that were proposed since the last call."""
         for pause in pauses:
             self._client.request(OpCode.SET_DATA, SetDataRequest("/", b"new", -1))
-            self._world.run(pause)
+            self.world.run(pause)
         return self.wait(0.0)
 
     def wait(self, seconds: float) -> list[int]:
-        self._world.run(seconds)
-        log = self._world.leader.raft.log
+        self.world.run(seconds)
+        log = self.world.leader.raft.log
         seen, self._seen = self._seen, log.last_index
         return [batch.count for batch in log.batches if batch.first > seen]
 
@@ -52,6 +53,36 @@ def test_writes_do_not_wait_long_for_a_stalled_disk() -> None:
     assert writer.write(0.001, MAX_HOLD - 0.0011) == [1]
 
     assert writer.wait(0.0002) == [1]
+
+
+def test_forwarded_writes_do_not_wait_long_for_a_stalled_disk() -> None:
+    writer = Writer(sync=0.1, round_trip=0.0, at_leader=False)
+
+    assert writer.write(0.001, MAX_HOLD - 0.0011) == [1]
+
+    assert writer.wait(0.0002) == [1]
+
+
+@pytest.mark.parametrize("leader_sync", [0.008, 0.3])
+def test_hold_ends_when_the_followers_commit_without_the_leaders_disk(leader_sync: float) -> None:
+    round_trip = 0.001
+    writer = Writer(round_trip=round_trip)
+    writer.world.other_syncs[writer.world.leader.member] = leader_sync
+
+    assert writer.write(0.001, round_trip + SYNC - 0.0011) == [1]
+
+    assert writer.wait(0.0002) == [1]
+
+
+def test_held_writes_need_no_turn_during_a_transfer() -> None:
+    writer = Writer()
+    leader = writer.world.leader
+    assert writer.write(0.0005, 0.0005) == [1]
+
+    leader.raft.transfer_leadership(writer.world.now)
+
+    assert writer.wait(2 * MAX_HOLD) == []
+    assert leader.next_deadline() > writer.world.now
 
 
 @pytest.fixture

@@ -9,7 +9,8 @@ The lease clock advances with the local monotonic clock, but by at most `max_clo
 by more than `max_clock_step` at once. So leases do not expire because of time in which clients could not renew them.
 
 Group commit: blocks are held while the leader's disk writes the previous entry batch, because they would wait for that
-disk anyway. All members then sync the same batches, one after another. Blocks never wait for acknowledgements.
+disk anyway. All members then sync the same batches, one after another. The hold also ends when the followers commit
+that batch without the leader, so one slow disk does not slow the cluster.
 
 Clients that one commit has woken send their next writes at almost the same time: the next holder of a lock and the
 previous holder, for example. The second write would just miss the first write's sync. So if writes have recently
@@ -31,8 +32,8 @@ from coord.tree import commands
 from coord.tree.machine import Machine
 
 MAX_HOLD: Final = 0.010
-"""Seconds after the previous proposal at which blocks stop waiting for the leader's disk. If that disk stalls, the
-followers commit without it."""
+"""Seconds after the previous proposal at which blocks stop waiting, although that proposal is neither on the leader's
+disk nor committed."""
 
 GROUP_WAIT: Final = 0.001
 """Seconds for which a single block waits for a second block; less than the sync of a slow disk."""
@@ -63,7 +64,7 @@ class Proposer:
         """Set when a block has to wait for the disk, and cleared when a wait for a second block was in vain."""
         self._has_waited_for_disk = False
         """Whether the held blocks have waited for the disk. They then do not wait for a second block too."""
-        self.held_until = inf
+        self._held_until = inf
         """Latest time at which the held blocks are proposed; infinity if none are held."""
         self.is_disk_full = False
         """Whether to refuse commands that need space (`coord.replica.integrity.disk_space`)."""
@@ -96,6 +97,11 @@ class Proposer:
         """Return the time of the next turn in which this leader has something to propose without any input."""
         return min(self._lease_deadline(now), self._expiry.next_deadline())
 
+    def held_until(self, now: float) -> float:
+        """Return the time of the turn that must propose the held blocks; infinity if none are held."""
+        # Raft commits at the end of a turn, after `propose`. The blocks then need one more turn.
+        return now if self._has_waited_for_disk and not self._is_writing() else self._held_until
+
     def _lease_deadline(self, now: float) -> float:
         """Return the time at which an entry is needed so that a lease ends on time."""
         ends_ms = self._machine.leases.next_deadline_ms
@@ -126,11 +132,11 @@ class Proposer:
         """Propose all accepted blocks, in entry batches of bounded size. Without blocks, propose an empty batch if a
         lease is due. The blocks wait during a leadership transfer, and for group commit."""
         if not (self._blocks or self._is_lease_due) or not self._raft.can_propose:
-            self.held_until = inf
+            self._held_until, self._has_waited_for_disk = inf, False
             return
         if not self._is_lease_due and self._holds(now):
             return
-        self._proposed_at, self.held_until, self._has_waited_for_disk = now, inf, False
+        self._proposed_at, self._held_until, self._has_waited_for_disk = now, inf, False
         self._is_lease_due = False
         self._clock_in_flight = clock_ms = int(self._clock * 1000)
         if not self._blocks:
@@ -150,16 +156,20 @@ class Proposer:
         self._blocks = []
 
     def _holds(self, now: float) -> bool:
-        """Return whether the blocks wait for group commit. If they do, `held_until` is the end of the wait."""
-        log = self._raft.log
-        if log.unsaved:
+        """Return whether the blocks wait for group commit. If they do, `_held_until` is the end of the wait."""
+        if self._raft.log.unsaved:
             return False  # this turn writes to the disk anyway
-        if log.durable_index < log.last_index:
+        if self._is_writing():
             self._expects_group = self._has_waited_for_disk = True
-            self.held_until = self._proposed_at + MAX_HOLD
+            self._held_until = self._proposed_at + MAX_HOLD
         elif self._expects_group and len(self._blocks) == 1 and not self._has_waited_for_disk:
-            self.held_until = min(self.held_until, now + GROUP_WAIT)
-            self._expects_group = now < self.held_until
+            self._held_until = min(self._held_until, now + GROUP_WAIT)
+            self._expects_group = now < self._held_until
         else:
             return False
-        return now < self.held_until
+        return now < self._held_until
+
+    def _is_writing(self) -> bool:
+        """Return whether the newest entries are neither on the leader's disk nor committed."""
+        log = self._raft.log
+        return max(log.durable_index, self._raft.commit_index) < log.last_index
