@@ -234,13 +234,14 @@ class Members:
         return None
 
     def give_up(self, index: int, reason: str) -> None:
-        """Revert the change that was requested at `index`, because the leader could not complete it."""
+        """Revert the change that was requested at `index`, because the leader could not complete it.
+
+        Two successive leaders may both give up a change. So the target may already be the reverted one.
+        """
         desired, present = self.desired, self.membership.configuration
         if desired is None or desired.index != index or present.is_joint:
             return
-        newcomers = desired.newcomers(present)
-        before = desired.learners_before
-        learners = [member for member in present.learners if member not in newcomers or member in before]
+        learners = [member for member in present.learners if member in (*desired.learners_before, *desired.learners)]
         members = {*present.voters, *learners}
         infos = tuple([info for info in present.infos if info.member in members])
         self._set_desired(Desired(index, present.voters, tuple(learners), infos))

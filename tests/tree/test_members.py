@@ -7,7 +7,7 @@ from coord.raft.configuration import Configuration, MemberInfo, Membership
 from coord.raft.types import Index, MemberId
 from coord.tree.members import Joining, Members, MembersChange, decode_members, encode_change, encode_members
 
-ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
+ONE, TWO, THREE, FOUR = map(MemberId, (1, 2, 3, 4))
 
 
 @pytest.mark.parametrize("infos", [(), (MemberInfo(ONE, "a:1"),)])
@@ -20,6 +20,20 @@ def test_change_is_given_up_before_all_addresses_are_known(infos: tuple[MemberIn
 
     assert members.failure == "no answer"
     assert members.desired is None
+
+
+@pytest.mark.parametrize("times", [1, 2, 3])
+def test_change_that_several_leaders_give_up_leaves_only_the_former_learners(times: int) -> None:
+    """A deposed leader sends its command to the next leader, which may have given up the change too."""
+    members = Members(Membership(Index(1), Configuration((ONE, TWO), learners=(THREE,))))
+    assert members.request_change(MembersChange((Joining(FOUR, "mistyped:1"),), leaving=(THREE,)), 5) is None
+    members.configured(Membership(Index(6), Configuration((ONE, TWO), learners=(THREE, FOUR))))
+
+    for _ in range(times):
+        members.give_up(5, "no answer")
+
+    assert members.desired is not None
+    assert (members.desired.voters, members.desired.learners) == ((ONE, TWO), (THREE,))
 
 
 @pytest.mark.parametrize("needs_hand_over", [False, True])
