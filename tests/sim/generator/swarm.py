@@ -173,8 +173,8 @@ class Profile(ClusterProfile):
     @property
     def is_gentle(self) -> bool:
         """Whether machines and network are fast enough to serve the clients at all times, except during faults."""
-        # Long values may overload a reader. Its server then lags by up to `MAX_WAIT`, for which the shortest session of
-        # a real server leaves room, but not the short sessions of most runs.
+        # Long values may overload a reader. Its server then lags by up to `MAX_WAIT`, which is too long for the short
+        # sessions of most runs. A real server warns of such settings (`coord.server.configuration.plausibility`).
         waits_for_readers = self.hardware.readers and "bulk" in self.workloads
         return (
             self.keeps_drift
