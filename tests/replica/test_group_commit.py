@@ -21,10 +21,13 @@ class Writer:
         world.round_trip, world.sync = round_trip, sync
         self._seen = world.leader.raft.last_index
 
+    def send(self) -> None:
+        self._client.request(OpCode.SET_DATA, SetDataRequest("/", b"new", -1))
+
     def write(self, *pauses: float) -> list[int]:
         """Send one write before each pause. Return the sizes of the batches that were proposed since the last call."""
         for pause in pauses:
-            self._client.request(OpCode.SET_DATA, SetDataRequest("/", b"new", -1))
+            self.send()
             self.world.run(pause)
         return self.wait(0.0)
 
@@ -55,12 +58,14 @@ def test_writes_do_not_wait_long_for_a_stalled_disk() -> None:
     assert writer.wait(0.0002) == [1]
 
 
-def test_forwarded_writes_do_not_wait_long_for_a_stalled_disk() -> None:
-    writer = Writer(sync=0.1, round_trip=0.0, at_leader=False)
+@pytest.mark.parametrize("at_leader", [True, False])
+def test_leader_asks_for_a_turn_at_the_end_of_the_hold(at_leader: bool) -> None:
+    writer = Writer(sync=0.1, round_trip=0.0, at_leader=at_leader)
+    hold_ends = writer.world.now + MAX_HOLD
 
     assert writer.write(0.001, MAX_HOLD - 0.0011) == [1]
 
-    assert writer.wait(0.0002) == [1]
+    assert writer.world.leader.next_deadline() == pytest.approx(hold_ends, abs=1e-6)
 
 
 @pytest.mark.parametrize("leader_sync", [0.008, 0.3])
@@ -72,6 +77,22 @@ def test_hold_ends_when_the_followers_commit_without_the_leaders_disk(leader_syn
     assert writer.write(0.001, round_trip + SYNC - 0.0011) == [1]
 
     assert writer.wait(0.0002) == [1]
+
+
+def test_leader_asks_for_a_turn_when_a_commit_ends_the_hold() -> None:
+    writer = Writer(sync=0.0, round_trip=0.0)
+    world, leader = writer.world, writer.world.leader
+    world.stalled.add(leader.member)
+    for _ in range(2):
+        writer.send()
+        world.turn(leader.member)
+    assert leader.next_deadline() > world.now
+
+    for follower in 2 * sorted(set(world.replicas) - {leader.member}):  # one turn writes, and the next acknowledges
+        world.turn(follower)
+    world.turn(leader.member)
+
+    assert leader.next_deadline() <= world.now
 
 
 def test_held_writes_need_no_turn_during_a_transfer() -> None:
