@@ -48,3 +48,18 @@ def test_operation_takes_its_round_trips_and_one_sync(row: str, voters: int) -> 
     world.run(0.0002)
 
     assert waiter.frames
+
+
+def test_write_at_a_follower_takes_two_round_trips_while_the_leaders_disk_stalls() -> None:
+    world = SlowWorld(0.0, 0.0, {})
+    leader = world.leader.member
+    writer = world.client(min(set(world.replicas) - {leader}))
+    writer.connect()
+    world.round_trip, world.sync, world.other_syncs = ROUND_TRIP, SYNC, {leader: 0.5}
+
+    writer.request(OpCode.SET_DATA, SetDataRequest("/", b"new", -1))
+    world.run(2 * ROUND_TRIP + SYNC - 0.0001)
+    assert not writer.frames
+    world.run(0.0002)
+
+    assert writer.frames

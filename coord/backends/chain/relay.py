@@ -6,7 +6,7 @@ itself in these cases:
 
 * A relayed entry is not acknowledged in time. The relay then pauses, so that a cut link does not delay every write.
 * The log gets any other write, or a linearizable read arrives. So plain requests never wait for a link of the chain,
-  and chain writes that share a turn with plain writes are not relayed. A multi counts as its first operation.
+  and chain writes that share a batch with plain writes are not relayed. A multi counts as its first operation.
 * More entries are unacknowledged than Raft allows for one peer.
 """
 
