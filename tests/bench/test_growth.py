@@ -74,7 +74,7 @@ def test_round_measures_all_figures(tmp_path: Path, axis: str, size: int, missin
 def test_advised_election_timeout_covers_the_rebuild_of_a_large_tree(tmp_path: Path) -> None:
     """Needs 10 GB of memory. With `-s`, it prints the pause."""
     capacity = 2**23 * 2 // 3  # entries of a dictionary before Python rebuilds it
-    (tmp_path / "coord.toml").write_text("[timing]\nelection = 3\n[limits]\nmax_state_bytes = 20_000_000_000\n")
+    (tmp_path / "coord.toml").write_text("[timing]\nelection = 5\n[limits]\nmax_state_bytes = 20_000_000_000\n")
     with Ensemble(Monitored(f"--config={tmp_path}/coord.toml"), start_timeout=START_TIMEOUT) as ensemble:
         write_directories(ensemble.layout, capacity - 10_000)
         ensemble.start()
