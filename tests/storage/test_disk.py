@@ -112,11 +112,14 @@ def entry(token: int) -> Persist:
     return msgspec.structs.replace(append(run(token, b"data")), token=token)
 
 
+class AlwaysFast(Pace):
+    def is_fast(self, now: float) -> bool:
+        return True
+
+
 def fast() -> Pace:
-    pace = Pace()
-    for _ in range(SAMPLES):
-        pace.add(0.0, now=0.0)
-    return pace
+    """Return a pace that stays fast, even if a busy machine stops the test in the middle of a write."""
+    return AlwaysFast()
 
 
 def slow() -> Pace:
@@ -333,7 +336,9 @@ def test_disk_is_fast_if_half_of_writes_were() -> None:
 
 
 def test_disk_is_slow_for_a_while_after_stall() -> None:
-    pace = fast()
+    pace = Pace()
+    for _ in range(SAMPLES):
+        pace.add(0.0, now=0.0)
     pace.add(STALL_SECONDS, now=100.0)
 
     assert not pace.is_fast(100.0 + STALL_MEMORY_SECONDS * 0.9)
