@@ -95,6 +95,18 @@ def test_leader_asks_for_a_turn_when_a_commit_ends_the_hold() -> None:
     assert leader.next_deadline() <= world.now
 
 
+def test_end_of_a_lease_ends_the_hold() -> None:
+    writer = Writer(sync=0.1)
+    world = writer.world
+    proposer = world.leader.core.sender.proposer
+    assert proposer is not None
+    writer.wait(proposer.next_deadline(world.now) - world.now - MAX_HOLD / 2)  # the writer's session is about to expire
+
+    assert writer.write(0.001, MAX_HOLD / 2 - 0.0011) == [1]
+
+    assert writer.wait(0.0002) == [1]
+
+
 def test_held_writes_need_no_turn_during_a_transfer() -> None:
     writer = Writer()
     leader = writer.world.leader
