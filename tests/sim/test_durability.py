@@ -1,12 +1,20 @@
 """Tests that confirmed data must be found on the disk: in the log, or in a snapshot that covers it."""
 
+from random import Random
+
 import pytest
 
 from coord.raft import Persist
 from coord.raft.stored import Stored
 from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, LogId, MemberId, Term
+from coord.sim.timing.clock import Timeline
+from coord.sim.trace import Trace
 from coord.sim.violation import Violation
 from tests.sim.checks.durability import Durable, check_safe
+from tests.sim.checks.exclusivity import LeaseBook
+from tests.sim.checks.invariants import Invariants
+from tests.sim.cluster import Backup, CheckedCluster
+from tests.sim.generator.swarm import Profile
 
 STATE = HardState(Term(1), None)
 RUNS = [EntryBatch(Index(first), 2, Term(1), b"x") for first in (1, 3, 5, 7)]
@@ -84,3 +92,17 @@ def test_only_compacted_entries_may_reappear() -> None:
         check_safe(MemberId(1), found, Stored(STATE, RUNS[2:3], place(4), place(4)))
     with pytest.raises(Violation, match="recovered data is durable"):
         check_safe(MemberId(1), found, Stored(STATE, RUNS, BEGINNING, BEGINNING))
+
+
+def test_damage_of_a_replaced_disk_does_not_excuse_a_loss_on_the_new_disk() -> None:
+    timeline = Timeline()
+    invariants = Invariants(LeaseBook(is_promised=False), timeline, fastest=1.0)
+    cluster = CheckedCluster(Profile(seed=0, members=3), timeline, Random(0), Trace(), invariants)
+    server = cluster.servers[MemberId(1)]
+    without_confirmed_entries = Backup(server.image.durable_copy(), disk_with(RUNS))
+    invariants.on_damage(server)
+
+    cluster.change_disk(server, server.initial_members, is_lost=True, backup=without_confirmed_entries)
+
+    with pytest.raises(Violation, match="recovery loses nothing durable"):
+        server.start()

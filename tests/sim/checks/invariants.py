@@ -166,6 +166,7 @@ class Invariants:
     def on_disk(self, server: Server, model: Durable | None = None) -> None:
         """Reset the model of a server that has a new, empty disk, or one with the content of `model`."""
         member = server.member
+        self._damaged.discard(member)  # the damage was on the old disk
         if member in self.lost:
             self._before_loss.setdefault(member, self._durable[member])
         else:
