@@ -21,7 +21,8 @@ Kind = Literal["pipe", "terminal", "closed pipe", "full disk", "closed"]
 COLUMNS: Final = 40
 
 SIGNALLER: Final = """
-import os, sys
+import os, signal, sys
+signal.signal(signal.SIGHUP, signal.SIG_DFL)  # `nohup pytest` would pass on that this signal is ignored
 def audit(event, arguments, sent=[]):
     if not sent and ({condition}):
         sent.append(True)
