@@ -18,7 +18,7 @@ from trio.testing import MockClock
 from coord.admin.statistics import MAX_LISTED
 from coord.local.cluster import running
 from coord.local.ports import free_ports
-from coord.readers.link import ReaderLink
+from coord.readers.link import PROBE_INTERVAL, ReaderLink
 from coord.server.readers import survey
 from coord.server.readers.reporter import Figures
 from coord_client import Client, connect
@@ -77,7 +77,12 @@ async def test_numbers_and_lists_include_the_clients_of_readers(tmp_path: Path) 
             status = await client.status()  # a reader delegates it, so the main process has a proxy
             assert (status.connections, status.watches, status.latency.samples) == (3, number + 1, number + 1)
         assert [(each.number, each.connections, each.watches) for each in status.readers] == [(1, 1, 1), (2, 1, 1)]
-        before, after = status.requests, (await clients[2].status()).requests
+
+        # A reader reports before it answers a status request, so its report lacks that reply. `srvr` gets new reports.
+        await server.word("srvr")
+        before = (await clients[2].status()).requests
+        await trio.sleep(2 * PROBE_INTERVAL)  # the periodic reports must add nothing
+        after = (await clients[2].status()).requests
         assert (after.received - before.received, after.sent - before.sent) == (1, 1)
 
         await clients[1].exists_and_watch("/new")
