@@ -477,7 +477,7 @@ class ConsistencyCheck(IntEnum):
 
 class Freshness(Record):
     """Member id of the server, and the age of its state in milliseconds: the time since the server last had all writes
-    that a leader reported as committed. The age is -1 if the server has not heard from a leader since its start."""
+    that a leader had sent or announced. The age is -1 if the server has not heard from a leader since its start."""
 
     member: int32
     age_ms: int64

@@ -11,6 +11,7 @@ from coord_protocol.extensions import (
     ExtensionFailure,
     Freshness,
     FreshnessRequest,
+    JoiningMember,
     TransferLeadershipRequest,
 )
 from coord_protocol.records import OPEN_ACL_UNSAFE
@@ -22,6 +23,7 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
+from tests.replica.test_priorities import change_members
 from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers
@@ -84,12 +86,16 @@ def test_age_of_a_leader_counts_from_the_last_answer_of_a_majority(world: World)
     assert 600 <= check(client).age_ms <= 700
 
 
-@pytest.mark.parametrize("is_at_leader", [True, False])
-def test_age_covers_a_write_that_only_a_follower_knows_to_be_committed(world: World, is_at_leader: bool) -> None:
+@pytest.mark.parametrize("role", ["leader", "follower", "learner"])
+def test_age_covers_a_write_that_only_a_follower_knows_to_be_committed(world: World, role: str) -> None:
     """The third member answers the leader, but its disk is stalled. So the leader stays, and cannot commit."""
     leader = world.leader.member
     writing, stalled = (member for member in world.replicas if member != leader)
-    reader, writer = connected(world, leader if is_at_leader else stalled), connected(world, writing)
+    world.join(4)
+    change_members(world, [JoiningMember(4, "host4:2281", True)], [])
+    world.pass_time(1.0)
+    reader = connected(world, {"leader": leader, "follower": stalled, "learner": 4}[role])
+    writer = connected(world, writing)
     world.stalled.add(stalled)
     writer.request(OpCode.SET_DATA, SetDataRequest("/a", b"new", -1))
     world.turn(writing)

@@ -70,14 +70,19 @@ class FreshnessRequests(Subsystem):
         return UNKNOWN_AGE if self._current_at == NEVER else round((now - self._current_at) * 1000)
 
     def tick(self, now: float) -> None:
+        """Advance `_current_at`. A busy server never reaches the newest index, so it also waits for an older index."""
         applied, newest = self._machine.applied_index, self._newest_known(now)
-        for index, heard_at in self._awaited, newest:
-            if applied >= index:
-                self._current_at, self._awaited = max(self._current_at, heard_at), newest
+        reached = [heard_at for index, heard_at in (self._awaited, newest) if applied >= index]
+        if reached:
+            self._current_at = max(self._current_at, *reached)
+            self._awaited = newest
 
     def _newest_known(self, now: float) -> tuple[int, float]:
-        """Return an index that covers all writes that any member may have acknowledged, and the time of that knowledge.
-        A follower may acknowledge writes beyond the leader's commit index (`coord.raft.follower`)."""
+        """Return the highest index that this server knows of and that may be committed, and the time of that knowledge.
+
+        A follower may acknowledge writes beyond the leader's commit index (`coord.raft.follower`), and a learner is not
+        told how far. So every entry that the leader has sent counts.
+        """
         raft, role, log = self._raft, self._raft.role, self._raft.log
         if raft.leader is None or log.term_at(raft.commit_index) != raft.term:
             return self._awaited  # before the first commit of a term, the commit index may be too low
@@ -86,7 +91,7 @@ class FreshnessRequests(Subsystem):
         assert isinstance(role, Follower), "a candidate knows no leader"
         reported = log.reported_commit if log.reported_term == raft.term else 0
         offered = 0 if role.offer is None else role.offer.log_id.index
-        return max(raft.commit_index, role.leader_durable_index, reported, offered), raft.promise.heard_at
+        return max(raft.commit_index, role.match_index, reported, offered), raft.promise.heard_at
 
 
 def check_leader(raft: Raft, machine: Machine) -> Leader:
