@@ -24,6 +24,8 @@ begin at each full minute could not promise this: the calls of one tick would ar
 Failures: a period is used up by its claim. If the job raises, or its worker dies or loses its session, the next run is
 in the next period. The lock of a dead worker stays until its session expires. Missed periods are skipped.
 Long jobs: calls during a run get None. With `wait`, the next run starts when the long run has ended.
+Delays: the time of a claim is the time at which the worker reads the cluster's clock. If a failover or a pause delays
+the worker after that, its run begins later, and so closer to the next run.
 Lost replies: a worker recognizes its own claim by a random id.
 Clock of the leader: a step forward shortens one period. After a step back, the current period ends at most one
 interval after the next call. The election of a leader with a different clock is such a step: if the servers'
