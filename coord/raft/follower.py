@@ -15,8 +15,9 @@ soon as both disks have it, one round trip before the leader could say so. This 
    `durable_index` does.
 3. The leader sends `durable_index` only if this follower's acknowledgement would let the leader itself commit. It sends
    none to a learner or to a member that recovers, in a joint configuration, or with more than three voters. The
-   follower's own configuration does not matter. A later configuration follows the entry in the log, so a candidate that
-   uses that configuration has the entry.
+   follower's own configuration does not matter: the two members are a majority of the leader's configuration, so the
+   argument for membership changes applies as it does to the leader's commits (Ongaro's thesis, chapter 4). A
+   configuration that the leader appends later follows the entry in the log, so a candidate that uses it has the entry.
 4. If one of the two members loses the entry, its vote does not count for a majority until it has the whole log of a
    confirmed leader (`recovery`). That log contains the entry, whether or not the leader knows of the commit. A follower
    may learn of its own loss of data before the leader does, and then ignores `durable_index`.

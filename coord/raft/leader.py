@@ -373,14 +373,6 @@ class Leader:
         """Return the latest time since which a majority of the voters has answered this leader."""
         return min([majority.agrees_on(now, _contact) for majority in self._majorities])
 
-    def confirmed_at(self) -> float:
-        """Return a time at which no later leader was elected yet: the start of a heartbeat that a majority answered.
-
-        `heard_at` does not prove that, because answers wait in the sockets while this process is paused.
-        """
-        heartbeat = self._heartbeats.confirmed_by(self._confirmed_round())
-        return -inf if heartbeat is None else heartbeat.begun_at
-
     def _confirmed_round(self) -> Round:
         return min([majority.agrees_on(self.round, _acked_round) for majority in self._majorities])
 
@@ -474,11 +466,11 @@ class Leader:
                 batches = raft.log.following(peer.sent_index, config.max_append_bytes)
                 append = self._send_append(raft, peer, batches, append)
                 peer.sent_batches(batches[-1].last, sum([len(batch.data) for batch in batches]))
-            committable = max(raft.commit_index, self._durable_index_for(raft, peer, peer.sent_index))
+            durable_index = self._durable_index_for(raft, peer, peer.sent_index)
             if peer.is_behind and peer.sent_round < self.round:
                 raft.send(peer.member, self._offer(raft))
                 peer.sent_round = self.round
-            elif peer.sent_round < self.round or (peer.sent_commit < committable and not peer.is_probing):
+            elif peer.sent_round < self.round or peer.needs_update(raft.commit_index, durable_index):
                 # The empty Append follows the last entries that were sent. If those were lost, the peer rejects it, and
                 # the leader learns of the loss.
                 append = self._send_append(raft, peer, (), append)
@@ -493,7 +485,7 @@ class Leader:
         if append == previous:
             append = previous
         raft.outbox.append((peer.member, append))
-        peer.sent_round, peer.sent_commit = self.round, max(commit_index, durable_index)
+        peer.sent_round, peer.sent_commit, peer.sent_durable = self.round, commit_index, durable_index
         self.sent_durable_index = max(self.sent_durable_index, durable_index)
         return append
 

@@ -70,7 +70,8 @@ class Progress:
     sent_round: Round = NO_ROUND
     """Round of the last message to the peer."""
     sent_commit: Index = BEFORE_FIRST
-    """Highest index that the last Append allowed the peer to commit: its `commit_index` or its `durable_index`."""
+    sent_durable: Index = BEFORE_FIRST
+    """`commit_index` and `durable_index` of the last Append to the peer."""
 
     may_commit: bool = False
     """Whether the peer commits by itself, because it and the leader are a majority (`follower`)."""
@@ -107,6 +108,14 @@ class Progress:
     def has_room(self, config: Config) -> bool:
         """Return whether another Append with entries may be sent."""
         return self.inflight_bytes < config.max_inflight_bytes and len(self.inflight) < config.max_inflight_appends
+
+    def needs_update(self, commit_index: Index, durable_index: Index) -> bool:
+        """Return whether an empty Append with these indexes could let the peer commit more entries.
+
+        The peer commits by itself only as far as its own disk is. So a peer with a slow disk needs the commit index.
+        """
+        committed = max(self.sent_commit, min(self.sent_durable, self.match_index))
+        return not self.is_probing and (commit_index > committed or durable_index > max(committed, self.sent_durable))
 
     def sent_batches(self, last: Index, size: int) -> None:
         """Record an Append with `size` bytes of entries, up to index `last`."""

@@ -2,7 +2,7 @@
 
     1  The leader must have committed an entry of its term: before that, its commit index may be too low (etcd #7331).
     2  The index of a read is the highest index that any member may have committed at the start of its round: the
-       leader's commit index, or the newest `durable_index` that it has sent (`follower`).
+       leader's commit index, or the highest `durable_index` that it has sent (`follower`).
     3  A majority must confirm the leader in a round that started after the request arrived (etcd #20418). A follower
        that asks confirms it by asking. With the leader, it is a majority of three voters, so they need no round.
     4  The member that asked waits until it has applied that index, and then answers from its own state.

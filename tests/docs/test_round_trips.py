@@ -50,12 +50,14 @@ def test_operation_takes_its_round_trips_and_one_sync(row: str, voters: int) -> 
     assert waiter.frames
 
 
-def test_write_at_a_follower_takes_two_round_trips_while_the_leaders_disk_stalls() -> None:
+@pytest.mark.parametrize("stalls_at_leader", [True, False])
+def test_write_at_a_follower_takes_two_round_trips_while_one_disk_stalls(stalls_at_leader: bool) -> None:
     world = SlowWorld(0.0, 0.0, {})
     leader = world.leader.member
     writer = world.client(min(set(world.replicas) - {leader}))
     writer.connect()
-    world.round_trip, world.sync, world.other_syncs = ROUND_TRIP, SYNC, {leader: 0.5}
+    world.round_trip, world.sync = ROUND_TRIP, SYNC
+    world.other_syncs[leader if stalls_at_leader else writer.member] = 0.5
 
     writer.request(OpCode.SET_DATA, SetDataRequest("/", b"new", -1))
     world.run(2 * ROUND_TRIP + SYNC - 0.0001)

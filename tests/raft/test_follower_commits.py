@@ -114,8 +114,19 @@ def test_leader_sends_its_durable_index_instead_of_the_commit_index() -> None:
 
     assert save_and_take_messages(raft)[::2] == ["2: append t1 1/1 [1/2] c1 r1", "2: append t1 1/2 [] c1 d2 r1"]
     acknowledge(raft, TWO, 2)
+    acknowledge(raft, THREE, 2)
     assert take_messages(raft) == []
     assert raft.commit_index == 2
+
+
+def test_follower_with_a_slow_disk_gets_the_commit_index_once() -> None:
+    raft = settled_leader()
+    told_of_the_disk(raft)
+
+    acknowledge(raft, TWO, 2)
+
+    assert take_messages(raft) == ["3: append t1 1/2 [] c2 r1"]
+    assert take_messages(raft) == []
 
 
 def test_leader_with_a_slow_disk_sends_the_commit_index() -> None:

@@ -109,17 +109,6 @@ def test_read_does_not_wait_for_entries_that_the_next_leader_lacks() -> None:
     assert reader.take()[2] == Code.OK
 
 
-def test_follower_with_a_stalled_disk_answers_within_a_heartbeat() -> None:
-    world = World(3)
-    writer = three_clients(world)[1]
-    world.stalled.add(writer.member)
-
-    writer.request(OpCode.SET_DATA, SetDataRequest("/", b"new", -1))
-    world.pass_time(0.06)
-
-    assert writer.take()[2] == Code.OK
-
-
 def test_sync_waits_while_the_disks_of_both_followers_stall() -> None:
     """The leader cannot know whether a follower has committed the write."""
     world = World(3)

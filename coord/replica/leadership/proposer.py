@@ -134,7 +134,7 @@ class Proposer:
         if not (self._blocks or self._is_lease_due) or not self._raft.can_propose:
             self._held_until, self._has_waited_for_disk = inf, False
             return
-        if not self._is_lease_due and self._holds(now):
+        if not self._is_lease_due and self._hold_blocks(now):
             return
         self._proposed_at, self._held_until, self._has_waited_for_disk = now, inf, False
         self._is_lease_due = False
@@ -155,8 +155,8 @@ class Proposer:
         self._raft.propose(commands.batch_data(clock_ms, wall_ms, batch), count, now)
         self._blocks = []
 
-    def _holds(self, now: float) -> bool:
-        """Return whether the blocks wait for group commit. If they do, `_held_until` is the end of the wait."""
+    def _hold_blocks(self, now: float) -> bool:
+        """Start or continue a wait for group commit, until `_held_until`. Return False if the blocks must not wait."""
         if self._raft.log.unsaved:
             return False  # this turn writes to the disk anyway
         if self._is_writing():
@@ -164,7 +164,7 @@ class Proposer:
             self._held_until = self._proposed_at + MAX_HOLD
         elif self._expects_group and len(self._blocks) == 1 and not self._has_waited_for_disk:
             self._held_until = min(self._held_until, now + GROUP_WAIT)
-            self._expects_group = now < self._held_until
+            self._expects_group = now < self._held_until  # after a wait in vain, the next single block does not wait
         else:
             return False
         return now < self._held_until
