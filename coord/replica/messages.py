@@ -51,7 +51,7 @@ class PriorityReport(msgspec.Struct, frozen=True, gc=False):
     ready_ms: int
     """Milliseconds for which the sender has been able to lead without a break; 0 if it is not able."""
     wants_answer: bool
-    """Whether the sender expects reports from the receiver."""
+    """Whether the receiver must answer with its own report."""
 
 
 class CompareState(msgspec.Struct, frozen=True, gc=False):

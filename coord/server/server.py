@@ -268,9 +268,10 @@ class _Server:
         if not isinstance(raft.role, Leader) or len(raft.configuration.voters) == 1:
             return
         seconds = HAND_OVER_TIMEOUT + 2 * max(peer.round_trip or 0.0 for peer in raft.role.progress.values())
-        self._hub.post(HandOver())
         with trio.move_on_after(seconds) as timeout:
             while raft.is_leader:
+                if raft.can_propose:  # no transfer is in progress; after a failed transfer, another member may be best
+                    self._hub.post(HandOver())
                 await trio.sleep(HAND_OVER_POLL)
         if timeout.cancelled_caught:
             log.warning("no leadership transfer within %.1f s: the other members will elect a leader", seconds)

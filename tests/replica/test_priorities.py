@@ -175,6 +175,34 @@ def test_member_that_is_slow_to_apply_does_not_get_the_leadership(monkeypatch: p
 
 
 @pytest.mark.usefixtures("short_wait")
+def test_idle_member_gets_the_leadership_only_if_its_last_sync_was_fast() -> None:
+    """The member would need too long to store its vote, and the cluster would have no leader meanwhile."""
+    world = World(3, priorities={3: 2})
+    syncs = world.replicas[THREE].core.log_writes
+
+    syncs.add(0.6)
+    world.pass_time(3, STEP)
+    assert count(world, TransferStarted) == 0
+    syncs.add(0.002)
+
+    assert seconds_until_led_by(world, 3) == pytest.approx(1, abs=0.3)
+
+
+def test_member_with_a_longer_election_timeout_gets_the_leadership() -> None:
+    """The settings differ while the operator restarts the members one at a time."""
+
+    class WorldWithOtherTiming(World):
+        def _start(self, member: MemberId, voters: tuple[MemberId, ...], level: int) -> None:
+            raft = replace(self._template.raft, election_timeout=4.0 if member == THREE else 0.5)
+            self._template = replace(self._template, raft=raft)
+            super()._start(member, voters, level)
+
+    world = WorldWithOtherTiming(3, priorities={3: 2})
+
+    assert seconds_until_led_by(world, 3) == pytest.approx(WAIT, abs=0.3)
+
+
+@pytest.mark.usefixtures("short_wait")
 def test_wait_starts_again_whenever_the_link_breaks() -> None:
     world = World(3, priorities={3: 2})
 

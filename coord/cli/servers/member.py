@@ -157,7 +157,7 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
     """Transfer leadership to member TO, or to the best follower by priority and log.
 
     The transfer is temporary if another member has a higher priority. A transfer to a member with priority 0 is
-    refused.
+    refused, unless the leader has priority 0 too.
 
     Only the leader can do this, so operators without a password run it on the leader's machine.
     """

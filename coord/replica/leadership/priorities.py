@@ -6,7 +6,7 @@ leader transfers the leadership to a voter whose priority is higher than its own
 Two members exchange a `PriorityReport` once per election timeout, unless both have the default priority. A cluster
 without priorities therefore sends no reports. A voter is *able* to lead if both sides say so:
 
-    the voter    It follows a leader, has lost no data, and applies the log without delay. Its disk answers and has
+    the voter    It follows a leader, has lost no data, and applies the log without delay. Its disk is fast and has
                  room. It has links to as many voters as the leader has.
     the leader   The voter answers, and its disk has the entries that were committed a moment ago.
 
@@ -143,11 +143,12 @@ class Priorities(Subsystem):
     def _is_ready(self, now: float) -> bool:
         """Return whether this member is able to lead, as far as it can tell."""
         raft = self._raft
+        disk_delay = max(raft.disk_silence(now), self._core.log_writes.latest)  # an idle disk is never silent
         return (
             raft.leader is not None
             and not raft.integrity
             and self._disk_space.has_room
-            and raft.disk_silence(now) < MAX_DELAY * self._timeout
+            and disk_delay < MAX_DELAY * self._timeout
             and self._core.machine.applied_index >= self._due_index
         )
 
@@ -174,8 +175,9 @@ class Priorities(Subsystem):
         peer.priority, peer.report, peer.reported_at = report.priority, report, self._core.clock.now
         if report.ready_ms / 1000 >= FAILURES_LAST * self._timeout:
             peer.failures = 0
-        if report.wants_answer and not self._exchanges_reports(peer):
-            # The sender remembers a priority that this member had before its restart.
+        if report.wants_answer:
+            # This member's own schedule may not be enough. The sender may have a shorter election timeout, or remember
+            # a priority that this member had before its restart.
             self._send_report(sender, wants_answer=False)
 
     # The leader's part

@@ -298,7 +298,8 @@ class Settings:
         DEFAULT_PRIORITY,
         "Preference for this member as the leader, from 0 to 1000. The highest priority leads.",
         "The leadership moves to the voter with the highest priority when that voter has been healthy for ten times "
-        "`timing.election`. A member with priority 0 leads only when no other member can.",
+        "`timing.election`, or for longer if it has lost the leadership repeatedly. A member with priority 0 leads "
+        "only when no other member can.",
     )
     advertise_client: Address | None = setting(
         None,
