@@ -1,0 +1,29 @@
+"""A real leader that is stopped finds a successor."""
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.local.cluster import LocalCluster
+from coord.local.ports import free_ports
+from tests.e2e.clusters import TEST_TIMEOUT, paused
+
+pytestmark = [pytest.mark.ci, pytest.mark.e2e]
+
+
+async def test_stopping_leader_tries_another_member_if_the_preferred_member_has_just_frozen(tmp_path: Path) -> None:
+    ports = free_ports(6)
+    async with LocalCluster(tmp_path, ports[:3], ports[3:]) as cluster:
+        cluster.environments = {1: {"COORD_PRIORITY": "2"}, 2: {"COORD_PRIORITY": "2"}, 3: {"COORD_PRIORITY": "0"}}
+        await cluster.start(1, 2, 3)
+        with trio.fail_after(TEST_TIMEOUT):
+            await trio.sleep(1.0)  # the members report their priorities
+            while (leader := await cluster.leader()) == 3:
+                await trio.sleep(0.1)
+        preferred = 2 if leader == 1 else 1
+
+        with paused(cluster, preferred):
+            await cluster.stop(leader)
+
+        assert "leadership transfer to member 3 started" in cluster.log(leader).read_text()
