@@ -18,7 +18,7 @@ from coord.raft.ready import TransferAborted
 from coord.replica.inputs import HandOver
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import load_settings
-from coord.server.configuration.plausibility import implausible_settings
+from coord.server.configuration.plausibility import BUSY_STALL, implausible_settings
 from coord_protocol.address import Address
 from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
@@ -59,6 +59,12 @@ def test_three_regions_fit_the_default_settings() -> None:
 
     assert links.verdict is timing.verdict is Verdict.OK
     assert links.details == ("members 1 and 2: 60.0 ms", "members 1 and 3: 60.0 ms", "members 2 and 3: 60.0 ms")
+
+
+def test_settings_that_fit_are_shown_as_they_are() -> None:
+    _, timing = check_timing([status(member, election=1.5) for member in (1, 2, 3)])
+
+    assert timing.message.endswith("heartbeat = 50 ms, election = 1.5 s, min_session = 2 s")
 
 
 @pytest.mark.parametrize("count", [1, 18, 19, 98, 99, 500])
@@ -145,9 +151,10 @@ def examine(world: SlowWorld) -> dict[str, Finding]:
     return problems(*(replica.status() for replica in world.replicas.values()))
 
 
-def advised_flags(round_trip: float, sync: float) -> dict[str, str]:
-    """Return the settings that the doctor advises for members with the default settings."""
-    answers = [status(each, dict.fromkeys((1, 2, 3), (round_trip * 1000,)), (sync * 1000,)) for each in (1, 2, 3)]
+def advised_flags(round_trip: float, sync: float, **timing: float) -> dict[str, str]:
+    """Return the settings that the doctor advises for members with the default settings, except for `timing`."""
+    pings: dict[int, tuple[float, ...]] = dict.fromkeys((1, 2, 3), (round_trip * 1000,))
+    answers = [status(each, pings, (sync * 1000,), **timing) for each in (1, 2, 3)]
     (remedy,) = {finding.remedy for finding in problems(*answers).values()}
     names = {key.flag: key.name for key in KEYS.values()}
     return {names[flag]: value for flag, value in re.findall(r"(--[a-z-]+) ([\w.]+)", remedy)}
@@ -198,6 +205,15 @@ def test_production_guide_shows_the_advised_values() -> None:
     for round_trip, *values in rows:
         advised = advised_flags(int(round_trip) / 1000, 0.002)
         assert [advised.get(name, default) for name, default in zip(names, defaults[1:], strict=True)] == values
+
+
+@pytest.mark.parametrize("election", [0.005, 0.1])
+def test_advice_for_a_fast_network_causes_no_new_warning(election: float) -> None:
+    flags = advised_flags(0.003, 0.001, heartbeat=0.001, election=election)
+
+    settings = load_settings(None, {"timing.election": election} | flags)
+    assert not implausible_settings(settings)
+    assert settings.timing.election >= BUSY_STALL
 
 
 SLOW_PLACES = [(0.12, 0.002), (0.3, 0.002), (0.7, 0.02), (0.002, 0.15)]

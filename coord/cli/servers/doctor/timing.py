@@ -24,6 +24,8 @@ from statistics import median_low
 from typing import Final, NamedTuple
 
 from coord.cli.servers.doctor.findings import Finding, Verdict, ok, unknown, warn
+from coord.server.configuration.plausibility import BUSY_STALL
+from coord.server.configuration.settings import TimingSettings
 from coord.transport.links import HANDSHAKE_SECONDS
 from coord_protocol.status import DurationStatistics, Part, ServerStatus, TimingStatus
 
@@ -109,7 +111,8 @@ def check_timing(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
     findings = [*_check_needs(settings, needs, remedy), *_check_differences(settings, remedy)]
     yield from findings
     if needs and not findings:
-        values = ", ".join(f"{need.setting} = {_text(getattr(advice, need.setting))}" for need in needs)
+        common = next(iter(settings.values()))  # a difference between the members would be a finding
+        values = ", ".join(f"{need.setting} = {_text(getattr(common, need.setting))}" for need in needs)
         yield ok("timing", f"the round trips and syncs fit into {values}")
 
 
@@ -170,7 +173,9 @@ def _advise(settings: Sequence[TimingStatus], needs: Sequence[_Need]) -> TimingS
         values[name] = max((count, value) for value, count in counts.items())[1]
     for need in needs:
         if values[need.setting] < need.least:
-            values[need.setting] = _round_up(need.good * HEADROOM)
+            # The measurements do not show the stalls of a busy machine, for which the defaults leave room.
+            values[need.setting] = max(_round_up(need.good * HEADROOM), getattr(TimingSettings(), need.setting))
+    values["election"] = max(values["election"], BUSY_STALL)
     # The proportions that a server demands, or warns of (`coord.server.configuration`).
     for name, factor, base in (
         ("election", 4, "heartbeat"),
