@@ -117,8 +117,9 @@ class Member(Recorder):
         return self._replica.now
 
 
-def test_write_takes_three_frames_for_each_follower() -> None:
-    """These are the entry, the leader's durable index, and the acknowledgement. No frame brings the commit index."""
+def test_write_takes_three_frames_for_each_follower_and_one_commit_index() -> None:
+    """These are the entry, the leader's durable index, and the acknowledgement. Only the slower follower gets the
+    commit index, because its disk may have stalled."""
     world = World(3)
     writer = world.client(world.leader.member)
     writer.connect()
@@ -133,7 +134,7 @@ def test_write_takes_three_frames_for_each_follower() -> None:
             member.driver.send(None)
 
     counts = Counter(call for member in members.values() for call in member.asked if call not in ("flush", "work"))
-    assert counts == {"turn": 10, "frame": 6, "sync": 3, "answer": 1}
+    assert counts == {"turn": 11, "frame": 7, "sync": 3, "answer": 1}
 
 
 def test_single_member_starts_without_waiting_for_a_timer() -> None:
