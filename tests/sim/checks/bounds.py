@@ -45,6 +45,7 @@ from coord.storage.records import BATCH_HEAD, MAGIC, SECTOR_BYTES, LogRecord, Re
 from coord.transport.codec import MAX_FRAME_BYTES
 from coord.tree.commands import MAX_BLOCK_BYTES
 from coord.tree.machine import Machine
+from coord.tree.policies import Policies
 from coord.tree.snapshots import Frozen
 from coord.tree.znode import Znode
 from coord_protocol.frames import LENGTH
@@ -60,8 +61,8 @@ LONG_BYTES: Final = 256
 ENTRY_OVERHEAD_BYTES: Final = 200
 """Bytes in a log file for an entry batch without its data: the heads, and the records that are written with it."""
 
-_STATE: Final = (Machine, Znode, Frozen, SnapshotInstaller, Log, EntryBatch)
-"""Objects that hold the tree, a copy of it, or the log."""
+_STATE: Final = (Machine, Policies, Znode, Frozen, SnapshotInstaller, Log, EntryBatch)
+"""Objects that hold the tree, a copy or an index of it, or the log."""
 
 _LINKS: Final = (MethodType, partial, Core, Lane)
 """Objects that lead from one part of a server to the other parts. Data behind them counts as "other data"."""
