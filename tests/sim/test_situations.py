@@ -9,13 +9,13 @@ import trio
 from coord.replica.snapshots.writer import SnapshotWriter
 from coord.sim.profile import Hardware
 from tests.sim import scenarios
-from tests.sim.faults.kinds import CutFollowers, RollBack, SlowDisk, Upgrade
-from tests.sim.faults.moves import Add, DamageLog, PutBack
+from tests.sim.faults.kinds import CutFollowers, LoseWrites, RollBack, SlowDisk, Upgrade
+from tests.sim.faults.moves import Add, DamageLog, PutBack, Remove, Return
 from tests.sim.generator.limits import scaled
 from tests.sim.generator.swarm import with_bulk, with_limits
 from tests.sim.programs.program import Program
 from tests.sim.run import PROGRAMS
-from tests.sim.scenarios import FAST_ELECTIONS, Scenario, chain, kill, scenario, times
+from tests.sim.scenarios import FAST_ELECTIONS, Scenario, chain, cut, kill, scenario, times
 
 ALL_SUBTREES = "texts tally stale_reads register"
 
@@ -39,6 +39,15 @@ def test_copy_of_a_damaged_disk_is_put_back() -> None:
     faults = DamageLog(1.0, 2, 0.3), PutBack(1.1, 2, 0.2, 1.5)
 
     scenario("queue", 3.5, *faults, **FAST_ELECTIONS).reach("old copy put back")
+
+
+@pytest.mark.ci
+def test_member_is_removed_before_a_leader_notices_its_loss_and_returns() -> None:
+    """The checks must forget the loss together with the member."""
+    loss = LoseWrites(1.0, 2, 0.2), cut(1.1, 2, 1.4)
+    changes = Remove(1.5, 2, stops=False), Return(2.6, is_wiped=True)
+
+    scenario("queue", 4.0, *loss, *changes, **FAST_ELECTIONS).reach("writes lost")
 
 
 LONG_CHAIN_VALUES = with_bulk(with_limits(replace(chain(4.0).profile, workloads=()), scaled(128)))

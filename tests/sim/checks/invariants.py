@@ -170,7 +170,7 @@ class Invariants:
         if member in self.lost:
             self._before_loss.setdefault(member, self._durable[member])
         else:
-            self._before_loss.pop(member, None)
+            self._forget_loss(member)
         if model is not None:
             self._durable[member] = model
             return
@@ -330,9 +330,13 @@ class Invariants:
         for persist in persists:
             durable.confirm(persist)
             if persist.integrity is Integrity.INTACT or self._has_all_again(server.member):
-                self._before_loss.pop(server.member, None)
-                self._silent.discard(server.member)
+                self._forget_loss(server.member)
                 self.lost.discard(server.member)
+
+    def _forget_loss(self, member: MemberId) -> None:
+        """Forget which data a member has lost, because the member has restored that data, or was removed."""
+        self._before_loss.pop(member, None)
+        self._silent.discard(member)
 
     def _has_all_again(self, member: MemberId) -> bool:
         """Return whether a member that lost entries has received them from a leader that had not noticed the loss."""
@@ -430,7 +434,8 @@ class Invariants:
             if batch.is_configuration:
                 self._check_voters(machine.members.membership.configuration)
                 present = machine.members.membership.configuration.members
-                self._before_loss = {member: disk for member, disk in self._before_loss.items() if member in present}
+                for removed in self._before_loss.keys() - present:
+                    self._forget_loss(removed)
         if batch.first % DIGEST_EVERY == 0:
             self.check_digest(server.member, machine)
 
