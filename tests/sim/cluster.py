@@ -236,7 +236,8 @@ class CheckedCluster:
 
     def is_undisturbed_for(self, seconds: float) -> bool:
         """Return whether the cluster must have served all clients in the last `seconds`."""
-        since = self.disturbed_until + RECOVERS_WITHIN * self.profile.election_timeout
+        disturbed_until = max(self.disturbed_until, self.invariants.overloaded_until)
+        since = disturbed_until + RECOVERS_WITHIN * self.profile.election_timeout
         is_served_in_time = self.profile.is_gentle and not self._copies_slowly()
         return is_served_in_time and not self.is_changing_members and self.timeline.now > since + seconds
 

@@ -56,6 +56,13 @@ EVERYTHING_FAILS: list[Fault] = [
 ]
 
 
+def test_cluster_that_replicates_one_batch_per_round_trip_may_fail_its_clients() -> None:
+    one_append = replace(BUSY_SESSIONS.profile, appends_in_flight=1)
+    assert one_append.is_gentle
+
+    assert not replace(one_append, limits={"raft.types.MAX_BATCHES": 1}).is_gentle
+
+
 def test_restored_cluster_may_fail_its_clients_during_its_first_election() -> None:
     """A restored cluster starts late on the timeline. The time before its start is not a time without faults."""
     restored = Simulation(BUSY_SESSIONS.profile, [], Random(0), Trace(), Timeline(100.0))

@@ -72,7 +72,8 @@ UNHINDERED_SHARE = 0.2
 
 GENTLE_DELAY = 0.01
 GENTLE_WINDOW = 4096
-"""Limits in seconds and bytes; see `Profile.is_gentle`."""
+GENTLE_WINDOW_BATCHES = 4
+"""Limits in seconds, bytes and entry batches; see `Profile.is_gentle`."""
 
 NEVER = 1 << 40
 """Number of bytes that no run of the simulator writes."""
@@ -183,6 +184,7 @@ class Profile(ClusterProfile):
             and not self.network.spike
             and self.network.slowest <= GENTLE_DELAY
             and min(self.appends_in_flight * self.append_bytes, self.inflight_bytes) >= GENTLE_WINDOW
+            and self.appends_in_flight * value_of(self.limits, "raft.types.MAX_BATCHES") >= GENTLE_WINDOW_BATCHES
         )
 
     @property
