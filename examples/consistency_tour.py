@@ -2,7 +2,7 @@
 
     python examples/consistency_tour.py
 
-Each example is a function in `coord/tour/histories.py`. `coord tour` plays them, too, and then measures the ways to
+Each example is a function in `coord/cli/tour/histories.py`. `coord tour` plays them, too, and then measures the ways to
 replicate data while the network is partitioned.
 """
 
@@ -11,8 +11,8 @@ from pathlib import Path
 
 import trio
 
+from coord.cli.tour.histories import replay
 from coord.local.cluster import running
-from coord.tour.histories import replay
 
 
 async def main(directory: Path) -> None:

@@ -5,10 +5,12 @@
     znodes       read and change znodes, ACLs, policies, quotas, leases and sessions
     subtrees     export and load a subtree as JSON
     locks        run another program while holding a lock
-    tryout       local clusters for trying coord out
+    demo         local clusters for trying coord out
     bench        the load generator
     shell        several commands in one session
     completion   completion in bash, zsh and fish
+    tui          the screen of `coord top`
+    tour         the measurements and examples of `coord tour`
     common       code that several commands share
 
 The `__init__.py` of these packages must import nothing, or each command would load its neighbours.
@@ -30,8 +32,8 @@ from coord.version import __version__
 SECTIONS = {
     "Servers": {
         "serve": ("servers.serve:serve", "Run one server; without options, a cluster of one."),
-        "dev": ("tryout.dev:dev", "Run three servers on this machine until Ctrl-C."),
-        "demo": ("tryout.demo:demo", "Watch a cluster elect leaders and survive their failures."),
+        "dev": ("demo.dev:dev", "Run three servers on this machine until Ctrl-C."),
+        "demo": ("demo.demo:demo", "Watch a cluster elect leaders and survive their failures."),
         "status": ("servers.status:status", "Show the members of a cluster: roles, indexes, sessions, leases."),
         "top": ("servers.top:top", "Watch a cluster: locks, their holders, waiting clients, events."),
         "doctor": ("servers.doctor.command:doctor", "Check servers, configuration and machine; suggest remedies."),
@@ -74,7 +76,7 @@ SECTIONS = {
         "once": ("locks.once:once", "Run a command on one machine per period."),
     },
     "Measure": {
-        "tour": ("tryout.tour:tour", "Compare the ways to replicate data, healthy and partitioned."),
+        "tour": ("demo.tour:tour", "Compare the ways to replicate data, healthy and partitioned."),
         "bench": ("bench.command:bench", "Measure any servers that speak ZooKeeper's protocol."),
     },
     "Help": {

@@ -123,11 +123,11 @@ def test_only_cluster_options_open_connections() -> None:
         r"|create_connection|socket\.socket\(|open_tcp_stream|connect_tcp"
     )
     root = Path(coord.__file__).parent
-    files = [file for package in ("cli", "tui", "backup") for file in (root / package).rglob("*.py")]
+    files = [file for package in ("cli", "backup") for file in (root / package).rglob("*.py")]
 
     assert {str(file.relative_to(root)) for file in files if opens.search(file.read_text())} == {
         "cli/common/cluster.py",
-        "cli/tryout/demo.py",  # to its own servers
+        "cli/demo/demo.py",  # to its own servers
         *("cli/bench/load.py", "cli/bench/scenario.py", "cli/servers/doctor/handshake.py"),  # with `ClusterOptions.tls`
     }
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.cli.tryout.worker_pool import RESULTS, WorkerPool, add_jobs, faulty_jobs, open_pool
+from coord.cli.demo.worker_pool import RESULTS, WorkerPool, add_jobs, faulty_jobs, open_pool
 from coord.local.cluster import running
 from coord_client import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT

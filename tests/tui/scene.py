@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from coord.tui.history import SampleHistory
-from coord.tui.model import ClusterView, Detail, MemberView, Sample, ServerAnswer
+from coord.cli.tui.history import SampleHistory
+from coord.cli.tui.model import ClusterView, Detail, MemberView, Sample, ServerAnswer
 from coord_client.recipes.election import ELECTION_MARK
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import (

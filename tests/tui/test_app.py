@@ -11,8 +11,8 @@ import pytest
 import trio
 from kazoo.client import KazooClient
 
+from coord.cli.tui.model import OWN_NAME
 from coord.local.cluster import running
-from coord.tui.model import OWN_NAME
 from coord_client import connect
 from tests.tui.tmux import PROMPT, Terminal, terminal
 

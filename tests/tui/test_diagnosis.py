@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from coord.cli.common.diagnosis import diagnose, leader_of
 from coord.transport.handshake import Obstacle
-from coord.tui.diagnosis import diagnose, leader_of
 from coord_protocol.status import MemberStatus, Part, Role, ServerStatus
 from tests import statuses
 

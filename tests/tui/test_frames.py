@@ -12,11 +12,11 @@ import pytest
 from rich.cells import cell_len
 from rich.console import Console
 
-from coord.tui.frame import Frame
-from coord.tui.model import ClusterView
-from coord.tui.screen import Screen, Sort
-from coord.tui.terminal import ansi_lines
-from coord.tui.view import ScreenSize, view
+from coord.cli.tui.frame import Frame
+from coord.cli.tui.model import ClusterView
+from coord.cli.tui.screen import Screen, Sort
+from coord.cli.tui.terminal import ansi_lines
+from coord.cli.tui.view import ScreenSize, view
 from tests.tui.scene import kazoo, lease_info, model, with_policies
 from tests.tui.test_screen import after
 

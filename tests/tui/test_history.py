@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from coord.tui.history import NEVER_SEEN, SampleHistory
-from coord.tui.model import ClusterEvent, ClusterView, Sample, ServerAnswer
+from coord.cli.tui.history import NEVER_SEEN, SampleHistory
+from coord.cli.tui.model import ClusterEvent, ClusterView, Sample, ServerAnswer
 from coord_protocol.status import EventKind
 from tests.tui.scene import ADDRESSES, LEASES, NOON_MS, event, kazoo, lease_info, model, samples, status
 

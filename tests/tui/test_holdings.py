@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.tui.holdings import Holding, HoldingKind, QueuedZnode, holdings_of
+from coord.cli.tui.holdings import Holding, HoldingKind, QueuedZnode, holdings_of
 from coord_protocol.extensions import LeaseInfo
 from tests.tui.scene import curator, kazoo, lease_info
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.tui.keys import NAMES, Keys
+from coord.cli.tui.keys import NAMES, Keys
 
 
 @pytest.mark.parametrize(

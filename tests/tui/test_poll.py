@@ -8,12 +8,12 @@ import pytest
 import trio
 
 from coord.cli.common.cluster import ClusterOptions
+from coord.cli.tui import poll
+from coord.cli.tui.history import SampleHistory
+from coord.cli.tui.model import Sample, ServerAnswer
+from coord.cli.tui.poll import ANSWER_TIMEOUT, LATE, NO_ANSWER, NOT_COORD, ClusterPoller, following
 from coord.frontend import pages
 from coord.local.cluster import LocalCluster, running
-from coord.tui import poll
-from coord.tui.history import SampleHistory
-from coord.tui.model import Sample, ServerAnswer
-from coord.tui.poll import ANSWER_TIMEOUT, LATE, NO_ANSWER, NOT_COORD, ClusterPoller, following
 from coord_client import Create, connect
 from coord_protocol.address import Address
 from tests.e2e.clusters import TEST_TIMEOUT, paused

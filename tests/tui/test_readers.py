@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from coord.tui.history import Rates
-from coord.tui.screen import Screen
-from coord.tui.view import view
+from coord.cli.tui.history import Rates
+from coord.cli.tui.screen import Screen
+from coord.cli.tui.view import view
 from coord_protocol.status import ReaderState, RequestCounts, ServerStatus
 from tests.statuses import LEADER, READER
 from tests.tui.scene import model

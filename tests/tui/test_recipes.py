@@ -10,13 +10,13 @@ import trio
 from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
 
-from coord.tui import reading
-from coord.tui.history import SampleHistory
-from coord.tui.holdings import Holding
-from coord.tui.model import ClusterView, Sample
-from coord.tui.reading import MAX_DATA_BYTES, DetailReader
-from coord.tui.screen import Screen
-from coord.tui.view import ScreenSize, view
+from coord.cli.tui import reading
+from coord.cli.tui.history import SampleHistory
+from coord.cli.tui.holdings import Holding
+from coord.cli.tui.model import ClusterView, Sample
+from coord.cli.tui.reading import MAX_DATA_BYTES, DetailReader
+from coord.cli.tui.screen import Screen
+from coord.cli.tui.view import ScreenSize, view
 from coord_client import Client, connect
 from coord_client.recipes import DoubleBarrier, Election, Party, Semaphore
 from tests.e2e.clusters import TEST_TIMEOUT

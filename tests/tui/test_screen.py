@@ -4,9 +4,9 @@ from functools import reduce
 
 import pytest
 
-from coord.tui.holdings import Holding
-from coord.tui.model import ClusterView
-from coord.tui.screen import Screen, Sort, press, rows_of
+from coord.cli.tui.holdings import Holding
+from coord.cli.tui.model import ClusterView
+from coord.cli.tui.screen import Screen, Sort, press, rows_of
 from tests.tui.scene import LEASES, model
 
 MODEL = model()

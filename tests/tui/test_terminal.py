@@ -11,8 +11,8 @@ import pytest
 import trio
 from rich.console import Console
 
-from coord.tui.frame import Frame
-from coord.tui.terminal import WRAP_OFF, WRAP_ON, Terminal
+from coord.cli.tui.frame import Frame
+from coord.cli.tui.terminal import WRAP_OFF, WRAP_ON, Terminal
 
 END = b"\x04 that was all"
 

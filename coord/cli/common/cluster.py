@@ -268,8 +268,8 @@ class ClusterOptions:
 
     async def _describe_outage(self) -> str:
         """Return the error message for a cluster whose servers answer, but have no leader; otherwise ""."""
+        from coord.cli.common.diagnosis import diagnose  # noqa: PLC0415
         from coord.cli.common.survey import ask_cluster, statuses_of  # noqa: PLC0415 - commands start sooner without
-        from coord.tui.diagnosis import diagnose  # noqa: PLC0415
 
         statuses = statuses_of(await ask_cluster(self, min(self.timeout, DIAGNOSIS_TIMEOUT), awaits_election=False))
         diagnosis = diagnose(statuses)

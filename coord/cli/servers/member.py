@@ -9,12 +9,12 @@ from rich.console import Console
 from rich.text import Text
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, connection_options, json_option
+from coord.cli.common.diagnosis import describe_preferred, diagnose, link_problems
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.survey import ask_cluster, statuses_of
 from coord.cli.common.tables import PlainTable
-from coord.tui.diagnosis import describe_preferred, diagnose, link_problems
 from coord_client import Client
 from coord_client.members import member_addresses
 from coord_protocol.address import Address

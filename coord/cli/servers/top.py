@@ -13,11 +13,11 @@ from rich.console import Console
 from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.parameters import Duration
-from coord.tui.app import App, sample_once
-from coord.tui.frame import CUT, Frame
-from coord.tui.screen import Screen, Sort
-from coord.tui.terminal import Terminal
-from coord.tui.view import ScreenSize, view
+from coord.cli.tui.app import App, sample_once
+from coord.cli.tui.frame import CUT, Frame
+from coord.cli.tui.screen import Screen, Sort
+from coord.cli.tui.terminal import Terminal
+from coord.cli.tui.view import ScreenSize, view
 
 SVG_TITLE = "coord top"
 WIDTHS_IN_PIPE = (120, 240, 1920)  # cells; the first width that cuts nothing is used

@@ -9,11 +9,11 @@ import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.formatting import duration
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import HIDDEN_BY_ACLS, read_unfiltered
 from coord.cli.common.znode_documents import data_document, format_id
-from coord.tui.words import duration
 from coord_client import Client, LeaseInfo
 from coord_protocol.errors import NoLease
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from math import log
 from typing import Final
 
-from coord.tour.plot import document, label
+from coord.cli.tour.plot import document, label
 from tests.bench.growth.figures import AXES, FIGURES, Figure, Results, Series, shown
 
 PLOTTED: Final = ("writes", "writes p99", "memory", "election", "restart")

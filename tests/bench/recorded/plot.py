@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from coord.tour.plot import document, label
+from coord.cli.tour.plot import document, label
 from tests.bench.recorded.report import FLOOR, Row
 
 WIDTH: Final = 480

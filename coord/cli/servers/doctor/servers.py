@@ -11,13 +11,13 @@ from typing import Final
 import trio
 
 from coord.cli.common.cluster import ClusterOptions, await_election
+from coord.cli.common.diagnosis import describe_preferred, diagnose, max_silence_ms
 from coord.cli.servers.doctor.certificates import check_served_certificates
 from coord.cli.servers.doctor.configuration import check_voters
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, unknown, warn
 from coord.cli.servers.doctor.handshake import find_obstacle
 from coord.cli.servers.doctor.machine import judge_median_sync
 from coord.cli.servers.doctor.timing import check_timing, links_of, syncs_of
-from coord.tui.diagnosis import describe_preferred, diagnose, max_silence_ms
 from coord.version import __version__
 from coord_client import Client
 from coord_client.concurrency import for_each

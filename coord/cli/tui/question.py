@@ -4,10 +4,11 @@ Names and paths come from clients. They are indented on lines of their own, so t
 imitate the line with the id.
 """
 
-from coord.tui.frame import CUT, Line, shortened
-from coord.tui.holdings import QueuedZnode
-from coord.tui.model import ClusterView
-from coord.tui.words import LABEL, TROUBLE, count
+from coord.cli.common.formatting import count
+from coord.cli.tui.frame import CUT, Line, shortened
+from coord.cli.tui.holdings import QueuedZnode
+from coord.cli.tui.model import ClusterView
+from coord.cli.tui.styles import LABEL, TROUBLE
 
 
 def question(model: ClusterView, target: QueuedZnode, width: int, room: int) -> list[Line]:

@@ -6,8 +6,8 @@ from datetime import UTC, tzinfo
 from enum import StrEnum
 from typing import Any, Final
 
-from coord.tui.holdings import WITH_QUEUE, Holding, HoldingKind, QueuedZnode
-from coord.tui.model import ClusterView
+from coord.cli.tui.holdings import WITH_QUEUE, Holding, HoldingKind, QueuedZnode
+from coord.cli.tui.model import ClusterView
 
 PAGE: Final = 10  # lines
 
@@ -124,7 +124,7 @@ def position_of(rows: Sequence[Holding], screen: Screen) -> int:
 def press(screen: Screen, key: str, model: ClusterView) -> Screen:
     """Return the state of the screen after a key press.
 
-    `key` is a character or one of the names in `coord.tui.keys`. `model` is the model that the user sees.
+    `key` is a character or one of the names in `coord.cli.tui.keys`. `model` is the model that the user sees.
     """
     if screen.question is not None:
         question = _answer(screen.question, key)

@@ -11,18 +11,19 @@ from typing import Final, NamedTuple
 
 from rich.cells import cell_len
 
-from coord.tui.details import details
-from coord.tui.events import LOCK
-from coord.tui.frame import FAILS, LEADS_MARK, Frame, Line, joined, shortened, sparkline
-from coord.tui.layout import HEADINGS, NARROW, ruled
-from coord.tui.listing import listing
-from coord.tui.members import members
-from coord.tui.model import ClusterEvent, ClusterView, Series
-from coord.tui.question import question
-from coord.tui.readers import readers
-from coord.tui.screen import CONFIRMATION, Screen, rows_of
-from coord.tui.subtrees import subtrees
-from coord.tui.words import LABEL, LEADS, TITLE, TROUBLE, count, duration, milliseconds, rate
+from coord.cli.common.formatting import count, duration, milliseconds, rate
+from coord.cli.tui.details import details
+from coord.cli.tui.events import LOCK
+from coord.cli.tui.frame import FAILS, LEADS_MARK, Frame, Line, joined, shortened, sparkline
+from coord.cli.tui.layout import HEADINGS, NARROW, ruled
+from coord.cli.tui.listing import listing
+from coord.cli.tui.members import members
+from coord.cli.tui.model import ClusterEvent, ClusterView, Series
+from coord.cli.tui.question import question
+from coord.cli.tui.readers import readers
+from coord.cli.tui.screen import CONFIRMATION, Screen, rows_of
+from coord.cli.tui.styles import LABEL, LEADS, TITLE, TROUBLE
+from coord.cli.tui.subtrees import subtrees
 from coord_protocol.printable import printable, printable_time
 from coord_protocol.status import EventKind
 

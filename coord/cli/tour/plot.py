@@ -5,7 +5,7 @@ from html import escape
 from math import log10
 from typing import Final
 
-from coord.tour.measuring import Result
+from coord.cli.tour.measuring import Result
 
 WIDTH: Final = 860
 LEFT: Final = 190  # pixels left of the scale

@@ -10,12 +10,12 @@ import trio
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.common.tables import PlainTable
+from coord.cli.tour.histories import replay
+from coord.cli.tour.measuring import FULL, QUICK, Plan, Result, Tour
+from coord.cli.tour.plot import plot
+from coord.cli.tour.recommendation import Rows, joined, median_ms, recommend
 from coord.local.cluster import MemberEnded, NoLeader, running
 from coord.local.ports import NoFreePorts
-from coord.tour.histories import replay
-from coord.tour.measuring import FULL, QUICK, Plan, Result, Tour
-from coord.tour.plot import plot
-from coord.tour.recommendation import Rows, joined, median_ms, recommend
 
 
 @click.command()

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from coord.tour.measuring import Requests, Result
+from coord.cli.tour.measuring import Requests, Result
 
 Rows = Mapping[tuple[str, str], Sequence[Result]]
 """Results by choice and place, one for each delay."""

@@ -6,8 +6,8 @@ from typing import Generic, TypeVar
 
 from rich.cells import cell_len
 
-from coord.tui.frame import RULE, Line, fitted, shortened
-from coord.tui.words import HEADING, LABEL
+from coord.cli.tui.frame import RULE, Line, fitted, shortened
+from coord.cli.tui.styles import HEADING, LABEL
 
 T = TypeVar("T")
 

@@ -14,8 +14,8 @@ from typing import Any, Final, Protocol
 
 import trio
 
-from coord.tui.model import OWN_NAME, Sample, ServerAnswer
-from coord.tui.reading import DetailReader
+from coord.cli.tui.model import OWN_NAME, Sample, ServerAnswer
+from coord.cli.tui.reading import DetailReader
 from coord_client import Client
 from coord_client.members import members_to_ask
 from coord_client.operators import as_operator

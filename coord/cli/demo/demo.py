@@ -12,7 +12,7 @@ import trio
 
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
-from coord.cli.tryout.worker_pool import (
+from coord.cli.demo.worker_pool import (
     RESULTS,
     SESSION_TIMEOUT,
     WorkerEnded,

@@ -9,8 +9,8 @@ from typing import Final
 
 import trio
 
-from coord.tui.holdings import paths_to_read
-from coord.tui.model import Detail
+from coord.cli.tui.holdings import paths_to_read
+from coord.cli.tui.model import Detail
 from coord_client import Client
 from coord_protocol.errors import CoordError, NoAuth
 from coord_protocol.extensions import LeaseInfo

@@ -2,10 +2,11 @@
 
 from typing import NamedTuple
 
-from coord.tui.frame import FAILS, Line
-from coord.tui.layout import Column, heading, row, widths_of
-from coord.tui.model import ClusterView
-from coord.tui.words import LABEL, TROUBLE, duration, rate
+from coord.cli.common.formatting import duration, rate
+from coord.cli.tui.frame import FAILS, Line
+from coord.cli.tui.layout import Column, heading, row, widths_of
+from coord.cli.tui.model import ClusterView
+from coord.cli.tui.styles import LABEL, TROUBLE
 from coord_protocol.status import ReaderState, ReaderStatus
 
 

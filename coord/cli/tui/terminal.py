@@ -14,8 +14,8 @@ from typing import Any, Final
 import trio
 from rich.console import Console
 
-from coord.tui.frame import Frame
-from coord.tui.keys import Keys
+from coord.cli.tui.frame import Frame
+from coord.cli.tui.keys import Keys
 
 READ_BYTES: Final = 1024
 ESCAPE_DELAY: Final = 0.05  # seconds; bytes that arrive later after an escape do not belong to its sequence
@@ -92,7 +92,7 @@ class Terminal:
             self._console.file.flush()
 
     async def pressed(self) -> list[str] | None:
-        """Wait for keys, and return their names (see `coord.tui.keys`), or None if the terminal is gone."""
+        """Wait for keys, and return their names (see `coord.cli.tui.keys`), or None if the terminal is gone."""
         timeout = ESCAPE_DELAY if self._keys.is_waiting else float("inf")
         with trio.move_on_after(timeout) as waiting:
             await trio.lowlevel.wait_readable(self._keyboard)

@@ -9,9 +9,9 @@ from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl_credential
 
 import coord
-from coord.tui.ending import end
-from coord.tui.screen import Screen
-from coord.tui.view import ScreenSize, view
+from coord.cli.tui.revocation import end
+from coord.cli.tui.screen import Screen
+from coord.cli.tui.view import ScreenSize, view
 from coord_client import Client, LeaseInfo, connect
 from tests.tui.scene import model
 from tests.tui.test_app import watching

@@ -2,10 +2,11 @@
 
 from collections.abc import Callable
 
-from coord.tui.frame import FAILS, LEADS_MARK, Line, fitted, sparkline
-from coord.tui.layout import Column, heading, row, widths_of
-from coord.tui.model import ClusterView, MemberView
-from coord.tui.words import LABEL, LEADS, TROUBLE, duration, milliseconds, rate
+from coord.cli.common.formatting import duration, milliseconds, rate
+from coord.cli.tui.frame import FAILS, LEADS_MARK, Line, fitted, sparkline
+from coord.cli.tui.layout import Column, heading, row, widths_of
+from coord.cli.tui.model import ClusterView, MemberView
+from coord.cli.tui.styles import LABEL, LEADS, TROUBLE
 from coord_protocol.status import Role, ServerStatus
 
 

@@ -7,14 +7,14 @@ from typing import Final
 
 import trio
 
-from coord.tui.ending import end
-from coord.tui.frame import Frame
-from coord.tui.history import SampleHistory
-from coord.tui.model import ClusterView
-from coord.tui.poll import ClusterPoller, Servers, following
-from coord.tui.screen import Question, Screen, opened, press
-from coord.tui.terminal import Terminal
-from coord.tui.view import ScreenSize, view
+from coord.cli.tui.frame import Frame
+from coord.cli.tui.history import SampleHistory
+from coord.cli.tui.model import ClusterView
+from coord.cli.tui.poll import ClusterPoller, Servers, following
+from coord.cli.tui.revocation import end
+from coord.cli.tui.screen import Question, Screen, opened, press
+from coord.cli.tui.terminal import Terminal
+from coord.cli.tui.view import ScreenSize, view
 
 SIGNALS: Final = (signal.SIGWINCH, signal.SIGTSTP, signal.SIGCONT, signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 

@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from coord.tui.frame import Line
-from coord.tui.layout import Column, heading, row, widths_of
-from coord.tui.words import LABEL, TROUBLE
+from coord.cli.tui.frame import Line
+from coord.cli.tui.layout import Column, heading, row, widths_of
+from coord.cli.tui.styles import LABEL, TROUBLE
 from coord_protocol.status import ServerStatus
 
 

@@ -10,10 +10,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from coord.tui.diagnosis import diagnose
-from coord.tui.events import Events, hand_overs
-from coord.tui.holdings import Holding, holdings_of
-from coord.tui.model import ClusterView, MemberView, Sample, ServerAnswer
+from coord.cli.common.diagnosis import diagnose
+from coord.cli.tui.events import Events, hand_overs
+from coord.cli.tui.holdings import Holding, holdings_of
+from coord.cli.tui.model import ClusterView, MemberView, Sample, ServerAnswer
 from coord_protocol.status import ReaderState, Role, ServerStatus
 
 KEPT: Final = 240  # samples; more than the width of any terminal

@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from coord.tui.diagnosis import Diagnosis
-from coord.tui.holdings import Holding
+from coord.cli.common.diagnosis import Diagnosis
+from coord.cli.tui.holdings import Holding
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import ServerStatus
 
