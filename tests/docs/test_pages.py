@@ -2,7 +2,7 @@
 
     ```python    a whole program, run with pytest if it has tests; or lines that await, and use a `client`
     ```console   a shell command after each `$ `, then its expected output, in which `...` stands for anything
-    ```sh        commands that install or start something: `test_contents.py` names their tests
+    ```sh        commands that install or start something: the other modules of this package run them
 
 In the first run, only what the page's first `pip install` command names is installed; in the second, what the last one
 names. Both see the znodes that earlier examples leave.

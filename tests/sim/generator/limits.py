@@ -11,7 +11,6 @@ run has neither. So each seed makes the limits small instead:
 
 The limits are constants in the modules that enforce them, and `applied` replaces these constants for the duration of a
 run. A limit that is passed through constructors would cost time in every request, and only the simulator would use it.
-A test fails if the server has a constant that is neither listed here nor known to be no limit.
 """
 
 import sys

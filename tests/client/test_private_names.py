@@ -1,0 +1,49 @@
+"""The client uses no internals of other libraries, because it must work beside any version of them."""
+
+import ast
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+CLIENT = Path(__file__).resolve().parents[2] / "client"
+
+NAMED_TUPLE_API = {"_asdict", "_fields", "_make", "_replace"}
+FRAME_API = {"dis", "currentframe", "f_back", "f_code", "tb_frame"}
+
+
+def used_names(tree: ast.Module) -> Iterator[str]:
+    """Yield the names that a module imports, or uses as attributes of other objects than `self`."""
+    for node in ast.walk(tree):
+        match node:
+            case ast.Attribute(value=value, attr=name) if ast.unparse(value) != "self":
+                yield name
+            case ast.Call(func=ast.Name("getattr" | "setattr" | "hasattr"), args=[_, ast.Constant(str(name)), *_]):
+                yield name
+            case ast.alias(name=name) | ast.ImportFrom(module=str(name)):
+                yield from name.split(".")
+
+
+def defined_names(tree: ast.Module) -> Iterator[str]:
+    """Yield the names of a module's functions, its annotated variables, and the attributes that it sets on `self`."""
+    for node in ast.walk(tree):
+        match node:
+            case ast.FunctionDef(name=name) | ast.AsyncFunctionDef(name=name) | ast.AnnAssign(target=ast.Name(name)):
+                yield name
+            case ast.Attribute(value=ast.Name("self"), attr=name, ctx=ast.Store()):
+                yield name
+
+
+@pytest.mark.ci
+def test_client_uses_no_private_name_of_another_library_and_no_call_stack() -> None:
+    """A module may use a private name only if the module itself defines that name."""
+    trees = {path.relative_to(CLIENT): ast.parse(path.read_bytes()) for path in CLIENT.glob("coord_*/**/*.py")}
+
+    found = {
+        f"{module}: {name}"
+        for module, tree in trees.items()
+        for name in set(used_names(tree)) - set(defined_names(tree)) - NAMED_TUPLE_API
+        if name in FRAME_API or (name.startswith("_") and not name.endswith("__"))
+    }
+    assert trees
+    assert found == set()
