@@ -1,12 +1,16 @@
 """Certificates for tests as PEM files: a CA, servers and clients, including invalid ones."""
 
 import datetime
+import socket
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
 
 import trustme
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
+
+from coord_protocol.address import Address
+from tests.e2e.clusters import TEST_TIMEOUT
 
 
 @dataclass(frozen=True)
@@ -57,3 +61,19 @@ class Authority:
         if papers is not None:
             context.load_cert_chain(papers.cert, papers.key)
         return context
+
+
+def tls_options(authority: Authority, server: Papers) -> tuple[str, ...]:
+    return ("--tls-cert", str(server.cert), "--tls-key", str(server.key), "--tls-ca", str(authority.pem))
+
+
+def serial_of(address: str, context: ssl.SSLContext) -> object:
+    """Serial number of the server's certificate."""
+    server = Address.parse(address)
+    with (
+        socket.create_connection(server, TEST_TIMEOUT) as plain,
+        context.wrap_socket(plain, server_hostname=server.host) as sock,
+    ):
+        certificate = sock.getpeercert()
+        assert certificate is not None
+        return certificate["serialNumber"]

@@ -3,12 +3,8 @@
 import gc
 import os
 import signal
-import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from pathlib import Path
+from collections.abc import Iterator
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -18,15 +14,8 @@ from coord.local.ports import free_ports
 from coord.server.configuration.environment import VARIABLES
 from coord.tree.commands import CONTAINER, CommandKind
 from coord.tree.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, FeatureLevel
-from coord_client.four_letter_words import ask
 from coord_client.profiles.settings import OPTIONS
-from coord_protocol.address import Address
-from tests.bench.kinds import ZOOKEEPER_JAR
-from tests.e2e.clusters import TEST_TIMEOUT
-from tests.java import SHORT_LIVED
-
-SERVER_KINDS = ["coord", pytest.param("zookeeper", marks=pytest.mark.needs("zookeeper"))]
-"""Parameters of a test that runs against both servers, with the fixture `coord_address` or `zookeeper_address`."""
+from tests.servers import serving, zookeeper_command
 
 settings.register_profile("busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("busy machine")  # other tests run at the same time
@@ -74,67 +63,3 @@ def zookeeper_address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]
     directory = tmp_path_factory.mktemp("zookeeper")
     with serving(zookeeper_command(directory, address), address, directory):
         yield address
-
-
-def zookeeper_command(
-    directory: Path,
-    address: str,
-    *options: str,
-    settings: Mapping[str, str] | None = None,
-    jars: str = ZOOKEEPER_JAR,
-) -> list[str]:
-    """The command that starts a standalone ZooKeeper with its data in `directory`.
-
-    `options`: options for Java; `settings`: more lines of `zoo.cfg`; `jars`: classpath of another release than
-    Debian's.
-    """
-    lines = {
-        "dataDir": str(directory),
-        "clientPort": str(Address.parse(address).port),
-        "clientPortAddress": "127.0.0.1",
-        "tickTime": "2000",
-        "maxClientCnxns": "0",
-        "admin.enableServer": "false",
-        "4lw.commands.whitelist": "srvr",
-        "extendedTypesEnabled": "true",
-        # Without this provider, ACLs with SASL users are invalid.
-        "authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
-        **(settings or {}),
-    }
-    configuration = directory / "zoo.cfg"
-    configuration.write_text("".join(f"{key}={value}\n" for key, value in lines.items()))
-    return [
-        *("java", *SHORT_LIVED, "-Xmx512m"),
-        *(f"-Dzookeeper.log.dir={directory}", "-Dzookeeper.root.logger=WARN,CONSOLE", *options),
-        *("-cp", f"/etc/zookeeper/conf:{jars}"),
-        *("org.apache.zookeeper.server.quorum.QuorumPeerMain", str(configuration)),
-    ]
-
-
-@contextmanager
-def serving(command: Sequence[str], address: str, directory: Path) -> Iterator["subprocess.Popen[bytes]"]:
-    """Run a server process for the duration of the scope. Waits until it answers `srvr` as a single server."""
-    with open(directory / "log", "wb") as log, subprocess.Popen(command, stdout=log, stderr=log) as process:
-        try:
-            wait_until(lambda: is_alone(address), process, directory / "log")
-            yield process
-        finally:
-            process.kill()
-
-
-def is_alone(address: str) -> bool:
-    """Whether the server is standalone, or the leader of a cluster of one, as a ZooKeeper with reconfig is."""
-    try:
-        srvr = ask(address, "srvr")
-    except OSError:
-        return False
-    return "Mode: standalone" in srvr or "Mode: leader" in srvr
-
-
-def wait_until(condition: Callable[[], bool], process: subprocess.Popen[bytes], log: Path) -> None:
-    """Wait until `condition` is true. Fails with the process's log if it ends or TEST_TIMEOUT is over."""
-    end = time.monotonic() + TEST_TIMEOUT
-    while not condition():
-        assert process.poll() is None, log.read_text(errors="replace")
-        assert time.monotonic() < end, "the server does not serve"
-        time.sleep(0.05)

@@ -18,8 +18,8 @@ from kazoo.client import KazooClient
 
 from coord.local.ports import free_ports
 from coord_client.four_letter_words import ask
-from tests.admin.test_http import OPERATOR, SUPER_DIGEST
-from tests.conftest import serving, zookeeper_command
+from tests.admin.http_client import OPERATOR, SUPER_DIGEST
+from tests.servers import serving, zookeeper_command
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("zookeeper")]
 

@@ -1,8 +1,6 @@
 """Tests of the HTTP server with real sockets."""
 
 import socket
-import urllib.error
-import urllib.request
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 
@@ -16,12 +14,9 @@ from coord.server.configuration.settings import Settings
 from coord.server.network.listeners import CannotListen
 from coord.server.server import serve
 from coord.storage.memory import MemoryFiles
-from coord.tree.acl import digest_of
 from coord_protocol.address import Address
 from tests.admin.example import FixedSource
-
-SUPER_DIGEST = digest_of(b"super:test")
-OPERATOR = "digest super:test"
+from tests.admin.http_client import OPERATOR, SUPER_DIGEST, get
 
 
 @asynccontextmanager
@@ -40,25 +35,6 @@ async def send_raw(port: int, request: bytes) -> bytes:
         async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
             await stream.send_all(request)
             return b"".join([part async for part in stream])
-
-
-async def get(
-    port: int, path: str, method: str = "GET", body: bytes | None = None, *, authorization: str = ""
-) -> tuple[int, str, bytes]:
-    """Send a request with urllib, as scripts do. Return status, content type and body."""
-
-    def ask() -> tuple[int, str, bytes]:
-        request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", method=method, data=body)
-        if authorization:
-            request.add_header("Authorization", authorization)
-        try:
-            with urllib.request.urlopen(request, timeout=5.0) as answer:
-                return answer.status, answer.headers["Content-Type"], answer.read()
-        except urllib.error.HTTPError as error:
-            with error:
-                return error.code, error.headers["Content-Type"], error.read()
-
-    return await trio.to_thread.run_sync(ask)
 
 
 async def test_health_check_finds_error_and_null_in_one_line() -> None:

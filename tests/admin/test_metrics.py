@@ -23,11 +23,11 @@ from coord_protocol.requests import DeleteRequest, OpCode
 from coord_protocol.status import CertificateStatus
 from tests import statuses
 from tests.admin.example import LEADER
-from tests.admin.test_http import get
+from tests.admin.http_client import get, samples, scrape_until
 from tests.docs.reader import ROOT, examples_in
 from tests.e2e.clusters import TEST_TIMEOUT
-from tests.replica.test_crdt import joined
-from tests.replica.test_members import operator
+from tests.replica.crdt_subtrees import joined
+from tests.replica.membership import operator
 from tests.replica.world import World
 
 ALERTS = ROOT / "coord/packaging/monitoring/alerts.yml"
@@ -50,16 +50,6 @@ class Seen:
     healthy: str = ""
     alone: str = ""
     probes: tuple[int, ...] = ()
-
-
-def samples(text: str) -> dict[str, float]:
-    return {name: float(value) for name, value in re.findall(r"^([^#\s]+) (\S+)$", text, re.MULTILINE)}
-
-
-async def scrape_until(port: int, sample: str) -> str:
-    while f"\n{sample}\n" not in (text := (await get(port, "/metrics"))[2].decode()):
-        await trio.sleep(0.02)
-    return text
 
 
 async def lose_quorum() -> Seen:

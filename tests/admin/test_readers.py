@@ -24,8 +24,7 @@ from coord.server.readers.reporter import Figures
 from coord_client import Client, connect
 from coord_client.four_letter_words import ask
 from coord_protocol.status import ReaderState, ServerStatus
-from tests.admin.test_http import OPERATOR, SUPER_DIGEST, get
-from tests.admin.test_metrics import samples, scrape_until
+from tests.admin.http_client import OPERATOR, SUPER_DIGEST, get, samples, scrape_until
 from tests.certificates import Authority
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.replica.world import World

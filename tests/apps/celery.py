@@ -6,7 +6,7 @@ from itertools import groupby
 from typing import Final
 
 from tests.apps.application import Application, Site, State
-from tests.apps.hosts import until
+from tests.apps.hosts import expect
 
 TASKS: Final = """
 from celery import Celery
@@ -27,7 +27,7 @@ class Beats:
         for host in self._hosts:
             host.write("tasks.py", TASKS)
             host.start(shlex.split(site.documented("sh")), PATH=str(site.python.parent))
-        until("both candidates are connected", lambda: all(host.connections() for host in self._hosts))
+        expect("both candidates are connected", lambda: all(host.connections() for host in self._hosts))
 
     def state(self) -> State | None:
         latest = self._senders()[-1:]
@@ -36,7 +36,7 @@ class Beats:
 
     def verify(self) -> None:
         count = len(self._senders())
-        until("a task is sent", lambda: len(self._senders()) > count)
+        expect("a task is sent", lambda: len(self._senders()) > count)
         turns = [sender for sender, _ in groupby(self._senders())]
         assert len(turns) == len(set(turns)), f"two beats sent tasks at the same time: processes {turns}"
 

@@ -5,7 +5,7 @@ from typing import Final
 
 from coord.local.ports import LOOPBACK, free_ports
 from tests.apps.application import Application, Site, State
-from tests.apps.hosts import Host, request, until
+from tests.apps.hosts import Host, expect, request
 
 PROGRAM: Final = "/usr/sbin/clickhouse-server"
 SETTINGS: Final = """<yandex>
@@ -50,7 +50,7 @@ class ClickHouse:
             host.write("users.xml", USERS)
             host.start([PROGRAM, f"--config-file={host.write('config.xml', settings)}"])
             self._http[host] = http
-        until("both servers answer", lambda: self._all_answer("SELECT 1", "1"))
+        expect("both servers answer", lambda: self._all_answer("SELECT 1", "1"))
         created = self._query(host, site.documented("sql"))
         assert self._all_answer("EXISTS TABLE numbers", "1"), f"ON CLUSTER did not create both tables: {created}"
         self._rows = 0
@@ -68,12 +68,12 @@ class ClickHouse:
                 self._insert(host)
         for host in self._http:
             host.ensure_running()
-        until("both replicas have all rows", lambda: self._all_answer("SELECT count() FROM numbers", str(self._rows)))
+        expect("both replicas have all rows", lambda: self._all_answer("SELECT count() FROM numbers", str(self._rows)))
         assert all(host.is_running() for host in self._http), "a replica has exited"
 
     def _insert(self, host: Host) -> None:
         self._rows += 1
-        until("a row is inserted", lambda: self._query(host, f"INSERT INTO numbers VALUES ({self._rows})") == "")
+        expect("a row is inserted", lambda: self._query(host, f"INSERT INTO numbers VALUES ({self._rows})") == "")
 
     def _all_answer(self, query: str, expected: str) -> bool:
         return {self._query(host, query) for host in self._http if host.is_running()} == {expected}

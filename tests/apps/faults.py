@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from tests.apps.application import Application, Site, State
-from tests.apps.hosts import POLL_PAUSE, WAIT_TIMEOUT, Host, log, until
+from tests.apps.hosts import POLL_PAUSE, WAIT_TIMEOUT, Host, expect, log
 from tests.bench.ensembles import Ensemble, Kind
 from tests.bench.kinds import Coord, ZooKeeper
 
@@ -65,7 +65,7 @@ class Run:
     def kill_connected(self) -> Effect:
         """Kill the server of the application's leader. In the worst case, tested here, it leads the ensemble."""
         for _ in range(MAX_MOVES):
-            connected = until("the application is connected", lambda: set(self._connections(self._leader).values()))
+            connected = expect("the application is connected", lambda: set(self._connections(self._leader).values()))
             leader = self._ensemble.leader()
             if connected == {leader}:  # a Spark master has two sessions, and only one of them holds its leadership
                 return self._kill_server(leader, self._observation)
@@ -125,7 +125,7 @@ class Run:
             return (state, state.leader) if state and state.leader else None
 
         self._deployment.verify()
-        self._state, self._leader = until("the application has a leader", leadership)
+        self._state, self._leader = expect("the application has a leader", leadership)
 
     def _connections(self, *hosts: Host) -> dict[int, int]:
         """Return the server's number for each connection of the hosts to the ensemble, by local port."""

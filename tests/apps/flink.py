@@ -8,7 +8,7 @@ from coord.local.ports import LOOPBACK, free_ports
 from coord_client.sync import connect
 from coord_protocol.errors import CoordError
 from tests.apps.application import Application, Site, State
-from tests.apps.hosts import Host, get_json, until
+from tests.apps.hosts import Host, expect, get_json
 from tests.java import SHORT_LIVED
 
 EXAMPLE_STORAGE: Final = "/mnt/shared/flink"
@@ -53,11 +53,11 @@ class Flink:
             options = ("start-foreground", "-D", f"rest.port={port}")
             self._rest[self._start(f"jobmanager{number}", "bash", scripts / "jobmanager.sh", *options)] = port
         self._start("taskmanager", "bash", scripts / "taskmanager.sh", "start-foreground")
-        until("both job managers answer", lambda: all(get_json(port, "/overview") for port in self._rest.values()))
+        expect("both job managers answer", lambda: all(get_json(port, "/overview") for port in self._rest.values()))
         client = self._start("client", site.python, "-c", SUBMIT)
-        until("the client has exited", lambda: not client.is_running())
+        expect("the client has exited", lambda: not client.is_running())
         assert self._get("/jobs").get("jobs"), f"the job was not submitted: see {client.output}"
-        self._first = until("the job runs", self._running_job)
+        self._first = expect("the job runs", self._running_job)
 
     def state(self) -> State | None:
         if not (job := self._running_job()):
@@ -68,11 +68,11 @@ class Flink:
         return State(leader, job["last-modification"])
 
     def verify(self) -> None:
-        job = until("the job runs", self._running_job)
-        previous = until("the job has a checkpoint", lambda: self._checkpoint("completed"))
-        until("the job has a new checkpoint", lambda: self._checkpoint("completed") > previous)
+        job = expect("the job runs", self._running_job)
+        previous = expect("the job has a checkpoint", lambda: self._checkpoint("completed"))
+        expect("the job has a new checkpoint", lambda: self._checkpoint("completed") > previous)
         if job["start-time"] != self._first["start-time"]:
-            until("the job was restored from a checkpoint", lambda: self._checkpoint("restored"))
+            expect("the job was restored from a checkpoint", lambda: self._checkpoint("restored"))
 
     def _start(self, name: str, *command: str | Path) -> Host:
         host, home = self._site.host(name), self._site.package("pyflink")

@@ -16,6 +16,7 @@ import psutil
 
 from coord.local.ports import LOOPBACK
 from tests.bench.machine import environment_with_bytecode
+from tests.waiting import wait_until
 
 WAIT_TIMEOUT: Final = 180.0  # seconds; several JVMs start on a busy machine
 HTTP_TIMEOUT: Final = 20.0  # seconds; a slow answer on a busy machine must not count as an outage
@@ -93,12 +94,10 @@ class Host:
             self._process.wait()
 
 
-def until(what: str, condition: Callable[[], T | None]) -> T:
-    """Wait until `condition` returns a true value, and return that value. Fails after `WAIT_TIMEOUT`."""
+def expect(what: str, condition: Callable[[], T | None]) -> T:
+    """Wait for a step of an application, and log its duration. Return the first true value of `condition`."""
     begin = time.monotonic()
-    while not (value := condition()):
-        assert time.monotonic() - begin < WAIT_TIMEOUT, f"not within {WAIT_TIMEOUT:.0f} s: {what}"
-        time.sleep(POLL_PAUSE)
+    value = wait_until(condition, what, timeout=WAIT_TIMEOUT, pause=POLL_PAUSE)
     log.info("%s (%.1f s)", what, time.monotonic() - begin)
     return value
 

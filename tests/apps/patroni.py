@@ -10,7 +10,7 @@ import psutil
 
 from coord.local.ports import LOOPBACK, free_ports
 from tests.apps.application import Application, Site, State
-from tests.apps.hosts import WAIT_TIMEOUT, Host, get_json, until
+from tests.apps.hosts import WAIT_TIMEOUT, Host, expect, get_json
 
 VERSIONS: Final = Path("/usr/lib/postgresql")
 PROGRAMS: Final = max(VERSIONS.glob("*/bin"), default=VERSIONS)
@@ -64,10 +64,10 @@ class Patroni:
 
     def __init__(self, site: Site) -> None:
         self._nodes = [Node(site, "node1")]
-        until("the first node is the primary", self.state)
-        until("the table is created", lambda: self._nodes[0].query("CREATE TABLE numbers (number int)"))
+        expect("the first node is the primary", self.state)
+        expect("the table is created", lambda: self._nodes[0].query("CREATE TABLE numbers (number int)"))
         self._nodes.append(Node(site, "node2"))
-        until("the second node is a replica", lambda: get_json(self._nodes[1].rest, "/replica"))
+        expect("the second node is a replica", lambda: get_json(self._nodes[1].rest, "/replica"))
         self._rows = 0
 
     def state(self) -> State | None:
@@ -79,10 +79,10 @@ class Patroni:
     def verify(self) -> None:
         nodes = [node for node in self._nodes if node.is_running()]
         insert, count = "INSERT INTO numbers VALUES (1)", "SELECT count(*) FROM numbers"
-        writers = until("a row is inserted", lambda: [node for node in nodes if node.query(insert)])
+        writers = expect("a row is inserted", lambda: [node for node in nodes if node.query(insert)])
         assert len(writers) == 1, "both nodes accept writes"
         self._rows += 1
-        until("each node has all rows", lambda: all(node.query(count) == str(self._rows) for node in nodes))
+        expect("each node has all rows", lambda: all(node.query(count) == str(self._rows) for node in nodes))
 
 
 APPLICATION: Final = Application(

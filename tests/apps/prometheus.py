@@ -6,7 +6,7 @@ from typing import Final
 from coord.local.ports import LOOPBACK, free_ports
 from coord_client.sync import connect
 from tests.apps.application import Application, Site, State
-from tests.apps.hosts import get_json, until
+from tests.apps.hosts import expect, get_json
 
 
 class Prometheus:
@@ -30,7 +30,7 @@ class Prometheus:
 
     def verify(self) -> None:
         self._replace_targets()
-        until("Prometheus has exactly the new targets", self.state)
+        expect("Prometheus has exactly the new targets", self.state)
 
     def _replace_targets(self) -> None:
         (port,) = free_ports(1)

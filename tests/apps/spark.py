@@ -4,7 +4,7 @@ from typing import Final
 
 from coord.local.ports import LOOPBACK, free_ports
 from tests.apps.application import Application, Site, State
-from tests.apps.hosts import Host, get_json, until
+from tests.apps.hosts import Host, expect, get_json
 from tests.java import SHORT_LIVED
 
 DRIVER: Final = """
@@ -57,7 +57,7 @@ class Spark:
 
     def verify(self) -> None:
         count = self._driver.output.read_text().count(RESULT)
-        until("the driver computes", lambda: self._driver.output.read_text().count(RESULT) > count)
+        expect("the driver computes", lambda: self._driver.output.read_text().count(RESULT) > count)
         self._await_masters()
 
     def _await_masters(self) -> None:
@@ -65,7 +65,7 @@ class Spark:
             master.ensure_running()
             return get_json(self._web[master], "/json/").get("status")
 
-        until("one master is active, one stands by", lambda: set(map(status, self._web)) == {"ALIVE", "STANDBY"})
+        expect("one master is active, one stands by", lambda: set(map(status, self._web)) == {"ALIVE", "STANDBY"})
 
 
 APPLICATION: Final = Application(

@@ -4,7 +4,7 @@ import re
 from typing import Final
 
 from tests.apps.application import Application, Site, State
-from tests.apps.hosts import Host, log, until
+from tests.apps.hosts import Host, expect, log
 
 SUITES: Final = ("tooz.tests.test_coordination", "tooz.tests.test_partitioner")
 EXPECTED: Final = "90 passed, 8 skipped"  # the skipped tests are for features that the ZooKeeper driver lacks
@@ -29,7 +29,7 @@ class Agents:
     def verify(self) -> None:
         seen = {host: len(reports(host)) for host in self._hosts if host.is_running()}
         members = " ".join(host.directory.name for host in seen)
-        until(f"the group is {members}", lambda: any(members in reports(host)[count:] for host, count in seen.items()))
+        expect(f"the group is {members}", lambda: any(members in reports(host)[count:] for host, count in seen.items()))
 
 
 def reports(host: Host) -> list[str]:
@@ -41,7 +41,7 @@ def run_suites(site: Site) -> None:
     """Run the tests at one follower: they expect a session to see the writes of another at once, without `sync`."""
     host, url = site.host("suites"), f"kazoo://{site.addresses[0]}"
     host.start([site.python, "-m", "pytest", "-q", "--pyargs", *SUITES], TOOZ_TEST_URL=url)
-    until("the tests of tooz have ended", lambda: not host.is_running())
+    expect("the tests of tooz have ended", lambda: not host.is_running())
     summary = host.output.read_text().splitlines()[-1]
     log.info("%s", summary)
     assert summary.startswith(EXPECTED), f"the tests of tooz ended with {summary}, not with {EXPECTED}"

@@ -4,10 +4,9 @@ import gc
 import inspect
 import re
 import socket
-import sys
 import weakref
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from itertools import count
 from random import Random
@@ -27,27 +26,11 @@ from coord.server.network.sockets import ClientSocket
 from coord.tree import commands, leases
 from coord.tree.snapshots import freeze
 from coord.tree.watches import Watches
-from tests.replica.test_listings import children_of, listed, parent
+from tests.line_count import lines_of
+from tests.replica.listings import children_of, listed, parent
 from tests.replica.world import World
 from tests.server.stage import answer_word
 from tests.tree.world import World as TreeWorld
-
-
-def lines_of(work: Callable[[], None]) -> int:
-    """Return the number of lines and calls that `work` executes."""
-    lines = count()
-
-    def trace(*_: object) -> Any:
-        next(lines)
-        return trace
-
-    before = sys.gettrace()
-    sys.settrace(trace)
-    try:
-        work()
-    finally:
-        sys.settrace(before)
-    return next(lines)
 
 
 def test_sessions_expire_one_after_another_with_linear_work() -> None:

@@ -4,8 +4,6 @@ import json
 import os
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
@@ -113,14 +111,6 @@ class Terminal:
     def wait(self) -> int:
         """Wait for the command's end and return its exit code."""
         return self._process.wait(TEST_TIMEOUT)
-
-
-def until(condition: Callable[[], bool]) -> None:
-    """Wait until `condition` is true."""
-    end = time.monotonic() + TEST_TIMEOUT
-    while not condition():
-        assert time.monotonic() < end, "it does not happen"
-        time.sleep(0.01)
 
 
 def is_alive(pid: int) -> bool:

@@ -17,7 +17,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from tests.cli.commands import Shell, is_alive, numbers_in, until
+from tests.cli.commands import Shell, is_alive, numbers_in
+from tests.waiting import wait_until
 
 # The command's program, run as a child of a shell, like the programs of a script. With "deaf" it ignores SIGTERM.
 WORKER = """
@@ -67,10 +68,10 @@ class Holder:
         return int(numbers_in(self._directory / f"pid-{self._name}")[-1])
 
     def wait_started(self, times: int = 1) -> None:
-        until(lambda: len(numbers_in(self._directory / f"pid-{self._name}")) >= times)
+        wait_until(lambda: len(numbers_in(self._directory / f"pid-{self._name}")) >= times)
 
     def wait_stopped(self) -> None:
-        until(lambda: not is_alive(self.worker))
+        wait_until(lambda: not is_alive(self.worker))
 
 
 @contextmanager

@@ -14,8 +14,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
-from tests.cli.commands import TEST_TIMEOUT, Ended, until
+from tests.cli.commands import TEST_TIMEOUT, Ended
 from tests.cli.processes import MARK, marked_processes
+from tests.waiting import wait_until
 
 Kind = Literal["pipe", "terminal", "closed pipe", "full disk", "closed"]
 COLUMNS: Final = 40
@@ -89,7 +90,7 @@ def run(
                 process.send_signal(stop_with)
                 stop_at = ""
         ended = Ended(process.wait(TEST_TIMEOUT), printed.get(ours[1], b""), printed.get(ours[2], b"").decode())
-        until(lambda: not marked_processes(mark))
+        wait_until(lambda: not marked_processes(mark))
     for sign in ("Traceback", "Exception ignored", "never awaited"):
         assert sign not in ended.stderr + ended.stdout.decode(errors="replace"), ended.stderr
     return ended

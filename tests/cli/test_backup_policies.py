@@ -12,7 +12,8 @@ from coord.local.blocking import Cluster
 from coord_client import connect
 from coord_client.crdt import send
 from coord_protocol.extensions import CrdtRequest
-from tests.cli.commands import Shell, until
+from tests.cli.commands import Shell
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
 
@@ -41,7 +42,7 @@ def add_five(servers: str, number: int) -> int:
 
 
 def wait_until_merged(shell: Shell) -> None:
-    until(lambda: "unmerged 0" in " ".join(shell.ask("status").text.split()))
+    wait_until(lambda: "unmerged 0" in " ".join(shell.ask("status").text.split()))
 
 
 @pytest.mark.parametrize("command", ["restore", "recover"])

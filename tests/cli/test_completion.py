@@ -9,7 +9,8 @@ import pytest
 
 from coord.local.ports import free_ports
 from coord_client.sync import connect
-from tests.cli.commands import ON_A_TERMINAL, Shell, Terminal, until
+from tests.cli.commands import ON_A_TERMINAL, Shell, Terminal
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
 
@@ -130,7 +131,7 @@ def test_hostile_name_is_completed_literally(name: str, quotes: str, shell: Shel
     with Terminal([sys.executable, "-c", ON_A_TERMINAL, *environment, *start], shell) as terminal:
         terminal.until_shown(">>")
         terminal.type(f"coord get {quotes}/hostile/\t\r")
-        until((tmp_path / "called").exists)
+        wait_until((tmp_path / "called").exists)
 
     assert (tmp_path / "called").read_text().splitlines() == ["get", f"/hostile/{HOSTILE}"]
     assert not (tmp_path / "ran").exists()

@@ -6,8 +6,7 @@ import pytest
 
 from coord.local.ports import free_ports
 from tests.cli.commands import Shell
-from tests.cli.test_snapshot import command
-from tests.conftest import serving
+from tests.servers import coord_command, serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
@@ -16,7 +15,7 @@ def test_single_server_goes_on_without_damaged_data(tmp_path: Path) -> None:
     data = tmp_path / "data"
     address = f"127.0.0.1:{free_ports(1)[0]}"
     shell = Shell(address)
-    serve = command(address, tmp_path)
+    serve = coord_command(address, tmp_path)
     with serving(serve, address, tmp_path):
         for name in ("/a", "/b", "/c", "/d"):
             assert shell.coord("create", name, name[1] * 2000).code == 0

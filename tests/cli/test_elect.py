@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from coord import Cluster
-from tests.cli.commands import TEST_TIMEOUT, Shell, is_alive, numbers_in, until
+from tests.cli.commands import TEST_TIMEOUT, Shell, is_alive, numbers_in
 from tests.cli.holders import Holder, holding, violations
-from tests.conftest import SERVER_KINDS
+from tests.servers import SERVER_KINDS
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
 
@@ -30,7 +31,7 @@ def two_candidates(shell: Shell, directory: Path, other: Shell | None = None) ->
     with holding(shell, directory, "first", "elect", "/e", *SHORT, stderr=subprocess.DEVNULL) as first:
         first.wait_started()
         with holding(other or shell, directory, "second", "elect", "/e", *SHORT, stderr=subprocess.DEVNULL) as second:
-            until(lambda: len((other or shell).coord("ls", "/e").lines) == 2)
+            wait_until(lambda: len((other or shell).coord("ls", "/e").lines) == 2)
             assert second.started == []
             yield first, second
 
@@ -81,7 +82,7 @@ def test_ended_command_is_restarted_by_same_leader(shell: Shell, tmp_path: Path)
     with shell.start(
         "elect", "/e", "--restart-delay", "0.05", "--", "sh", "-c", script, stderr=subprocess.PIPE
     ) as process:
-        until(lambda: len(numbers_in(tmp_path / "tokens")) >= 3)
+        wait_until(lambda: len(numbers_in(tmp_path / "tokens")) >= 3)
         process.terminate()
 
         _, log = process.communicate(timeout=TEST_TIMEOUT)

@@ -15,7 +15,7 @@ from coord.tree.acl import digest_of
 from coord_client import ACL, OPEN_ACL_UNSAFE
 from coord_client.sync import Client, connect
 from tests.cli.commands import Ended, Shell
-from tests.conftest import SERVER_KINDS
+from tests.servers import SERVER_KINDS
 
 pytestmark = pytest.mark.e2e
 

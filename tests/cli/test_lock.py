@@ -10,9 +10,10 @@ import pytest
 
 from coord.local.ports import free_ports
 from coord_client.sync import connect
-from tests.cli.commands import TEST_TIMEOUT, Shell, is_alive, numbers_in, until
+from tests.cli.commands import TEST_TIMEOUT, Shell, is_alive, numbers_in
 from tests.cli.holders import holding
-from tests.conftest import SERVER_KINDS
+from tests.servers import SERVER_KINDS
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
 
@@ -47,12 +48,12 @@ def test_shared_holders_run_together_and_writer_alone(shell: Shell, tmp_path: Pa
     """The queue is fair: a shared holder that comes after a waiting writer runs after it."""
     waiting = f"touch {tmp_path}/$0; while ! test -e {tmp_path}/go; do sleep 0.01; done"
     both = [shell.start("lock", "/l", "--shared", "--", "sh", "-c", waiting, name) for name in ("one", "two")]
-    until(lambda: (tmp_path / "one").exists() and (tmp_path / "two").exists())
+    wait_until(lambda: (tmp_path / "one").exists() and (tmp_path / "two").exists())
     order = f"echo $0 >> {tmp_path}/order"
     writer = shell.start("lock", "/l", "--", "sh", "-c", order, "writer")
-    until(lambda: len(shell.ask("ls", "/l").lines) == 3)
+    wait_until(lambda: len(shell.ask("ls", "/l").lines) == 3)
     late = shell.start("lock", "/l", "--shared", "--", "sh", "-c", order, "late")
-    until(lambda: len(shell.ask("ls", "/l").lines) == 4)
+    wait_until(lambda: len(shell.ask("ls", "/l").lines) == 4)
     assert not (tmp_path / "order").exists()
 
     (tmp_path / "go").touch()
@@ -133,7 +134,7 @@ def test_lock_timeout_limits_the_search_for_a_server(timeout: str, seconds: floa
 def test_signals_are_passed_to_command(coord_shell: Shell, tmp_path: Path) -> None:
     script = f"trap 'exit 5' TERM; touch {tmp_path}/ready; while :; do sleep 0.01; done"
     with coord_shell.start("lock", "/l", "--", "sh", "-c", script) as process:
-        until((tmp_path / "ready").exists)
+        wait_until((tmp_path / "ready").exists)
 
         process.terminate()
 
@@ -145,7 +146,7 @@ def test_sigterm_while_waiting_leaves_queue(coord_shell: Shell, tmp_path: Path) 
     with holding(coord_shell, tmp_path, "first", "lock", "/l") as first:
         first.wait_started()
         with coord_shell.start("lock", "/l", "--", "true") as second:
-            until(lambda: len(coord_shell.ask("ls", "/l").lines) == 2)
+            wait_until(lambda: len(coord_shell.ask("ls", "/l").lines) == 2)
 
             second.terminate()
 
@@ -241,6 +242,6 @@ def test_once_runs_one_command_per_period(coord_shell: Shell) -> None:
 def test_once_waits_for_the_end_of_a_run(coord_shell: Shell) -> None:
     with connect(coord_shell.servers) as client, client.once_per("/job", 0.1):
         process = coord_shell.start("once", "/job", "--every", "0.1", "--wait", "--", "sh", "-c", "exit 7")
-        until(lambda: len(client.get_children("/job/lock")) == 2)
+        wait_until(lambda: len(client.get_children("/job/lock")) == 2)
 
     assert process.wait(TEST_TIMEOUT) == 7

@@ -16,8 +16,9 @@ from pathlib import Path
 import pytest
 
 from coord import Cluster
-from tests.cli.commands import TEST_TIMEOUT, Shell, children_of, is_alive, until
+from tests.cli.commands import TEST_TIMEOUT, Shell, children_of, is_alive
 from tests.cli.holders import Holder, holding, violations
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
 
@@ -38,7 +39,7 @@ def holder_and_waiter(
     ):
         first.wait_started()
         with holding(other or shell, directory, "second", "lock", "/l", *SHORT) as second:
-            until(lambda: len((other or shell).coord("ls", "/l").lines) == 2)
+            wait_until(lambda: len((other or shell).coord("ls", "/l").lines) == 2)
             yield first, second
 
 
@@ -89,7 +90,7 @@ def test_command_is_killed_with_its_guard(shell: Shell, tmp_path: Path) -> None:
 def test_command_dies_when_coord_lock_and_guard_are_killed(shell: Shell, tmp_path: Path) -> None:
     """Its children survive, because no process is left that could kill them."""
     with shell.start("lock", "/l", "--", "sh", "-c", f"sleep 1000 & echo $$ > {tmp_path}/pid; wait") as process:
-        until(lambda: (tmp_path / "pid").exists() and (tmp_path / "pid").read_text() != "")
+        wait_until(lambda: (tmp_path / "pid").exists() and (tmp_path / "pid").read_text() != "")
         command = int((tmp_path / "pid").read_text())
         (child,) = children_of(command)
         (guard,) = children_of(process.pid)
@@ -98,7 +99,7 @@ def test_command_dies_when_coord_lock_and_guard_are_killed(shell: Shell, tmp_pat
         os.kill(guard, signal.SIGKILL)
         process.kill()
 
-        until(lambda: not is_alive(command))
+        wait_until(lambda: not is_alive(command))
         os.kill(child, signal.SIGKILL)
 
 

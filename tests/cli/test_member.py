@@ -8,7 +8,7 @@ import trio
 
 from coord.local.cluster import LocalCluster, running
 from tests.cli.commands import Ended, Shell
-from tests.e2e.clusters import until
+from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 

@@ -13,11 +13,10 @@ from coord.local.ports import free_ports
 from coord_client import CREATOR_ALL_ACL, NoAuth
 from coord_client.sync import connect
 from tests.cli.commands import Shell
-from tests.conftest import serving
+from tests.passwords import SUPER_DIGEST
+from tests.servers import serving
 
 pytestmark = pytest.mark.e2e
-
-SUPER_DIGEST = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="  # digest of super:admin
 
 
 @contextmanager

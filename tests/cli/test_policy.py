@@ -6,7 +6,8 @@ import pytest
 
 from coord.cli.common.exit_codes import ExitCode
 from coord.local.blocking import Cluster
-from tests.cli.commands import Shell, until
+from tests.cli.commands import Shell
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
 
@@ -73,7 +74,7 @@ def test_chain_znodes_remain_without_their_policy(coord_address: str) -> None:
     shell = Shell(coord_address)
     assert shell.ask("policy", "set", "/flags", "kind=chain").code == 0
     assert shell.ask("create", "/flags/dark", "on").code == 0
-    until(lambda: "/flags kind=chain members 1; dirty 0" in " ".join(shell.ask("status").text.split()))
+    wait_until(lambda: "/flags kind=chain members 1; dirty 0" in " ".join(shell.ask("status").text.split()))
 
     assert shell.ask("policy", "clear", "/flags").code == 0
 
@@ -145,7 +146,7 @@ def test_member_without_a_quorum_counts_and_is_removed_only_by_force(coord_clust
     refused = majority.ask("member", "remove", str(alone))
     assert refused.code == ExitCode.NO
     assert "--force" in refused.stderr
-    until(lambda: minority.ask("set", "/visits", "+0", "--timeout", "1").code == 0)  # it has noticed the partition
+    wait_until(lambda: minority.ask("set", "/visits", "+0", "--timeout", "1").code == 0)  # it has noticed the partition
     assert minority.ask("set", "/visits", "+5").code == 0
     assert minority.ask("get", "/visits").text == "5"
     for command in ("get", "stat", "ls", "tree"):

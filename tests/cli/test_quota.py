@@ -3,7 +3,7 @@
 import pytest
 
 from tests.cli.commands import Shell
-from tests.conftest import SERVER_KINDS
+from tests.servers import SERVER_KINDS
 
 pytestmark = pytest.mark.e2e
 

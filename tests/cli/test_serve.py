@@ -16,8 +16,9 @@ from coord.server.configuration.environment import VARIABLES
 from coord.server.configuration.keys import FORMS, KEYS
 from coord.server.configuration.loading import load_settings
 from coord.tree.acl import digest_of
-from tests.cli.commands import TEST_TIMEOUT, Shell, until
-from tests.conftest import serving
+from tests.cli.commands import TEST_TIMEOUT, Shell
+from tests.servers import serving
+from tests.waiting import wait_until
 
 SECRETS = {"peer_secret", "super_digest", "sasl_passwords"}
 FILES_WITH_SECRETS = {
@@ -83,7 +84,7 @@ def test_new_passwords_need_no_restart(tmp_path: Path) -> None:
     with serving(command, address, tmp_path) as server:
         write("new")
         server.send_signal(signal.SIGHUP)
-        until(lambda: (tmp_path / "log").read_text().count("in use for new connections") >= 4)  # in both processes
+        wait_until(lambda: (tmp_path / "log").read_text().count("in use for new connections") >= 4)  # in both processes
 
         bob = KazooClient(address, sasl_options={"mechanism": "DIGEST-MD5", "username": "bob", "password": "new"})
         admin = KazooClient(address, auth_data=[("digest", "super:new")])

@@ -11,8 +11,7 @@ from coord.storage.files import RealFiles
 from coord.storage.store import Store
 from coord.tree import commands
 from tests.cli.commands import Shell
-from tests.cli.test_snapshot import command
-from tests.conftest import serving
+from tests.servers import coord_command, serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
@@ -37,7 +36,7 @@ def test_member_starts_without_skipped_entry(tmp_path: Path) -> None:
     data = str(tmp_path / "data")
     address = f"127.0.0.1:{free_ports(1)[0]}"
     shell = Shell(address)
-    serve = command(address, tmp_path)
+    serve = coord_command(address, tmp_path)
     with serving(serve, address, tmp_path):
         assert shell.coord("create", "/a", "kept").code == 0
     index = add_poison(data)

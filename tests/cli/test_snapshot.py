@@ -1,25 +1,19 @@
 """`coord snapshot` on the command line."""
 
-import sys
 from pathlib import Path
 
 import pytest
 
 from coord.local.ports import free_ports
 from tests.cli.commands import Shell
-from tests.conftest import serving
+from tests.servers import coord_command, serving
 
 pytestmark = pytest.mark.e2e
 
 
-def command(address: str, directory: Path, *options: str) -> list[str]:
-    data = str(directory / "data")
-    return [sys.executable, "-m", "coord", "serve", "--client", address, "--data", data, *options]
-
-
 def test_snapshot_command_writes_snapshot_file(tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
-    with serving(command(address, tmp_path), address, tmp_path):
+    with serving(coord_command(address, tmp_path), address, tmp_path):
         shell = Shell(address)
         assert shell.coord("create", "/a", "data").code == 0
         said = shell.coord("snapshot")

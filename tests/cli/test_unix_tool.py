@@ -23,7 +23,7 @@ from coord_client.sync import connect
 from tests.backup.building import History
 from tests.cli.commands import TEST_TIMEOUT, Ended, Shell
 from tests.cli.streams import Kind, Streams, run, signalling
-from tests.zookeeper_import.test_files import snapshot, written
+from tests.zookeeper_import.sample_files import snapshot, written
 
 LONG: Final = "/" + "long" * 50
 """A path that is wider than any default width."""

@@ -16,7 +16,7 @@ from coord.local.cluster import running
 from coord.local.embedded import embedded
 from coord.local.ports import free_ports
 from tests.cli.commands import TEST_TIMEOUT, Shell
-from tests.conftest import SERVER_KINDS
+from tests.servers import SERVER_KINDS
 
 pytestmark = pytest.mark.e2e
 

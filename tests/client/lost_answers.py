@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable
 from typing import Final
 
+import anyio
 import pytest
 
 from coord_protocol.jute import Record
@@ -56,3 +57,18 @@ def at_every_write(story: Callable[[InlineServer], Awaitable[None]]) -> Callable
     run.__name__ = getattr(story, "__name__", "")
     run.__doc__ = story.__doc__
     return run
+
+
+def cut_off_at_next_append(server: InlineServer, action: Action) -> anyio.Event:
+    """Treat the next transaction with `action`, and put the client "away" behind a partition at that moment."""
+    happened = anyio.Event()
+
+    def on_request(opcode: OpCode, _: Record | None) -> Action:
+        if opcode != OpCode.MULTI or happened.is_set():
+            return Action.SERVE
+        happened.set()
+        server.cut_off.add("away")
+        return action
+
+    server.on_request = on_request
+    return happened

@@ -10,7 +10,7 @@ from anyio.abc import Process
 from anyio.streams.text import TextReceiveStream
 
 from coord_protocol.errors import LockTimeout
-from tests.client.test_lock_recipes import standing
+from tests.client.contenders import standing
 from tests.client.ways import World, in_every_way
 from tests.e2e.clusters import TEST_TIMEOUT
 

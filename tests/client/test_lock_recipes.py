@@ -8,12 +8,10 @@ import anyio.to_thread
 import pytest
 from kazoo.client import KazooClient
 
-from coord_client import Client
 from coord_protocol.errors import LockLost, LockTimeout, NoCandidate, NoNode, PermitsDiffer
+from tests.client.contenders import PATH, standing
 from tests.client.ways import SESSION_TIMEOUT, World, in_every_way
 from tests.e2e.clusters import TEST_TIMEOUT
-
-PATH = "/lock"
 
 
 @asynccontextmanager
@@ -31,17 +29,6 @@ async def in_thread(function: Callable[[], object]) -> None:
     """Run a function of kazoo in a thread, because it blocks."""
     with anyio.fail_after(TEST_TIMEOUT):
         await anyio.to_thread.run_sync(function, abandon_on_cancel=True)
-
-
-async def standing(client: Client, count: int, path: str = PATH) -> None:
-    """Wait until the queue has this number of contenders."""
-    with anyio.fail_after(TEST_TIMEOUT):
-        while True:
-            children, change = await client.get_children_and_watch(path)
-            if len(children) == count:
-                change.cancel()
-                return
-            await change.wait()
 
 
 # Lock.

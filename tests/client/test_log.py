@@ -11,11 +11,10 @@ from coord_client.recipes import Log
 from coord_client.recipes.log import appender, layout
 from coord_client.recipes.log import log as log_module
 from coord_protocol.errors import ClientClosed, ConnectionLost, DataInconsistency, LocalProtocolError, OperationTimeout
-from coord_protocol.jute import Record
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
-from tests.client.lost_answers import at_every_write
+from tests.client.lost_answers import at_every_write, cut_off_at_next_append
 from tests.client.opening import client_of
 from tests.client.ways import World, in_every_way
 
@@ -34,21 +33,6 @@ async def contents(log: Any) -> dict[int, bytes]:
     first, last = await log.first(), await log.last()
     reader = log.follow(first)
     return dict([await anext(reader) for _ in range(first, last + 1)])
-
-
-def cut_off_at_next_append(server: InlineServer, action: Action) -> anyio.Event:
-    """Treat the next transaction with `action`, and put the client "away" behind a partition at that moment."""
-    happened = anyio.Event()
-
-    def on_request(opcode: OpCode, _: Record | None) -> Action:
-        if opcode != OpCode.MULTI or happened.is_set():
-            return Action.SERVE
-        happened.set()
-        server.cut_off.add("away")
-        return action
-
-    server.on_request = on_request
-    return happened
 
 
 @in_every_way

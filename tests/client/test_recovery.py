@@ -8,10 +8,10 @@ from coord_client import recipes
 from coord_protocol.errors import LockTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
+from tests.client.every_recipe import USES
 from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import AtWrite, at_every_write
 from tests.client.opening import client_of
-from tests.client.test_default_acl import USES
 
 SCOPES = ("DoubleBarrier", "Election", "Lock", "Party", "ReadWriteLock", "Semaphore", "ServiceRegistry")
 

@@ -27,9 +27,8 @@ from examples.replicated_bank import Bank, Deposit, Overdrawn, Withdraw
 from examples.replicated_sqlite import Database, Statement, Transaction
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer
-from tests.client.lost_answers import WRITES, at_every_write
+from tests.client.lost_answers import WRITES, at_every_write, cut_off_at_next_append
 from tests.client.opening import client_of
-from tests.client.test_log import cut_off_at_next_append
 from tests.client.ways import World, in_every_way
 
 PATH = "/app/bank"

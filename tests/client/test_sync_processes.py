@@ -4,7 +4,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
@@ -12,6 +11,7 @@ import pytest
 
 from coord_client.sync import Client, connect
 from tests.client import sync_programs
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
@@ -49,12 +49,6 @@ def end_of(process: "subprocess.Popen[str]") -> tuple[int, str, str]:
     """Exit status, output and error output of the process."""
     output, errors = process.communicate(timeout=WAIT_TIMEOUT)
     return process.returncode, output, errors
-
-
-def wait_until(condition: Callable[[], bool]) -> None:
-    end = time.monotonic() + WAIT_TIMEOUT
-    while not condition():
-        assert time.monotonic() < end
 
 
 @pytest.mark.parametrize(

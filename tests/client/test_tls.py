@@ -13,7 +13,7 @@ from coord_client import CREATOR_ALL_ACL, connect
 from coord_client import sync as in_threads
 from coord_protocol.errors import NoAuth, OperationTimeout
 from tests.certificates import Authority
-from tests.conftest import serving
+from tests.servers import serving
 
 pytestmark = pytest.mark.e2e
 

@@ -21,7 +21,7 @@ import trio
 from coord.local.cluster import running
 from coord_client import Client, connect
 from coord_client.transaction import Create
-from tests.e2e.test_backups import NewCluster
+from tests.e2e.restoring import NewCluster
 
 ROOT: Final = "/flags"
 POLICY: Final = "kind=chain"

@@ -6,7 +6,7 @@ from coord_protocol.records import ACL, Permission
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
-from tests.replica.test_audit import take_lines, take_records
+from tests.replica.audit_records import take_lines, take_records
 
 pytestmark = pytest.mark.also_at_readers
 

@@ -19,7 +19,7 @@ from tests.cli.commands import Shell
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import KINDS, Kind
 from tests.e2e.clusters import TEST_TIMEOUT
-from tests.e2e.test_backups import coord
+from tests.e2e.restoring import coord
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 

@@ -18,10 +18,10 @@ from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import policy_path
 from coord_protocol.requests import GetDataRequest, OpCode
-from tests.bench.test_linear_work import lines_of
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Session, Stage
+from tests.line_count import lines_of
 
 SMALL: Final = 400
 LARGE: Final = 1200

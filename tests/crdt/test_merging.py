@@ -10,9 +10,8 @@ from coord.crdt.delta import MAX_CLIENTS, Addition, Additions, Delta, DeltaId, M
 from coord.crdt.entries import ENTRY_OF, Entry, Write
 from coord.tree import commands
 from coord.tree.commands import CommandKind
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
-from coord_protocol.policies import POLICY_PATH, DataType
-from tests.tree.world import HERE, World
+from coord_protocol.policies import DataType
+from tests.crdt.building import world_of
 
 MEMBERS = (1, 2, 3)
 NUMBERS = st.integers(-9, 9)
@@ -41,17 +40,6 @@ def histories(draw: st.DrawFn) -> tuple[DataType, list[Delta]]:
         delta.entries["/m/a"] = ENTRY_OF[type_].after(delta.entries.get("/m/a"), write)
         written[id_.writer] = write.serial
     return type_, list(deltas.values())
-
-
-def world_of(type_: DataType) -> World:
-    world = World()
-    world.do(commands.announce(HERE.member, "", "", 5, LATEST_FEATURE_LEVEL))
-    world.do(commands.raise_feature_level(LATEST_FEATURE_LEVEL, [HERE.member]))
-    client = world.session()
-    client.create("/m")
-    client.create(POLICY_PATH)
-    client.create(f"{POLICY_PATH}/m", f"kind=crdt type={type_.value}".encode())
-    return world
 
 
 def merge(type_: DataType, deltas: Iterable[Delta]) -> tuple[bytes | None, int]:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from coord.local.ports import LOOPBACK, free_ports
 from tests.bench.kinds import ZOOKEEPER_JAR
-from tests.conftest import serving, zookeeper_command
+from tests.servers import serving, zookeeper_command
 
 
 @contextmanager

@@ -2,21 +2,15 @@
 
 import shlex
 import shutil
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from functools import cache
-from pathlib import Path
 
 import pytest
 
 from coord.local.ports import free_ports
-from tests.conftest import serving
-from tests.docs.reader import ROOT, Environment, installations
-
-
-def uv(*arguments: str | Path) -> None:
-    subprocess.run(["uv", "--quiet", *arguments], cwd=ROOT, check=True)
+from tests.docs.reader import Environment, installations, uv
+from tests.servers import serving
 
 
 @pytest.fixture(scope="session")

@@ -104,3 +104,7 @@ def run_script(script: str, environment: Environment, directory: Path, timeout: 
     stop = "set -eo pipefail; trap 'echo \"failed: $BASH_COMMAND\"' ERR\n"
     code, output = run(["bash", "-c", stop + script], environment, directory, timeout)
     assert code == 0, output[-4000:]
+
+
+def uv(*arguments: str | Path) -> None:
+    subprocess.run(["uv", "--quiet", *arguments], cwd=ROOT, check=True)

@@ -9,8 +9,8 @@ import pytest
 
 from coord.local.ports import LOOPBACK, free_ports
 from tests.certificates import Authority
-from tests.conftest import serving
 from tests.docs.reader import CLIENT_GUIDE, examples_in
+from tests.servers import serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 

@@ -4,7 +4,7 @@ import re
 from typing import Final
 
 from tests.differential import known
-from tests.differential.test_connections import DIFFERENT
+from tests.differential.connection_cases import DIFFERENT
 from tests.docs.reader import ROOT
 from tests.foreign import known as foreign
 

@@ -21,6 +21,7 @@ from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.cli.commands import Shell
 from tests.docs.reader import ROOT, blocks, in_background, run_script, shell_blocks, shell_environment
 from tests.java import SHORT_LIVED
+from tests.waiting import wait_until
 from tests.zookeeper_import.applications import SESSION_SECONDS, WRITTEN
 from tests.zookeeper_import.keeper import JVM_TIMEOUT, PROPERTIES, client_of, zookeeper
 
@@ -42,13 +43,6 @@ PROGRAMS = {
     "systemctl": "kill $(cat pid) && while kill -0 $(cat pid) 2>/dev/null; do sleep 0.02; done",
     "coord": f'exec {sys.executable} -m coord "$@"',
 }
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + JVM_TIMEOUT
-    while not condition():
-        assert time.monotonic() < deadline, "it does not happen"
-        time.sleep(0.05)
 
 
 @contextmanager
@@ -85,7 +79,7 @@ def operator(network: str, directory: Path) -> Iterator[Callable[[str], None]]:
         assert shell.stdin is not None
         script = steps.pop(title).replace("10.0.0", network).replace("/var/lib/", "")
         shell.stdin.write(f"{{\n{script}}} < /dev/null && touch {title} || exit\n".encode())
-        until(lambda: (directory / title).exists() or shell.poll() is not None)
+        wait_until(lambda: (directory / title).exists() or shell.poll() is not None)
         assert (directory / title).exists()
 
     with subprocess.Popen(
@@ -118,7 +112,7 @@ class Applications:
     def wait_for_progress(self) -> None:
         """Wait until each application has held the lock several more times."""
         goals = [len(paths) + 20 for paths in self.acknowledged()]
-        until(lambda: all(len(paths) > goal for paths, goal in zip(self.acknowledged(), goals, strict=True)))
+        wait_until(lambda: all(len(paths) > goal for paths, goal in zip(self.acknowledged(), goals, strict=True)))
 
     def end(self) -> list[int]:
         (self._directory / "end").touch()
@@ -150,7 +144,7 @@ def test_applications_keep_sessions_writes_and_locks(network: str, tmp_path: Pat
 
         run("Switch")
         switched_at = time.monotonic()  # the new members have been started, and have no leader yet
-        until(lambda: waiter.connected)
+        wait_until(lambda: waiter.connected)
         assert waiter.Lock("/cut-off").acquire(timeout=JVM_TIMEOUT)
         passed_at = time.monotonic()
         run("Check")

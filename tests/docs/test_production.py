@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from coord.version import __version__
-from tests.docs.conftest import uv
-from tests.docs.reader import ROOT, blocks, examples_in, run_script
+from tests.docs.reader import ROOT, blocks, examples_in, run_script, uv
 from tests.packaging.processes import new_network
 
 PAGE = "coord/docs/guides/production.md"

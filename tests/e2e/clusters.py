@@ -1,9 +1,7 @@
 """Helpers for tests of whole clusters."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-
-import trio
 
 from coord.local.cluster import LocalCluster
 
@@ -18,10 +16,3 @@ def paused(cluster: LocalCluster, member: int) -> Iterator[None]:
         yield
     finally:
         cluster.resume(member)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Wait until `condition` is true. Fails after `TEST_TIMEOUT`."""
-    with trio.fail_after(TEST_TIMEOUT):
-        while not condition():
-            await trio.sleep(0.02)

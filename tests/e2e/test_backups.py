@@ -1,9 +1,9 @@
 """Real clusters that are backed up while they serve, lost, and restored with the commands."""
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import pytest
 import trio
@@ -13,26 +13,19 @@ from coord.backup.archive import Archive
 from coord.backup.download import back_up
 from coord.backup.manifest import read_manifest
 from coord.local.cluster import LocalCluster, running
-from coord.local.ports import LOOPBACK, free_ports
 from coord.raft.types import MemberId
 from coord.storage.files import StoppedFiles
 from coord.storage.recovery import recover
 from coord_client import Client, SessionState, connect
 from coord_protocol.extensions import ReadSnapshotRequest, ReadSnapshotResponse
 from coord_protocol.paths import join
-from tests.cli.commands import Ended, Shell
+from tests.cli.commands import Shell
 from tests.e2e.clusters import TEST_TIMEOUT
+from tests.e2e.restoring import NewCluster, coord
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 
 Tree = dict[str, tuple[bytes, int, int, int, int]]
-
-
-async def coord(cluster: LocalCluster, *arguments: str | Path) -> Ended:
-    """Run a command that must succeed. It runs in a thread of this process, because it has its own event loop."""
-    ended = await trio.to_thread.run_sync(lambda: Shell(cluster.servers).ask(*map(str, arguments)))
-    assert ended.code == 0, ended.stderr
-    return ended
 
 
 async def tree_of(client: Client) -> Tree:
@@ -70,26 +63,6 @@ async def fill(client: Client, count: int) -> None:
     async with trio.open_nursery() as nursery:
         for number in range(count):
             nursery.start_soon(client.create, f"/fill/{number:06}", bytes([number % 256]) * 100)
-
-
-class NewCluster(LocalCluster):
-    """A cluster on free ports, with data directories created by commands."""
-
-    def __init__(self, directory: Path, size: int = 3) -> None:
-        self.ports = free_ports(2 * size)
-        """Client ports, then peer ports."""
-        super().__init__(directory, self.ports[:size], self.ports[size:])
-        self.listed = ",".join(f"{member}={LOOPBACK}:{port}" for member, port in enumerate(self.ports[size:], 1))
-
-    async def make(self, old: LocalCluster, *command: str | Path) -> list[dict[str, Any]]:
-        """Run the command for each member, and return the documents that it prints."""
-        documents: list[dict[str, Any]] = []
-        for member in self.members:
-            bootstrap_time: Sequence[str] = ("--bootstrap-time", documents[0]["bootstrap_time"]) if documents else ()
-            data = self.directory / f"member-{member}"
-            place = ("--id", str(member), "--data", str(data), "--members", self.listed, "--json", *bootstrap_time)
-            documents.append((await coord(old, *command, *place)).document)
-        return documents
 
 
 @pytest.mark.slow

@@ -9,7 +9,8 @@ import trio
 from coord.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from coord_protocol.errors import ConnectionLost, OperationTimeout
-from tests.e2e.clusters import TEST_TIMEOUT, paused, until
+from tests.e2e.clusters import TEST_TIMEOUT, paused
+from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 

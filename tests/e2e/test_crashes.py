@@ -14,7 +14,8 @@ from coord.local.ports import free_ports
 from coord_client import Client, connect
 from coord_client.four_letter_words import ask
 from coord_protocol.errors import CoordError
-from tests.e2e.clusters import TEST_TIMEOUT, paused, until
+from tests.e2e.clusters import TEST_TIMEOUT, paused
+from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 

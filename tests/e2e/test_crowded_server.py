@@ -16,7 +16,7 @@ import pytest
 from coord.local.ports import free_ports
 from coord_client.sync import connect
 from coord_protocol.address import Address
-from tests.conftest import serving, wait_until
+from tests.servers import serving, wait_while_running
 
 pytestmark = pytest.mark.e2e
 
@@ -74,7 +74,7 @@ def test_server_reserves_descriptors_for_its_files(server: Served) -> None:
         ):
             for _ in range(30):
                 client.set("/a", bytes(100_000))
-            wait_until(lambda: "snapshot saved" in server.log.read_text(), server.process, server.log)
+            wait_while_running(lambda: "snapshot saved" in server.log.read_text(), server.process, server.log)
             with urllib.request.urlopen(f"http://{server.admin}/commands/ruok", timeout=5.0) as answer:
                 assert answer.status == 200
         client.delete("/a")

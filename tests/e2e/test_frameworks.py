@@ -16,8 +16,8 @@ from pathlib import Path
 import pytest
 
 from coord_client.sync import Client, connect
-from tests.conftest import wait_until
 from tests.e2e.clusters import TEST_TIMEOUT
+from tests.servers import wait_while_running
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("ci group")]
 
@@ -57,7 +57,7 @@ def running(
         subprocess.Popen(arguments, stdout=file, stderr=file, pass_fds=descriptors, process_group=0) as process,
     ):
         try:
-            yield lambda condition: wait_until(condition, process, log)
+            yield lambda condition: wait_while_running(condition, process, log)
         finally:
             os.killpg(process.pid, stop)
     assert "Traceback" not in log.read_text()

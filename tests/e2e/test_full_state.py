@@ -10,7 +10,7 @@ from coord.local.cluster import running
 from coord.local.ports import free_ports
 from coord_client import connect
 from coord_protocol.errors import QuotaExceeded
-from tests.admin.test_metrics import samples, scrape_until
+from tests.admin.http_client import samples, scrape_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 

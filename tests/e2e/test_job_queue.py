@@ -12,7 +12,8 @@ import trio
 from coord.local.cluster import running
 from coord.local.processes import lines_of
 from coord_client import Client, connect
-from tests.e2e.clusters import TEST_TIMEOUT, until
+from tests.e2e.clusters import TEST_TIMEOUT
+from tests.waiting import until
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "job_queue.py"
 RESULTS = "/job-queue/results"

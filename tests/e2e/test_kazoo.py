@@ -1,49 +1,24 @@
 """Unmodified kazoo while leaders are killed and restarted: its recipes keep their guarantees."""
 
 import threading
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from functools import partial
 
 import pytest
 from kazoo.client import KazooClient
 from kazoo.exceptions import ConnectionLoss, KazooException
-from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.recipe.queue import LockingQueue
-from kazoo.retry import KazooRetry
 
 from coord import Cluster, EmbeddedServer
-from coord.local.cluster import LocalCluster
 from tests.e2e.clusters import TEST_TIMEOUT
+from tests.e2e.kazoo_clients import client_of
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
-SESSION_TIMEOUT = 6.0
 KILLS = 2
-
-
-@contextmanager
-def client_of(cluster: Cluster | LocalCluster) -> Iterator[KazooClient]:
-    client = KazooClient(
-        cluster.servers,
-        timeout=SESSION_TIMEOUT,
-        connection_retry=KazooRetry(max_tries=-1, delay=0.05, max_delay=0.5),
-        command_retry=KazooRetry(max_tries=-1, delay=0.05, max_delay=0.5),
-        randomize_hosts=True,
-    )
-    end = time.monotonic() + TEST_TIMEOUT
-    while not client.connected:
-        # `start` may raise although the client was connected, if the server was killed just then.
-        with suppress(KazooTimeoutError):
-            client.start(timeout=TEST_TIMEOUT)
-        assert time.monotonic() < end
-    try:
-        yield client
-    finally:
-        client.stop()
-        client.close()
 
 
 @contextmanager
@@ -57,14 +32,6 @@ def beside(over: threading.Event, *functions: Callable[[], None]) -> Iterator[No
             over.set()
         for function in running:
             function.result()
-
-
-def until(condition: Callable[[], bool]) -> None:
-    """Wait until `condition` is true. Fails after `TEST_TIMEOUT`."""
-    end = time.monotonic() + TEST_TIMEOUT
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(0.02)
 
 
 def kill_leaders(cluster: Cluster, between: Callable[[int], None]) -> None:
@@ -99,7 +66,7 @@ def test_kazoo_lock_has_one_holder_through_leader_kills(coord_cluster: Cluster) 
 
     def until_each_had(more: int) -> None:
         before = dict(turns)
-        until(lambda: all(turns[name] >= before[name] + more for name in turns))
+        wait_until(lambda: all(turns[name] >= before[name] + more for name in turns))
 
     with beside(over, *(partial(contend, name) for name in turns)):
         until_each_had(2)
@@ -132,7 +99,7 @@ def test_kazoo_election_has_one_leader_at_a_time(coord_cluster: Cluster) -> None
 
     def until_three_reigned(kill: int) -> None:
         goal = len(reigns) + 3
-        until(lambda: len(reigns) >= goal)
+        wait_until(lambda: len(reigns) >= goal)
 
     with beside(over, partial(run_candidate, "a"), partial(run_candidate, "b")):
         kill_leaders(coord_cluster, until_three_reigned)
@@ -193,7 +160,7 @@ def test_kazoo_queue_loses_no_item(coord_cluster: Cluster) -> None:
 
         with beside(enough, consume, consume):
             kill_leaders(coord_cluster, produce)
-            until(lambda: doubtful.union(taken) == set(items))
+            wait_until(lambda: doubtful.union(taken) == set(items))
     assert len(doubtful) <= 2 * KILLS
     assert len(taken) == len(set(taken))
 
@@ -216,7 +183,7 @@ def test_kazoo_counter_loses_no_acknowledged_increment(coord_cluster: Cluster) -
 
     def until_more_are_added(kill: int) -> None:
         before = added
-        until(lambda: added > before + 20)
+        wait_until(lambda: added > before + 20)
 
     with beside(over, count):
         kill_leaders(coord_cluster, until_more_are_added)
@@ -237,7 +204,7 @@ def test_kazoo_data_watch_sees_last_value_of_each_term(coord_cluster: Cluster) -
 
         def write(kill: int) -> None:
             writer.retry(writer.set, "/watched", b"%d" % kill)
-            until(lambda: bool(seen) and seen[-1] == b"%d" % kill)
+            wait_until(lambda: bool(seen) and seen[-1] == b"%d" % kill)
 
         kill_leaders(coord_cluster, write)
     numbers = [int(value) for value in seen if value]

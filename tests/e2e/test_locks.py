@@ -21,8 +21,8 @@ from coord.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from coord_client.recipes import Held, Lock, ReadWriteLock
 from coord_protocol.errors import ConnectionLost
-from tests.e2e.clusters import until
-from tests.e2e.test_kazoo import SESSION_TIMEOUT, client_of
+from tests.e2e.kazoo_clients import SESSION_TIMEOUT, client_of
+from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 

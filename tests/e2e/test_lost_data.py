@@ -17,7 +17,7 @@ from coord.storage.records import MAGIC, SECTOR_BYTES
 from coord_client import connect
 from coord_protocol.errors import CoordError
 from coord_protocol.status import EventKind, Role
-from tests.e2e.clusters import until
+from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
 

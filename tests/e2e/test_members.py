@@ -13,8 +13,9 @@ from coord.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from coord_protocol.errors import OperationTimeout
 from coord_protocol.extensions import JoiningMember
-from tests.e2e.clusters import TEST_TIMEOUT, until
+from tests.e2e.clusters import TEST_TIMEOUT
 from tests.platform.processes import PROC
+from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(180)]
 

@@ -9,7 +9,8 @@ from kazoo.client import KazooClient, KazooState
 from coord import Cluster
 from coord_client import EventType, SessionState, connect
 from coord_protocol.errors import CoordError
-from tests.e2e.clusters import TEST_TIMEOUT, until
+from tests.e2e.clusters import TEST_TIMEOUT
+from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 

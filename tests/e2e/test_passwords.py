@@ -25,9 +25,9 @@ from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.requests import AuthPacket, CreateMode, GetACLRequest, GetSASLRequest, OpCode, SetSASLResponse
 from tests.cli.commands import Shell
-from tests.conftest import serving
+from tests.passwords import answer
 from tests.protocol.records import REQUESTS
-from tests.replica.test_authentication import answer
+from tests.servers import serving
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 

@@ -15,7 +15,7 @@ from coord.transport.codec import encode_frame
 from coord.transport.handshake import REFUSAL_MAGIC, SUPPORTED_VERSIONS, LinkHello
 from coord_protocol.address import Address
 from tests.certificates import Authority
-from tests.e2e.test_rolling_upgrade import loaded
+from tests.e2e.load import loaded
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 

@@ -21,11 +21,10 @@ from coord_client.four_letter_words import ask, monitor
 from coord_protocol.address import Address
 from coord_protocol.errors import OperationTimeout
 from tests.bench.machine import children_of
-from tests.certificates import Authority
-from tests.e2e.clusters import until
+from tests.certificates import Authority, tls_options
 from tests.e2e.test_snapshots import OPTIONS, overwrite
-from tests.e2e.test_tls import options
 from tests.platform.processes import PROC
+from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
 
@@ -140,7 +139,7 @@ async def test_connections_of_a_hung_reader_count_until_it_is_replaced(tmp_path:
 async def test_readers_serve_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     tls = authority.client_context(authority.issue("alice@example.org", "alice"))
-    async with running(tmp_path, 1, (*READERS, *options(authority, authority.issue(LOOPBACK)))) as cluster:
+    async with running(tmp_path, 1, (*READERS, *tls_options(authority, authority.issue(LOOPBACK)))) as cluster:
         async with one_at_each(cluster, tls=tls) as clients:
             for client in clients:
                 assert "CN=alice" in str(await client.who_am_i())

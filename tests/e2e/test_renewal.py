@@ -11,8 +11,9 @@ import pytest
 
 from coord.local.ports import LOOPBACK, free_ports
 from tests.certificates import Authority
-from tests.cli.commands import TEST_TIMEOUT, until
-from tests.conftest import serving
+from tests.cli.commands import TEST_TIMEOUT
+from tests.servers import serving
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -63,21 +64,21 @@ def test_server_and_command_take_up_renewed_files(tmp_path: Path, monkeypatch: p
         run("put", "/a", "before")
         with subprocess.Popen([*COORD, "watch", "/a", "--initial", "--json"], stdout=file) as watch:
             try:
-                until(lambda: "/a" in output.read_text())
+                wait_until(lambda: "/a" in output.read_text())
                 assert "expires in 3 days" in log.read_text()
                 assert "expires in 3 days" in run("doctor")
                 first_expiry = expiry()
 
                 publish(volume, "new", address, days=100)
 
-                until(lambda: log.read_text().count("in use for new connections") >= 4)  # in both processes
+                wait_until(lambda: log.read_text().count("in use for new connections") >= 4)  # in both processes
                 assert expiry() > first_expiry
                 assert "is good for 100 days" in run("doctor")
                 server.terminate()
                 server.wait(TEST_TIMEOUT)
                 with serving(serve, address, tmp_path):
                     run("put", "/a", "after")
-                    until(lambda: len(output.read_text().splitlines()) > 1)
+                    wait_until(lambda: len(output.read_text().splitlines()) > 1)
                     assert watch.poll() is None
             finally:
                 watch.kill()

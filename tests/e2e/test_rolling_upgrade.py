@@ -3,9 +3,7 @@
 import os
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
-from itertools import count
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -15,9 +13,9 @@ import trio
 from coord.local.cluster import LocalCluster
 from coord.local.ports import free_ports
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
-from coord_client import Client, connect
-from coord_protocol.errors import CoordError
-from tests.e2e.clusters import TEST_TIMEOUT, until
+from coord_client import connect
+from tests.e2e.clusters import TEST_TIMEOUT
+from tests.e2e.load import loaded
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -61,67 +59,6 @@ def unpacked(commit: str, directory: Path) -> dict[str, str]:
     found = subprocess.run(command, env={**os.environ, **environment}, capture_output=True, text=True, check=True)
     assert found.stdout.count(str(directory)) == 2, "nothing of this tree"
     return environment
-
-
-class Load:
-    """Clients that write znodes, and clients that take turns in a lock, for the duration of the scope."""
-
-    def __init__(self) -> None:
-        self.acknowledged: list[str] = []
-        self.turns = 0
-        self.inside: list[str] = []
-        self.has_intruded = False
-
-    async def write(self, client: Client) -> None:
-        for number in count():
-            try:
-                self.acknowledged.append(await client.create(f"/w-{number:06}"))
-            except CoordError as error:
-                if error.definite:
-                    raise
-
-    async def take_turns(self, client: Client, name: str) -> None:
-        while True:
-            async with client.lock("/turns", name=name):
-                assert not self.inside, f"{name} came in where {self.inside} was"
-                self.inside.append(name)
-                await trio.sleep(0.01)
-                self.inside.remove(name)
-                self.turns += 1
-
-    async def intrude(self, client: Client) -> None:
-        """Wait for a lock that another client holds all the time."""
-        async with client.lock("/held"):
-            self.has_intruded = True
-
-    async def progress(self) -> None:
-        """Wait until both kinds of clients have made progress."""
-        writes, turns = len(self.acknowledged), self.turns
-        await until(lambda: len(self.acknowledged) > writes + 20 and self.turns > turns + 4)
-
-
-@asynccontextmanager
-async def loaded(servers: str) -> AsyncIterator[tuple[Load, Client]]:
-    """Run the load, and yield it with a client whose session must survive: it holds a lock, and keeps a lease."""
-    load = Load()
-    async with (
-        connect(servers) as writer,
-        connect(servers) as one,
-        connect(servers) as other,
-        connect(servers) as holder,
-        trio.open_nursery() as nursery,
-    ):
-        nursery.start_soon(load.write, writer)
-        nursery.start_soon(load.take_turns, one, "one")
-        nursery.start_soon(load.take_turns, other, "other")
-        async with holder.lease(10.0, name="kept") as lease, holder.lock("/held"):
-            nursery.start_soon(load.intrude, writer)
-            await lease.create("/owned")
-            yield load, holder
-            assert not load.has_intruded
-            assert [info.name for info in await holder.leases("lease")] == ["kept"]
-            assert await holder.exists("/owned")
-        nursery.cancel_scope.cancel()
 
 
 async def levels_in_force(cluster: LocalCluster) -> set[int]:

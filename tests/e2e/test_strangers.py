@@ -23,7 +23,7 @@ from coord_protocol.frames import LENGTH, REQUEST_HEADER, frame
 from coord_protocol.policies import policy_path
 from coord_protocol.requests import AddWatchMode, AddWatchRequest, AuthPacket, ConnectRequest, OpCode
 from tests.admin.example import FixedSource
-from tests.admin.test_http import OPERATOR, SUPER_DIGEST, get
+from tests.admin.http_client import OPERATOR, SUPER_DIGEST, get
 from tests.replica.every_request import bodies_of
 
 pytestmark = pytest.mark.e2e

@@ -1,7 +1,5 @@
 """Unmodified kazoo and Java clients with TLS, on real coord servers and on ZooKeeper."""
 
-import socket
-import ssl
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,11 +13,11 @@ from kazoo.security import make_acl
 
 from coord.local.cluster import running
 from coord.local.ports import LOOPBACK, free_ports
-from coord_protocol.address import Address
 from tests.bench.kinds import ZOOKEEPER_JAR
-from tests.certificates import Authority, Papers
-from tests.conftest import serving, zookeeper_command
-from tests.e2e.clusters import TEST_TIMEOUT, until
+from tests.certificates import Authority, Papers, serial_of, tls_options
+from tests.e2e.clusters import TEST_TIMEOUT
+from tests.servers import serving, zookeeper_command
+from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -30,10 +28,6 @@ NETTY = ":/usr/share/java/netty-codec.jar:/usr/share/java/netty-resolver.jar"  #
 @pytest.fixture
 def authority(tmp_path: Path) -> Authority:
     return Authority(tmp_path)
-
-
-def options(authority: Authority, server: Papers) -> tuple[str, ...]:
-    return ("--tls-cert", str(server.cert), "--tls-key", str(server.key), "--tls-ca", str(authority.pem))
 
 
 def java_options(authority: Authority, papers: Papers) -> tuple[str, ...]:
@@ -82,7 +76,7 @@ async def test_certificate_gives_same_id_as_zookeeper(authority: Authority, tmp_
     command[command.index("-cp") + 1] += NETTY
     with serving(command, address, tmp_path / "zookeeper"):
         expected = await trio.to_thread.run_sync(as_alice, address, authority, alice)
-    async with running(tmp_path, 1, options(authority, server)) as cluster:
+    async with running(tmp_path, 1, tls_options(authority, server)) as cluster:
         assert await trio.to_thread.run_sync(as_alice, cluster.servers, authority, alice) == expected
 
 
@@ -95,7 +89,7 @@ async def test_java_client_connects_with_tls(authority: Authority, tmp_path: Pat
         "-Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
         *("-cp", ZOOKEEPER_JAR + NETTY, "org.apache.zookeeper.ZooKeeperMain", "-server"),
     ]
-    async with running(tmp_path, 1, options(authority, authority.issue(LOOPBACK))) as cluster:
+    async with running(tmp_path, 1, tls_options(authority, authority.issue(LOOPBACK))) as cluster:
         shell = await trio.run_process([*command, cluster.servers, "whoami"], capture_stdout=True, capture_stderr=True)
         assert b"x509: CN=alice,OU=ops,O=Example" in shell.stdout
 
@@ -121,7 +115,7 @@ def use(servers: str, authority: Authority, kill_hers: Callable[[str], None]) ->
 
 @pytest.mark.ci
 async def test_session_with_certificate_moves_to_another_server(authority: Authority, tmp_path: Path) -> None:
-    async with running(tmp_path, 3, options(authority, authority.issue(LOOPBACK))) as cluster:
+    async with running(tmp_path, 3, tls_options(authority, authority.issue(LOOPBACK))) as cluster:
 
         def kill(address: str) -> None:
             member = next(member for member in cluster.members if cluster.address(member) == address)
@@ -144,21 +138,9 @@ def use_much(servers: str, authority: Authority, papers: Papers) -> None:
 
 @pytest.mark.ci
 async def test_tls_transfers_large_values_and_many_requests(authority: Authority, tmp_path: Path) -> None:
-    async with running(tmp_path, 1, options(authority, authority.issue(LOOPBACK))) as cluster:
+    async with running(tmp_path, 1, tls_options(authority, authority.issue(LOOPBACK))) as cluster:
         papers = authority.issue("alice@example.org")
         await trio.to_thread.run_sync(use_much, cluster.servers, authority, papers)
-
-
-def serial_of(address: str, context: ssl.SSLContext) -> object:
-    """Serial number of the server's certificate."""
-    server = Address.parse(address)
-    with (
-        socket.create_connection(server, TEST_TIMEOUT) as plain,
-        context.wrap_socket(plain, server_hostname=server.host) as sock,
-    ):
-        certificate = sock.getpeercert()
-        assert certificate is not None
-        return certificate["serialNumber"]
 
 
 @pytest.mark.ci
@@ -168,7 +150,7 @@ async def test_renewed_certificate_is_used_without_restart(authority: Authority,
     server, alice = authority.issue(LOOPBACK), authority.issue("alice@example.org")
     context = authority.client_context(alice)
     more = ("--tls-client", f"{LOOPBACK}:{port}")
-    async with running(tmp_path, 1, options(authority, server) + more) as cluster:
+    async with running(tmp_path, 1, tls_options(authority, server) + more) as cluster:
         address = f"{LOOPBACK}:{port}"
         before = serial_of(address, context)
         with client(address, authority, alice) as kazoo:
@@ -189,6 +171,6 @@ async def test_client_with_expired_certificate_is_refused(authority: Authority, 
         with pytest.raises(KazooTimeoutError), client(cluster.servers, authority, late, timeout=1.0):
             pass
 
-    async with running(tmp_path, 1, options(authority, authority.issue(LOOPBACK))) as cluster:
+    async with running(tmp_path, 1, tls_options(authority, authority.issue(LOOPBACK))) as cluster:
         await trio.to_thread.run_sync(come_late)
         assert "certificate has expired" in cluster.log_tail(1)

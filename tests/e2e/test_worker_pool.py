@@ -1,7 +1,7 @@
 """examples/worker_pool.py with workers that are killed and suspended: each job is done exactly once."""
 
 import signal
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -12,6 +12,7 @@ from coord.cli.demo.worker_pool import RESULTS, WorkerPool, add_jobs, faulty_job
 from coord.local.cluster import running
 from coord_client import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT
+from tests.waiting import until
 
 pytestmark = pytest.mark.e2e
 
@@ -19,12 +20,6 @@ NAMES = ("w1", "w2", "w3")
 JOB_COUNT = 24
 JOB_SECONDS = 0.1
 WORKERS = "/pool/workers"  # the layout of examples/worker_pool.py
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    with trio.fail_after(TEST_TIMEOUT):
-        while not condition():
-            await trio.sleep(0.01)
 
 
 class Scene:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.local.ports import LOOPBACK, free_ports
-from tests.conftest import serving, zookeeper_command
+from tests.servers import serving, zookeeper_command
 
 SUPER_DIGEST: Final = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="  # digest of super:test
 

@@ -1,7 +1,6 @@
 """Invalid input at the peer port: only a valid hello opens a link, and invalid data closes it."""
 
 import socket
-from dataclasses import dataclass, field
 from zlib import crc32
 
 from hypothesis import given, settings
@@ -13,8 +12,9 @@ from coord.server.network.sockets import PeerSocket
 from coord.transport.codec import encode_frame
 from coord.transport.handshake import SUPPORTED_VERSIONS, LinkHello, Refusal, Steps, Versions, encode_verdict
 from tests.fuzz.damage import NOISE, cut_up, damaged
-from tests.transport.test_codec import TALK
-from tests.transport.test_handshake import ONE, TWO, accepting, dialling, handshake_state
+from tests.transport.handshakes import ONE, TWO, accepting, dialling, handshake_state
+from tests.transport.recording_hub import Hub
+from tests.transport.strategies import TALK
 
 MAX_PIECE_BYTES = 65_535  # maximum of a two-byte length
 
@@ -65,22 +65,6 @@ def test_any_handshake_is_accepted_refused_or_waited_for(stream: bytes) -> None:
             assert result.receiver in (ONE, 0)
         elif isinstance(result, Refusal):
             assert str(result).isprintable(), "it goes into a log"
-
-
-@dataclass
-class Hub:
-    """The part of a hub that a link uses."""
-
-    lost: list[MemberId] = field(default_factory=list)
-
-    def want_peer_write(self, peer: PeerSocket, on: bool) -> None:
-        """Do nothing: these tests do not write."""
-
-    def lose_peer(self, peer: PeerSocket) -> None:
-        self.lost.append(peer.member)
-
-    def refuse_peer(self, member: MemberId, reason: str) -> None:
-        self.lost.append(member)
 
 
 def with_checksum(frame: bytes) -> bytes:

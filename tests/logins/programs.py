@@ -11,10 +11,10 @@ from coord.local.ports import free_ports
 from coord_client import Client
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_protocol.requests import OpCode, WhoAmIResponse
-from tests.conftest import serving, zookeeper_command
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.foreign.clients import CLASSPATH, compile_java
 from tests.java import SHORT_LIVED
+from tests.servers import serving, zookeeper_command
 
 
 class Server(NamedTuple):

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from coord.local.ports import free_ports
-from tests.conftest import wait_until
 from tests.docs.reader import ROOT
 from tests.e2e.clusters import TEST_TIMEOUT
+from tests.servers import wait_while_running
 
 PACKAGING = ROOT / "coord" / "packaging"
 PATH = {"PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin", "PYTHONPATH": os.environ.get("PYTHONPATH", "")}
@@ -41,7 +41,7 @@ class Server:
     log: Path
 
     def until(self, condition: Callable[[], bool]) -> None:
-        wait_until(condition, self.process, self.log)
+        wait_while_running(condition, self.process, self.log)
 
     def until_logged(self, text: str) -> None:
         self.until(lambda: text in self.log.read_text())

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.packaging.namespaces import machine
 from tests.packaging.processes import Server, finished, image_command, started
-from tests.packaging.test_networks import machine
 
 pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.e2e]
 

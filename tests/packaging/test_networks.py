@@ -1,19 +1,17 @@
 """The image in different networks. Linux's namespaces take the place of a container engine."""
 
-import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from tests.packaging.processes import PATH, finished, image_command, started
+from tests.packaging.namespaces import machine
+from tests.packaging.processes import finished, image_command, started
 
 pytestmark = [pytest.mark.needs("namespaces"), pytest.mark.e2e]
 
 ENTRYPOINT = image_command("ENTRYPOINT")
-TOOLS = {"PATH": f"{PATH['PATH']}:/usr/sbin:/sbin"}
 
 ASK = """
 import socket, sys
@@ -28,17 +26,6 @@ from coord_client.sync import connect
 with connect("127.0.0.1:2181") as client:
     client.get(client.create("/a", acl=[ACL(31, "ip", "127.0.0.1")]))
 """
-
-
-@contextmanager
-def machine(setup: str) -> Iterator[list[str]]:
-    """Create a machine with its own network, mounts and host name. Yield the prefix that runs a command on it."""
-    script = f"ip link set lo up; {setup}; echo ready; read end"
-    command = ["unshare", "--map-root-user", "--net", "--mount", "--uts", "sh", "-ec", script]
-    with subprocess.Popen(command, env=TOOLS, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
-        assert holder.stdout is not None
-        assert holder.stdout.readline() == b"ready\n", "the kernel must allow user namespaces"
-        yield ["nsenter", f"--target={holder.pid}", "--user", "--preserve-credentials", "--net", "--mount", "--uts"]
 
 
 def ask(inside: list[str], host: str, port: int, request: str) -> str:

@@ -9,9 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.certificates import Authority
+from tests.certificates import Authority, serial_of
 from tests.e2e.clusters import TEST_TIMEOUT
-from tests.e2e.test_tls import serial_of
 from tests.packaging.processes import PACKAGING, finished, new_network, started
 
 UNIT = (PACKAGING / "coord.service").read_text().replace("/opt/coord", sys.prefix)

@@ -8,7 +8,7 @@ import pytest
 
 from coord.version import __version__
 from coord_client.sync import connect
-from tests.docs.conftest import uv
+from tests.docs.reader import uv
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.packaging.processes import new_network, started
 

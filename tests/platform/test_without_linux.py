@@ -13,7 +13,7 @@ from coord.local.cluster import running
 from coord_client import connect
 from coord_client.four_letter_words import monitor
 from tests.e2e.test_readers import clients_of, readers_of
-from tests.platform.test_portable_names import FOR_CLIENT, FOR_SERVER
+from tests.platform.portable_names import FOR_CLIENT, FOR_SERVER
 from tests.platform.without.sitecustomize import FEATURES, environment_without
 
 pytestmark = pytest.mark.e2e

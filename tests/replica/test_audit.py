@@ -7,8 +7,6 @@ import pytest
 from coord import audit
 from coord.frontend.dispatcher import LONG_MULTI_BYTES
 from coord.frontend.operations import OPERATIONS
-from coord.replica.events import Audited
-from coord.server.logs.audit_records import Fields, record_of_request
 from coord.tree.acl import OPEN
 from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, JoiningMember
 from coord_protocol.multi import encode_multi_request
@@ -24,20 +22,12 @@ from coord_protocol.requests import (
     SetDataRequest,
     SyncRequest,
 )
-from tests.replica.test_crdt import joined
-from tests.replica.test_members import operator
+from tests.replica.audit_records import take_lines, take_records
+from tests.replica.crdt_subtrees import joined
+from tests.replica.membership import operator
 from tests.replica.world import World
 
 pytestmark = pytest.mark.also_at_readers
-
-
-def take_records(world: World) -> list[Fields]:
-    events, world.events = world.events, []
-    return [record for event in events if isinstance(event, Audited) and (record := record_of_request(event))]
-
-
-def take_lines(world: World) -> list[str]:
-    return [f"{one['operation']} {one.get('path', '-')} {one['result']}" for one in take_records(world)]
 
 
 def test_server_without_an_audit_log_has_no_auditor() -> None:

@@ -1,16 +1,13 @@
 """Tests of logins, and of the settings that require them. The client's side of DIGEST-MD5 is written independently."""
 
 import re
-from collections.abc import Mapping
-from hashlib import md5
-from types import MappingProxyType
 
 import pytest
 
 from coord.frontend.events import LoginFailed
 from coord.frontend.operations import OPERATIONS
 from coord.tree.acl import SUPER, digest_of
-from coord_protocol.digest_md5 import REALM, InvalidProof, parse
+from coord_protocol.digest_md5 import InvalidProof, parse
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record
 from coord_protocol.records import ACL
@@ -25,38 +22,12 @@ from coord_protocol.requests import (
     OpCode,
     SetSASLResponse,
 )
+from tests.passwords import answer, digest
 from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers
 
 USERS = {"bob": "secret", "björn": "pässwörd", "日本": "東京", "jörg": "東京"}
-URI = f"zookeeper/{REALM}"
-
-
-def digest(name: bytes, password: bytes, nonce: str, purpose: str = "AUTHENTICATE:", authzid: str = "") -> bytes:
-    """Compute the digest as in RFC 2831, section 2.1.2.1."""
-    key = md5(name + f":{REALM}:".encode() + password).digest()
-    a1 = md5(key + f":{nonce}:c0{authzid and ':'}{authzid}".encode()).hexdigest()
-    a2 = md5(f"{purpose}{URI}".encode()).hexdigest()
-    return md5(f"{a1}:{nonce}:00000001:c0:auth:{a2}".encode()).hexdigest().encode()
-
-
-def answer(
-    nonce: str, name: str, password: str, encoding: str = "utf-8", changed: Mapping[str, str] = MappingProxyType({})
-) -> bytes:
-    response = digest(name.encode(encoding), password.encode(encoding), nonce).decode()
-    said = {
-        "username": f'"{name}"',
-        "realm": f'"{REALM}"',
-        "nonce": f'"{nonce}"',
-        "nc": "00000001",
-        "cnonce": '"c0"',
-        "qop": "auth",
-        "digest-uri": f'"{URI}"',
-        "response": response,
-        **changed,
-    }
-    return ",".join(f"{key}={value}" for key, value in said.items()).encode()
 
 
 def connected(world: World, member: int = 1) -> Client:

@@ -7,7 +7,7 @@ from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import AuthPacket, CreateRequest, GetChildrenRequest, OpCode, SetACLRequest
 from tests.chain.world import joined
-from tests.cli.test_operators import SUPER_DIGEST
+from tests.passwords import SUPER_DIGEST
 from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers

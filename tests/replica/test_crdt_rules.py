@@ -37,8 +37,8 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
-from tests.crdt.test_merging import world_of
-from tests.replica.test_crdt import agreed, crdt_world, cut_off, joined, names, read, reconnected, write
+from tests.crdt.building import world_of
+from tests.replica.crdt_subtrees import agreed, crdt_world, cut_off, joined, names, read, reconnected, write
 from tests.replica.world import Client, World
 
 POLICY = f"{POLICY_PATH}/m"

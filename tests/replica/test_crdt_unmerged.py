@@ -16,8 +16,8 @@ from coord_protocol.extensions import ChangeMembersRequest, ChildrenPage, Childr
 from coord_protocol.records import ACL
 from coord_protocol.requests import GetChildrenRequest, OpCode, SetACLRequest
 from tests.chain.world import create, intercept
-from tests.replica.test_crdt import crdt_world, joined, names, reconnected
-from tests.replica.test_members import operator
+from tests.replica.crdt_subtrees import crdt_world, joined, names, reconnected
+from tests.replica.membership import operator
 from tests.replica.world import MEMBER_CHANGE_TIMEOUT, World
 
 

@@ -14,11 +14,11 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.records import OPEN_ACL_UNSAFE, EventType, WatcherEvent
 from coord_protocol.requests import AuthPacket, Create2Response, CreateRequest, ExistsRequest, OpCode
+from tests.passwords import SUPER_DIGEST
 from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers
 
-SUPER_DIGEST = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="
 SUPER = AuthPacket(0, "digest", b"super:admin")
 AUTH_XID = -4
 

@@ -10,7 +10,7 @@ from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode, ReconfigRequest
 from coord_protocol.status import FeatureLevelStatus
-from tests.replica.test_members import address_of, failure, has_settled, operator, parts
+from tests.replica.membership import address_of, failure, has_settled, operator, parts
 from tests.replica.world import Client, World
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)

@@ -23,7 +23,7 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
-from tests.replica.test_priorities import change_members
+from tests.replica.membership import change_members
 from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers

@@ -6,7 +6,6 @@ from time import process_time
 from timeit import repeat
 
 import pytest
-from msgspec.structs import replace
 
 from coord.frontend.handlers import listings as module
 from coord.frontend.handlers.listings import (
@@ -18,23 +17,9 @@ from coord.frontend.handlers.listings import (
     Listings,
     encode_names,
 )
-from coord.tree.acl import OPEN
 from coord.tree.znode import Znode
-from coord_protocol.requests import GetChildrenResponse
+from tests.replica.listings import children_of, listed, parent
 from tests.tiers import seeds
-
-
-def parent(children: dict[str, None], zxid: int = 1) -> Znode:
-    empty = Znode.new(b"", OPEN, zxid=0, wall_ms=0)
-    return replace(empty, pzxid=zxid, creates=len(children), children=children or None, child_count=len(children))
-
-
-def children_of(path: str, names: list[str]) -> dict[str, None]:
-    return {f"{path.rstrip('/')}/{name}": None for name in names}
-
-
-def listed(listing: Listing) -> list[str]:
-    return GetChildrenResponse.decode(listing.encoded()).children
 
 
 def complete(listings: Listings, listing: Listing, znode: Znode) -> int:

@@ -11,9 +11,7 @@ from coord.replica.leadership.membership_changes import CATCH_UP_TIMEOUT_FACTOR
 from coord.replica.restart import AddedAgain
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
-    ChangeMembersRequest,
     ExtensionFailure,
-    JoiningMember,
     TransferLeadershipRequest,
 )
 from coord_protocol.records import OPEN_ACL_UNSAFE
@@ -25,51 +23,12 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
-from tests.replica.world import MEMBER_CHANGE_TIMEOUT, Client, World
-
-SECONDS = 2.0  # enough for a change whose new members are running
-
-
-def operator(world: World, member: int = 1) -> Client:
-    client = world.client(member, is_operator=True)
-    client.connect()
-    return client
-
-
-def change(client: Client, *joining: tuple[int, str] | tuple[int, str, bool], leaving: tuple[int, ...] = ()) -> str:
-    """Request a change. Return the reason if it is refused, or ""."""
-    request = ChangeMembersRequest(
-        [JoiningMember(*one, *[False] * (3 - len(one))) for one in joining], list(leaving), -1, True
-    )
-    code, body = client.ask(OpCode.CHANGE_MEMBERS, request)
-    if code == Code.CHANGE_REFUSED:
-        return str(ExtensionFailure.decode(body).text)
-    assert code == 0
-    return ""
-
-
-def address_of(member: int) -> str:
-    return f"host{member}:2281"
-
-
-def parts(world: World, member: int = 1) -> tuple[list[int], list[int]]:
-    """Return the voters and learners that a member has applied."""
-    configuration = world.replicas[MemberId(member)].machine.members.membership.configuration
-    assert not configuration.is_joint
-    return list(configuration.voters), list(configuration.learners)
-
-
-def failure(world: World, member: int = 1) -> str:
-    return world.replicas[MemberId(member)].machine.members.failure
+from tests.replica.membership import SECONDS, address_of, change, failure, has_settled, operator, parts
+from tests.replica.world import MEMBER_CHANGE_TIMEOUT, World
 
 
 def follower(world: World) -> int:
     return next(member for member in world.replicas if member != world.leader.member)
-
-
-def has_settled(world: World) -> bool:
-    digests = {replica.machine.digest() for replica in world.replicas.values()}
-    return len(digests) == 1
 
 
 # Present members

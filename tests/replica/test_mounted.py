@@ -19,7 +19,7 @@ from coord_protocol.requests import (
     SetDataRequest,
 )
 from tests.chain.world import create, create_subtree
-from tests.replica.test_crdt import ADD_ONE, crdt_world, joined, write
+from tests.replica.crdt_subtrees import ADD_ONE, crdt_world, joined, write
 from tests.replica.world import TIMEOUT_MS, World
 
 pytestmark = pytest.mark.also_at_readers

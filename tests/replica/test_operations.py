@@ -8,9 +8,10 @@ from coord.frontend import operations
 from coord.frontend.operations import OPERATIONS, Kind
 from coord_protocol.errors import Code
 from coord_protocol.requests import AuthPacket, OpCode
+from tests.passwords import SUPER_DIGEST
 from tests.protocol.records import REQUESTS
 from tests.replica.every_request import bodies_of
-from tests.replica.test_read_only import alone
+from tests.replica.outages import alone
 from tests.replica.world import World
 
 SERVED = [row for row in OPERATIONS.values() if row.kind is not Kind.UNSERVED]
@@ -32,7 +33,6 @@ NOT_AUDITED = {
 """Requests that are no reads and have no audit record, with the reason."""
 
 SUPER_PASSWORD = AuthPacket(0, "digest", b"super:admin")
-SUPER_DIGEST = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="
 
 
 def test_every_opcode_has_exactly_one_row() -> None:

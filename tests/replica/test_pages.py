@@ -27,7 +27,7 @@ from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateMode, DeleteRequest, OpCode, SetDataRequest
 from tests.replica.every_request import bodies_of
-from tests.replica.test_visibility import connected, create
+from tests.replica.users import connected, create
 from tests.replica.world import World
 
 WIDE_NAME: Final = "\U0001f600" * MAX_NAME_LENGTH

@@ -11,8 +11,8 @@ from coord.replica.inputs import DataLost
 from coord_protocol.errors import Code
 from coord_protocol.frames import PING_XID, frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse, ExistsRequest, OpCode, SetDataRequest, SyncRequest
-from tests.replica.test_crdt import crdt_world
-from tests.replica.test_members import change, operator
+from tests.replica.crdt_subtrees import crdt_world
+from tests.replica.membership import change, operator
 from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers

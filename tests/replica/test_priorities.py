@@ -15,8 +15,9 @@ from coord.replica.inputs import DiskRoom, HandOver, PeerLost, PeerUp
 from coord.replica.leadership import priorities
 from coord.replica.messages import PeerMessage, PriorityReport
 from coord_protocol.errors import Code
-from coord_protocol.extensions import ChangeMembersRequest, JoiningMember, TransferLeadershipRequest
+from coord_protocol.extensions import JoiningMember, TransferLeadershipRequest
 from coord_protocol.requests import OpCode
+from tests.replica.membership import change_members
 from tests.replica.world import World
 
 ONE, TWO, THREE = map(MemberId, (1, 2, 3))
@@ -52,12 +53,6 @@ def count(world: World, event_type: type) -> int:
 def write(world: World) -> None:
     """Commit an entry, by opening a session."""
     world.client(world.leader.member).connect()
-
-
-def change_members(world: World, joining: list[JoiningMember], leaving: list[int]) -> None:
-    operator = world.client(world.leader.member, is_operator=True)
-    operator.connect()
-    assert operator.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest(joining, leaving, -1, False))[0] == Code.OK
 
 
 @pytest.fixture

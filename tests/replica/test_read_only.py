@@ -7,7 +7,6 @@ import pytest
 
 from coord.frontend.connection import MAX_LARGE_BYTES
 from coord.frontend.sessions.patience import OUTAGE_ELECTION_TIMEOUTS
-from coord.raft.types import MemberId
 from coord.tree.acl import OPEN
 from coord.tree.leases import MAX_IDENTITIES
 from coord_protocol.errors import Code
@@ -31,37 +30,12 @@ from coord_protocol.requests import (
     SetWatches,
     SyncRequest,
 )
+from tests.replica.outages import ELECTION, SILENCE, alone, leaderless, write
 from tests.replica.world import TIMEOUT_MS, Client, World
 
 pytestmark = pytest.mark.also_at_readers
 
 EPHEMERAL = 1
-ELECTION = 0.5  # seconds, as in `World`
-SILENCE = 2 * ELECTION  # seconds after which followers elect another leader, at the latest
-
-
-def write(world: World, path: str, data: bytes = b"", flags: int = 0, member: int = 1) -> Client:
-    client = world.client(member)
-    assert client.connect().session_id
-    client.call(OpCode.CREATE, CreateRequest(path, data, OPEN, flags), CreateResponse)
-    return client
-
-
-def leaderless(world: World, has_led: bool = False) -> MemberId:
-    """Cut off a member, and wait until it knows no leader. Return its id."""
-    member = next(member for member, replica in world.replicas.items() if replica.raft.is_leader is has_led)
-    world.cut_off.add(member)
-    world.pass_time(SILENCE)
-    assert not world.replicas[member].is_serving
-    return member
-
-
-def alone(world: World, has_led: bool = False) -> MemberId:
-    """Cut off a member until it is in read-only mode. Return its id."""
-    member = leaderless(world, has_led)
-    assert not world.replicas[member].frontend.read_only.is_on
-    world.pass_time(OUTAGE_ELECTION_TIMEOUTS * ELECTION)
-    return member
 
 
 def reader(world: World, member: int) -> Client:

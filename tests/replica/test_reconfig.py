@@ -5,7 +5,7 @@ import pytest
 from coord.raft import MemberId
 from coord_protocol.errors import Code
 from coord_protocol.requests import AuthPacket, GetDataRequest, GetDataResponse, OpCode, ReconfigRequest
-from tests.replica.test_members import SECONDS, operator, parts
+from tests.replica.membership import SECONDS, operator, parts
 from tests.replica.world import MEMBER_CHANGE_TIMEOUT, Client, World
 
 

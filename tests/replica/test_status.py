@@ -11,7 +11,7 @@ from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateRequest, OpCode
 from coord_protocol.status import SubtreeStatus
 from tests.chain.world import chain_world, order
-from tests.replica.test_crdt import crdt_world, cut_off, joined, reconnected, write
+from tests.replica.crdt_subtrees import crdt_world, cut_off, joined, reconnected, write
 from tests.replica.world import World
 
 

@@ -8,7 +8,7 @@ from coord_protocol.extensions import STATUS_ONLY_VERSION, StatusRequest, Status
 from coord_protocol.policies import POLICY_PATH, policy_path
 from coord_protocol.requests import CreateRequest, GetDataRequest, OpCode
 from coord_protocol.status import ServerStatus, decode_status
-from tests.replica.test_read_only import alone, write
+from tests.replica.outages import alone, write
 from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers

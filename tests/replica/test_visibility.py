@@ -4,7 +4,7 @@ from typing import Final
 
 import pytest
 
-from coord.tree.acl import OPEN, Acl, digest_of
+from coord.tree.acl import OPEN, digest_of
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseInfo, LeaseInfoRequest, NameSessionRequest, StatusRequest, StatusResponse
 from coord_protocol.policies import POLICY_PATH
@@ -12,7 +12,6 @@ from coord_protocol.records import ACL, WatcherEvent
 from coord_protocol.requests import (
     AddWatchMode,
     AddWatchRequest,
-    AuthPacket,
     CreateMode,
     CreateRequest,
     DeleteRequest,
@@ -22,24 +21,13 @@ from coord_protocol.requests import (
 )
 from coord_protocol.status import ServerStatus, decode_status
 from tests.replica.every_request import bodies_of
+from tests.replica.users import connected, create
 from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers
 
 CLOSED: Final = (ACL(31, "digest", digest_of(b"ann:a")),)
 PATHS: Final = ["/open/a", "/closed/secret", "/closed/secret-open/b"]
-
-
-def connected(world: World, password: bytes = b"", *, is_operator: bool = False) -> Client:
-    client = world.client(is_operator=is_operator)
-    client.connect()
-    if password:
-        client.ask(OpCode.AUTH, AuthPacket(0, "digest", password), -4)
-    return client
-
-
-def create(client: Client, path: str, acl: Acl = OPEN, mode: int = 0) -> None:
-    assert client.ask(OpCode.CREATE, CreateRequest(path, b"", acl, mode))[0] == Code.OK
 
 
 def owner_of_paths(world: World) -> Client:

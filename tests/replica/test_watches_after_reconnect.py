@@ -5,7 +5,7 @@ import pytest
 from coord.tree.acl import OPEN
 from coord_protocol.records import EventType, WatcherEvent
 from coord_protocol.requests import CreateRequest, OpCode, SetWatches
-from tests.replica.test_crdt import crdt_world
+from tests.replica.crdt_subtrees import crdt_world
 
 pytestmark = pytest.mark.also_at_readers
 

@@ -17,8 +17,8 @@ from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.requests import DeleteRequest, OpCode
-from tests.cli.commands import until
 from tests.docs.reader import examples_in
+from tests.waiting import wait_until
 
 
 @pytest.fixture
@@ -67,7 +67,7 @@ def test_record_is_one_line_after_a_crash_and_with_hostile_text(file: Path) -> N
 def test_renamed_file_is_replaced(file: Path, tmp_path: Path) -> None:
     with AuditLog(file, 1) as log:
         log.add(deletion("/old"))
-        until(lambda: file.stat().st_size > 0)
+        wait_until(lambda: file.stat().st_size > 0)
         old = file.rename(tmp_path / "old")
         log.add(deletion("/new"))
 
@@ -79,11 +79,11 @@ def test_full_disk_delays_records_and_counts_the_dropped_ones(file: Path, monkey
     file.symlink_to("/dev/full")
     with AuditLog(file, 1) as log:
         log.add(deletion("/first"))
-        until(lambda: log.is_failing)
+        wait_until(lambda: log.is_failing)
         for number in range(10):
             log.add(deletion(f"/{number}"))
         file.unlink()
-        until(lambda: not log.is_failing)
+        wait_until(lambda: not log.is_failing)
 
     assert column(file, "path") == ["/first", "/0", None]
     assert column(file, "count")[-1] == log.lost == 9

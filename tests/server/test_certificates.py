@@ -22,7 +22,7 @@ from coord.server.security.certificates import Reloadable, load_certificates
 from coord.server.security.secrets import Secrets
 from coord.server.security.validity import describe
 from tests.certificates import Authority
-from tests.e2e.clusters import until
+from tests.waiting import until
 
 
 @pytest.fixture

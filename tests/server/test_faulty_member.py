@@ -10,7 +10,9 @@ from coord.raft.types import MAX_NUMBER, Term
 from coord.server.configuration.settings import Settings
 from coord.server.server import serve
 from coord_protocol.address import Address
-from tests.transport.test_links import TWO, member, running, until
+from tests.transport.handshakes import TWO
+from tests.transport.members import member, running
+from tests.waiting import until
 
 
 async def test_impossible_message_ends_the_link(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

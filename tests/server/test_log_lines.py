@@ -24,8 +24,8 @@ from coord.server.logs.log_lines import (
     OneLine,
 )
 from coord_client.four_letter_words import ask
-from tests.conftest import serving
 from tests.e2e.clusters import TEST_TIMEOUT
+from tests.servers import serving
 
 
 def written(text: str, *details: object) -> str:

@@ -12,7 +12,7 @@ from coord.server.security.peer_credentials import credentials_of, warn_if_open
 from coord.transport.authentication import key_of
 from coord_protocol.address import Address
 from tests.certificates import Authority
-from tests.e2e.clusters import until
+from tests.waiting import until
 
 OLD, NEW = "the secret of yesterday", "the secret of tomorrow"
 

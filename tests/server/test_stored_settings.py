@@ -20,7 +20,7 @@ from coord_protocol.address import Address
 from tests.backup.building import BOOTSTRAP_MS
 from tests.cli.commands import Shell
 from tests.zookeeper_import.keeper import client_of
-from tests.zookeeper_import.test_bootstrap import FINGERPRINT, tree_with
+from tests.zookeeper_import.old_trees import FINGERPRINT, tree_with
 
 MEMBER = MemberId(2)
 

@@ -7,18 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.sim.generator.swarm import RECIPES
+from tests.sim.digests import RUNS, digests
 from tests.sim.run import run_seed
-
-RUNS = {
-    "few": [(1, False), (0, True), (5, True)],
-    "all": [(seed, False) for seed in (2, 22, 25)] + [(seed, True) for seed in range(len(RECIPES))],
-}
-"""Seeds, and whether they have only a recipe."""
-
-
-def digests(runs: str) -> list[str]:
-    return [run_seed(seed, 2.0, recipes_only=recipes_only).digest for seed, recipes_only in RUNS[runs]]
 
 
 def test_same_seed_gives_same_run() -> None:
@@ -32,7 +22,7 @@ def test_same_seed_gives_same_run() -> None:
 @pytest.mark.parametrize("runs", ["few", pytest.param("all", marks=pytest.mark.slow)])
 def test_runs_differ_by_seed_and_not_by_hash_seed(runs: str) -> None:
     result = subprocess.run(
-        [sys.executable, "-c", f"from tests.sim.test_determinism import digests; print(*digests({runs!r}))"],
+        [sys.executable, "-c", f"from tests.sim.digests import digests; print(*digests({runs!r}))"],
         cwd=Path(__file__).parents[2],
         env={**os.environ, "PYTHONHASHSEED": "1"},
         capture_output=True,

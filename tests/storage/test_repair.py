@@ -12,7 +12,7 @@ from coord.storage.identity import IDENTITY_NAME
 from tests.storage.building import ME, SEGMENT_BYTES, append, open_store, run, vote
 from tests.storage.lives import snapshot_path
 from tests.storage.simulated import SimulatedFiles, nothing, some
-from tests.storage.test_snapshot_refusals import NEW, log_begins_at_the_newest, two_snapshots
+from tests.storage.snapshot_files import NEW, log_begins_at_the_newest, two_snapshots
 
 FIRST, SECOND = "0000000001.wal", "0000000002.wal"
 

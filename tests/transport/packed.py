@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from coord.crdt.delta import Addition, Additions, Changes, DeltaId, Part
 from coord.crdt.entries import Element, Entry, Highest, Sum, Text
 from coord.replica.messages import ChainReport, Deltas, Ping, Pong, PriorityReport, RelayedAppend, ReplicaMessage
-from tests.raft.test_codec import appends
+from tests.raft.strategies import appends
 
 NUMBERS = st.integers(0, 3) | st.integers(0, (1 << 62) - 1)
 INTEGERS = st.integers(-1, 3) | st.integers(-(1 << 63), (1 << 64) - 1)

@@ -6,39 +6,15 @@ import pytest
 import trio
 
 from coord.replica.inputs import FromPeer, Input
-from coord.server.configuration.settings import PeerTls, Settings
 from coord.server.network.sockets import PeerSocket
-from coord.server.security.peer_credentials import credentials_of
 from coord.server.security.tls import TlsConnection
 from coord.transport.authentication import Seal, key_of
 from coord.transport.codec import encode_frame
 from coord.transport.credentials import Credentials
-from tests.certificates import Authority
-from tests.fuzz.test_members import Hub
-from tests.transport import test_links
-from tests.transport.test_links import ONE, TALK, TWO, Journal, Link, Member, member, running
-
-journal = test_links.journal  # the fixture
-
-OLD, NEW = key_of(b"the old secret"), key_of(b"the new secret")
-
-
-def secret(*keys: bytes, is_required: bool = True) -> Credentials:
-    return Credentials(keys, None, is_required)
-
-
-@pytest.fixture(scope="module")
-def certified(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., Credentials]:
-    """Return a function that makes credentials with a certificate of the CA with the given name."""
-    authorities = {name: Authority(tmp_path_factory.mktemp(name)) for name in ("ours", "another")}
-
-    def make(name: str = "ours", *, is_required: bool = True, secret: str = "") -> Credentials:
-        authority = authorities[name]
-        papers = authority.issue("member.example")
-        tls = PeerTls(authority.pem, papers.cert, papers.key)
-        return credentials_of(Settings(peer_tls=tls, peer_auth_required=is_required, peer_secret=secret)).value
-
-    return make
+from tests.transport.credentials import NEW, OLD, secret
+from tests.transport.handshakes import ONE, TWO
+from tests.transport.members import TALK, Journal, Link, Member, member, running
+from tests.transport.recording_hub import Hub
 
 
 async def hear(sender: Link, receiver: Link) -> Input:

@@ -18,26 +18,10 @@ from coord.transport.codec import encode_frame
 from coord.transport.credentials import Credentials, meet_acceptor, meet_dialler
 from coord.transport.handshake import LostData, Obstacle, Refusal, encode_verdict
 from coord.transport.streams import HandshakeStream
-from tests.transport import test_credentials, test_links
-from tests.transport.test_credentials import OLD, secret
-from tests.transport.test_handshake import handshake_state
-from tests.transport.test_links import (
-    HOST,
-    ONE,
-    TALK,
-    TEST_TIMEOUT,
-    THREE,
-    TWO,
-    Journal,
-    Member,
-    at,
-    dial,
-    hello,
-    member,
-    running,
-)
-
-journal, certified = test_links.journal, test_credentials.certified  # the fixtures
+from tests.transport.credentials import OLD, secret
+from tests.transport.handshakes import ONE, THREE, TWO, handshake_state
+from tests.transport.members import HOST, TALK, TEST_TIMEOUT, Journal, Member, at, dial, hello, member, rest_of, running
+from tests.waiting import until
 
 SILENCE = 0.2  # seconds; after a forgery, both sides may wait for each other
 MARK = b"words of the attacker"
@@ -170,7 +154,7 @@ async def test_stranger_learns_no_verdict_and_replaces_no_link() -> None:
             async with await dial(two.address) as stream:
                 with pytest.raises(handshake.Unproven):
                     await play_dialler(secret(b"a guess"), None, stream)
-                assert b"no secret in common" in await test_links.rest_of(stream)
+                assert b"no secret in common" in await rest_of(stream)
 
             assert two.links == [link]
             assert not link.gone.is_set()
@@ -200,7 +184,7 @@ async def test_member_that_lost_data_is_told(
         receiver, sender = (one, two) if forgetful == ONE else (two, one)
         sender.directories[forgetful] = 99
         async with running(one, two):
-            await test_links.until(lambda: receiver.losses > 0)
+            await until(lambda: receiver.losses > 0)
 
         assert (sender.losses, one.links, two.links) == (0, [], [])
 

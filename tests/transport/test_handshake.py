@@ -11,7 +11,6 @@ from hypothesis import strategies as st
 
 from coord.raft.configuration import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
 from coord.raft.types import Index, MemberId
-from coord.transport import handshake
 from coord.transport.handshake import (
     ANY_MEMBER,
     MAX_TEXT_BYTES,
@@ -21,54 +20,34 @@ from coord.transport.handshake import (
     LinkHello,
     LostData,
     Refusal,
-    Steps,
     Versions,
     WeLostData,
-    check_acceptor,
-    check_dialler,
     encode_verdict,
     sender_of,
     verdict_steps,
 )
+from tests.transport.handshakes import (
+    FOUR,
+    INITIAL_MEMBERS,
+    NINE,
+    ONE,
+    THREE,
+    TWO,
+    accepting,
+    dialling,
+    handshake_state,
+    membership,
+)
 
-ONE, TWO, THREE, FOUR, NINE = (MemberId(number) for number in (1, 2, 3, 4, 9))
-INITIAL_MEMBERS = Configuration((ONE, TWO, THREE))
 HEAD_BYTES = 6
 
 T = TypeVar("T")
-
-
-def membership(index: int, configuration: Configuration = INITIAL_MEMBERS) -> Membership:
-    return Membership(Index(index), configuration)
-
-
-BOOTSTRAPPED = membership(0)
 
 
 def seated(*directories: tuple[MemberId, int]) -> Configuration:
     """Return the configuration of the initial members, with the directories of some of them."""
     return Configuration(
         INITIAL_MEMBERS.voters, infos=tuple(MemberInfo(member, "", number) for member, number in directories)
-    )
-
-
-def handshake_state(
-    member: MemberId,
-    cluster: int = 0,
-    known: Membership = BOOTSTRAPPED,
-    announced: Mapping[MemberId, int] | None = None,
-    versions: Versions = SUPPORTED_VERSIONS,
-) -> HandshakeState:
-    directories = announced or {}
-    return HandshakeState(
-        member,
-        3,
-        8,
-        cluster,
-        known,
-        lambda other: KnownData(directories.get(other, 0), 0),
-        incarnation_before=2,
-        versions=versions,
     )
 
 
@@ -88,20 +67,6 @@ def longer(said: LinkHello, more: bytes) -> bytes:
     encoded = said.encode()
     magic, length = struct.unpack(">4sH", encoded[:HEAD_BYTES])
     return struct.pack(">4sH", magic, length + len(more)) + encoded[HEAD_BYTES:] + more
-
-
-def accepting(me: HandshakeState) -> Steps:
-    """Read and check the dialler's hello."""
-    heard = yield from handshake.accepting(me)
-    check_dialler(heard, me)
-    return heard
-
-
-def dialling(me: HandshakeState, peer: MemberId) -> Steps:
-    """Read and check the acceptor's hello."""
-    heard = yield from handshake.dialling(me, peer)
-    check_acceptor(heard, me, peer)
-    return heard
 
 
 def follow(steps: Generator[int, bytes, T], stream: bytes) -> tuple[T, bytes]:

@@ -2,9 +2,6 @@
 
 import os
 import signal
-import sys
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -14,18 +11,11 @@ from kazoo.client import KazooClient
 from coord.cli.tui.model import OWN_NAME
 from coord.local.cluster import running
 from coord_client import connect
-from tests.tui.tmux import PROMPT, Terminal, terminal
+from tests.tui.tmux import PROMPT, Terminal, terminal, watching
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("tmux", "ps")]
 
 LOCK = "/reports/nightly"
-
-
-@asynccontextmanager
-async def watching(servers: str, window: Terminal, *options: str) -> AsyncIterator[Terminal]:
-    await window.enter(f"{sys.executable} -m coord top --servers {servers} {' '.join(options)}")
-    await window.until_shown("coord top", "leads")
-    yield window
 
 
 async def assert_quits(window: Terminal, before: str) -> None:

@@ -17,8 +17,8 @@ from coord.cli.tui.model import ClusterView
 from coord.cli.tui.screen import Screen, Sort
 from coord.cli.tui.terminal import ansi_lines
 from coord.cli.tui.view import ScreenSize, view
+from tests.tui.keystrokes import after
 from tests.tui.scene import kazoo, lease_info, model, with_policies
-from tests.tui.test_screen import after
 
 FOLDER = Path(__file__).parent / "frames"
 TINY, SMALL, USUAL, WIDE = ScreenSize(40, 10), ScreenSize(60, 20), ScreenSize(80, 24), ScreenSize(160, 50)

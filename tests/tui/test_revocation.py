@@ -14,8 +14,7 @@ from coord.cli.tui.screen import Screen
 from coord.cli.tui.view import ScreenSize, view
 from coord_client import Client, LeaseInfo, connect
 from tests.tui.scene import model
-from tests.tui.test_app import watching
-from tests.tui.tmux import terminal
+from tests.tui.tmux import terminal, watching
 
 
 @pytest.fixture

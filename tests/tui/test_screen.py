@@ -1,20 +1,14 @@
 """Tests of the keys' effects on the screen."""
 
-from functools import reduce
-
 import pytest
 
 from coord.cli.tui.holdings import Holding
 from coord.cli.tui.model import ClusterView
 from coord.cli.tui.screen import Screen, Sort, press, rows_of
+from tests.tui.keystrokes import MODEL, after
 from tests.tui.scene import LEASES, model
 
-MODEL = model()
 HOLDINGS = MODEL.holdings
-
-
-def after(*keys: str, start: Screen = Screen(), seen: ClusterView = MODEL) -> Screen:  # noqa: B008  (it is frozen)
-    return reduce(lambda screen, key: press(screen, key, seen), keys, start)
 
 
 def paths(screen: Screen) -> list[str]:

@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import sys
 import uuid
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
@@ -90,3 +91,10 @@ async def terminal(width: int = 100, height: int = 30, **environment: str) -> As
     finally:
         with trio.CancelScope(shield=True):
             subprocess.run(["tmux", "-L", socket, "kill-server"], check=False)
+
+
+@asynccontextmanager
+async def watching(servers: str, window: Terminal, *options: str) -> AsyncIterator[Terminal]:
+    await window.enter(f"{sys.executable} -m coord top --servers {servers} {' '.join(options)}")
+    await window.until_shown("coord top", "leads")
+    yield window

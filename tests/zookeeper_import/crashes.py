@@ -24,7 +24,8 @@ from coord_client.four_letter_words import monitor
 from coord_protocol.address import Address
 from tests.bench.ensembles import SIZE, Ensemble, Layout
 from tests.bench.kinds import ZooKeeper
-from tests.cli.commands import Shell, until
+from tests.cli.commands import Shell
+from tests.waiting import wait_until
 from tests.zookeeper_import.damage import state_of
 from tests.zookeeper_import.keeper import PROPERTIES, Tree, client_of, tree_of, zookeeper
 from tests.zookeeper_import.storm import hold_acls, storm
@@ -147,7 +148,7 @@ def _look_at(left: Path, directory: Path, form: dict[str, str]) -> Round:
 
 def _found_at_zookeeper(directory: Path, form: dict[str, str]) -> Tree:
     with zookeeper(directory, AFTERWARDS | form, SESSIONS_AFTERWARDS) as keeper:
-        until(lambda: monitor(keeper.address).get("zk_ephemerals_count") == "0")
+        wait_until(lambda: monitor(keeper.address).get("zk_ephemerals_count") == "0")
         with client_of(keeper.address, auth_data=[SUPER]) as client:
             return tree_of(client)
 
@@ -157,7 +158,7 @@ def _found_at_coord(directory: Path, data: Path) -> Tree:
     done = Shell("127.0.0.1:1").ask("import", str(directory), "--data", str(data), "--force")
     assert done.code == 0, done.stderr
     with coord.embedded(data, super_digest=SUPER_DIGEST) as server:
-        until(lambda: monitor(server.address).get("zk_ephemerals_count") == "0")
+        wait_until(lambda: monitor(server.address).get("zk_ephemerals_count") == "0")
         with client_of(server.address, auth_data=[SUPER]) as client:
             return tree_of(client)
 

@@ -15,8 +15,8 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
 from coord.local.ports import LOOPBACK, free_ports
 from tests.bench.kinds import ZOOKEEPER_JAR
-from tests.conftest import serving
 from tests.java import SHORT_LIVED
+from tests.servers import serving
 
 JVM_TIMEOUT = 60.0  # seconds; a JVM on a busy machine
 

@@ -9,27 +9,14 @@ from coord.backup.bootstrap import bootstrap_member
 from coord.backup.errors import BootstrapError
 from coord.cli.recovery.bootstrap import Plan
 from coord.storage import RealFiles
-from coord.tree.acl import OPEN
 from coord.tree.machine import Machine
 from coord.tree.restore import RestoredCluster
 from coord.tree.znode import CONTAINER_EXPIRY
 from coord.zookeeper_import.conversion import convert
-from coord.zookeeper_import.old_tree import CONTAINER, OldTree, OldZnode, owner_for
+from coord.zookeeper_import.old_tree import CONTAINER, OldTree, owner_for
 from tests.backup.building import new_member
 from tests.tree.invariants import check_invariants
-
-FINGERPRINT = bytes(32)
-
-
-def old(data: bytes = b"", owner: int = 0, cversion: int = 0, zxid: int = 1) -> OldZnode:
-    return OldZnode(data, OPEN, zxid, zxid, 1000, 1000, 0, cversion, 0, owner, zxid)
-
-
-def tree_with(znodes: dict[str, OldZnode], sessions: dict[int, int] | None = None) -> OldTree:
-    tree = OldTree(sessions=dict(sessions or {}))
-    for path, znode in ({path: old(zxid=0) for path in ("/", "/zookeeper", "/zookeeper/quota")} | znodes).items():
-        assert tree.load(path, znode)
-    return tree
+from tests.zookeeper_import.old_trees import FINGERPRINT, old, tree_with
 
 
 def new_cluster(

@@ -13,9 +13,10 @@ from coord.storage.files import RealFiles
 from coord.storage.store import Store
 from coord.zookeeper_import.conversion import cache_results
 from coord.zookeeper_import.ensemble import Ensemble
-from tests.cli.commands import Ended, Shell, until
+from tests.cli.commands import Ended, Shell
+from tests.waiting import wait_until
 from tests.zookeeper_import.damage import state_of
-from tests.zookeeper_import.test_files import BOB, CREATE, DELETE, SET_ACL, SET_DATA, snapshot, written
+from tests.zookeeper_import.sample_files import BOB, CREATE, DELETE, SET_ACL, SET_DATA, snapshot, written
 from tests.zookeeper_import.writing import acl, create, entry, log_file, set_data, text
 
 EPOCH = 1 << 32
@@ -161,7 +162,7 @@ def test_prepared_import_has_the_writes_until_the_stop(tmp_path: Path) -> None:
     with ThreadPoolExecutor() as pool:
         prepared = pool.submit(run_import, tmp_path / "a", *directories, "--prepare-until", stopped)
         try:
-            until((tmp_path / "a").exists)
+            wait_until((tmp_path / "a").exists)
             server(tmp_path, 1, last=3)
             assert not prepared.done()
         finally:
@@ -215,7 +216,7 @@ def test_no_server_starts_in_a_prepared_directory_until_an_import_has_succeeded(
     with ThreadPoolExecutor() as pool:
         prepared = pool.submit(run_import, data, *directories, "--prepare-until", stopped)
         try:
-            until(data.exists)
+            wait_until(data.exists)
             (directories[1] / "myid").unlink()
         finally:
             stopped.touch()

@@ -10,9 +10,22 @@ from coord.storage.errors import DamagedFile
 from coord.zookeeper_import.files import LoadedTree, ServerFiles
 from coord.zookeeper_import.old_tree import CONTAINER, ttl_of
 from tests.zookeeper_import.damage import damaged, is_refused
+from tests.zookeeper_import.sample_files import (
+    BOB,
+    CONTAINER_TYPE,
+    CREATE,
+    CREATE2,
+    DELETE,
+    DELETE_CONTAINER,
+    MULTI,
+    SET_ACL,
+    SET_DATA,
+    TTL,
+    snapshot,
+    written,
+)
 from tests.zookeeper_import.writing import (
     OPEN,
-    SnapshotFile,
     acl,
     create,
     entry,
@@ -22,31 +35,8 @@ from tests.zookeeper_import.writing import (
     text,
 )
 
-CREATE, DELETE, SET_DATA, SET_ACL, MULTI, CREATE2, CONTAINER_TYPE, DELETE_CONTAINER, TTL = (
-    1,
-    2,
-    5,
-    7,
-    14,
-    15,
-    19,
-    20,
-    21,
-)
 CHECK, RECONFIG, ERROR, CREATE_SESSION, CLOSE_SESSION = 13, 16, -1, -10, -11
 TIMEOUT = struct.pack(">i", 30_000)
-BOB = [(31, "digest", "bob:hash")]
-
-
-def snapshot(sessions: dict[int, int] | None = None) -> SnapshotFile:
-    return SnapshotFile(sessions, {1: OPEN, 2: BOB}).znode("/", acl=1).znode("/zookeeper").znode("/zookeeper/quota")
-
-
-def written(directory: Path, files: dict[str, bytes]) -> Path:
-    (directory / "version-2").mkdir(exist_ok=True)
-    for name, content in files.items():
-        (directory / "version-2" / name).write_bytes(content)
-    return directory
 
 
 def read(directory: Path, logs: Path | None = None) -> LoadedTree:

@@ -13,7 +13,8 @@ from coord.local.cluster import LocalCluster
 from coord.local.ports import LOOPBACK, free_ports
 from coord.zookeeper_import.files import ServerFiles
 from coord_client import connect
-from tests.cli.commands import Ended, Shell, until
+from tests.cli.commands import Ended, Shell
+from tests.waiting import wait_until
 from tests.zookeeper_import.damage import damaged, is_refused
 from tests.zookeeper_import.keeper import Tree, client_of, tree_of, write_everything, zookeeper
 
@@ -43,7 +44,7 @@ def killed(directory: Path, properties: Mapping[str, str] | None = None) -> Left
         client = clients.enter_context(client_of(keeper.address, auth_data=[BOB], timeout=40))
         write_everything(client)
         # ZooKeeper starts snapshots at random intervals, and skips one while the previous one is being written.
-        until(lambda: bool(client.set("/app", b"once more")) and has_several(directory))
+        wait_until(lambda: bool(client.set("/app", b"once more")) and has_several(directory))
         return Left(directory, tree_of(client), client.client_id)
 
 

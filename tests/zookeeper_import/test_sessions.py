@@ -15,7 +15,7 @@ from coord_protocol.errors import Code
 from coord_protocol.requests import DeleteRequest, OpCode, SetWatches
 from tests.backup.building import BOOTSTRAP_MS, new_member
 from tests.replica.world import TIMEOUT_MS, World
-from tests.zookeeper_import.test_bootstrap import FINGERPRINT, old, tree_with
+from tests.zookeeper_import.old_trees import FINGERPRINT, old, tree_with
 
 SESSION = 0x100_0000_4711_0000
 NEGATIVE = -(100 << 56) + 0x4711_0000  # from server 156

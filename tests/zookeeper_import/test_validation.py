@@ -24,7 +24,7 @@ from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, POLICY_PATH
 from coord_protocol.records import ACL, MAX_ACL_ENTRIES
 from tests.tree.invariants import check_invariants
-from tests.zookeeper_import.test_bootstrap import FINGERPRINT, old, tree_with
+from tests.zookeeper_import.old_trees import FINGERPRINT, old, tree_with
 from tests.zookeeper_import.writing import SnapshotFile
 
 POLICY = f"{POLICY_PATH}/app"

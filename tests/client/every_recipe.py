@@ -1,0 +1,79 @@
+"""One short use of each recipe, for tests of rules that hold for all recipes."""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Any, Final
+
+from coord_client import Client
+from examples.replicated_bank import Bank, Deposit
+
+Use = Callable[[Any, Client, str], AbstractAsyncContextManager[object]]
+
+
+@asynccontextmanager
+async def counted(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    await recipes.Counter(client, path).add(1)
+    yield
+
+
+@asynccontextmanager
+async def barred(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    await recipes.Barrier(client, path).create()
+    yield
+
+
+@asynccontextmanager
+async def mapped(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    async with recipes.KeyValueMap(client, path) as entries:
+        await entries.set("one", b"1")
+        await entries.update({"two": b"2"})
+        yield
+
+
+@asynccontextmanager
+async def queued(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    await recipes.Queue(client, path).put(b"1")
+    yield
+
+
+@asynccontextmanager
+async def taken(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    queue = recipes.LockingQueue(client, path)
+    await queue.put(b"1")
+    async with queue.take():
+        yield
+
+
+@asynccontextmanager
+async def appended(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    await recipes.Log(client, path).append(b"1")
+    yield
+
+
+@asynccontextmanager
+async def submitted(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    async with client.replicated(path, Bank) as bank:
+        await bank.submit(Deposit("ann", 1))
+        yield
+
+
+# One use of each recipe that creates znodes, then the other names in `coord_client.recipes`. Add new recipes to one
+# list.
+USES: Final[dict[str, Use]] = {
+    "Barrier": barred,
+    "Counter": counted,
+    "DoubleBarrier": lambda recipes, client, path: recipes.DoubleBarrier(client, path, 1),
+    "Election": lambda recipes, client, path: recipes.Election(client, path),
+    "KeyValueMap": mapped,
+    "Lock": lambda recipes, client, path: recipes.Lock(client, path),
+    "LockingQueue": taken,
+    "Log": appended,
+    "Party": lambda recipes, client, path: recipes.Party(client, path).join(),
+    "Queue": queued,
+    "ReadWriteLock": lambda recipes, client, path: recipes.ReadWriteLock(client, path).write(),
+    "Replicated": submitted,
+    "Semaphore": lambda recipes, client, path: recipes.Semaphore(client, path, 1),
+    "ServiceRegistry": lambda recipes, client, path: recipes.ServiceRegistry(client, path).register(
+        recipes.Service("mail")
+    ),
+}

@@ -1,0 +1,17 @@
+"""A state machine with the CRDT subtree /m."""
+
+from coord.tree import commands
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
+from coord_protocol.policies import POLICY_PATH, DataType
+from tests.tree.world import HERE, World
+
+
+def world_of(type_: DataType) -> World:
+    world = World()
+    world.do(commands.announce(HERE.member, "", "", 5, LATEST_FEATURE_LEVEL))
+    world.do(commands.raise_feature_level(LATEST_FEATURE_LEVEL, [HERE.member]))
+    client = world.session()
+    client.create("/m")
+    client.create(POLICY_PATH)
+    client.create(f"{POLICY_PATH}/m", f"kind=crdt type={type_.value}".encode())
+    return world

@@ -1,0 +1,27 @@
+"""Hypothesis strategies for the messages between members."""
+
+from hypothesis import strategies as st
+
+from coord.raft.types import MAX_NUMBER, LogId
+from coord.replica.messages import FetchSnapshot, Forward, PeerMessage, SnapshotChunk
+from coord.transport.codec import MAX_CHUNK_BYTES
+from tests.raft.strategies import MESSAGES
+from tests.transport.packed import PACKED
+
+NUMBERS = st.integers(1, MAX_NUMBER)
+PLACES = st.builds(LogId, NUMBERS, NUMBERS)
+FETCHES = st.builds(
+    FetchSnapshot, PLACES, st.integers(0, MAX_NUMBER), st.integers(0, MAX_NUMBER), st.integers(1, MAX_CHUNK_BYTES)
+)
+CHUNKS = st.builds(
+    lambda place, id_, offset, data, rest: SnapshotChunk(place, id_, offset + len(data) + rest, offset, data),
+    PLACES,
+    st.integers(0, MAX_NUMBER),
+    st.integers(0, 1 << 50),
+    st.binary(max_size=40),
+    st.integers(0, 1 << 50),
+)
+BINARY: st.SearchStrategy[PeerMessage] = MESSAGES | st.builds(Forward, st.binary(max_size=40)) | FETCHES | CHUNKS
+"""Messages in a format of their own. Each has only one encoding."""
+
+TALK: st.SearchStrategy[list[PeerMessage]] = st.lists(BINARY | PACKED, min_size=1, max_size=5)

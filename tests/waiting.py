@@ -1,0 +1,37 @@
+"""Wait for a condition, in a thread or in a task.
+
+A test waits for a condition instead of a fixed time. It then passes on a slow machine, and loses no time on a fast one.
+"""
+
+import time
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+import anyio
+
+T = TypeVar("T")
+
+WAIT_TIMEOUT: Final = 60.0  # seconds; reached only by a failing test
+POLL_PAUSE: Final = 0.01  # seconds between two checks of a condition
+
+
+def wait_until(
+    condition: Callable[[], T | None],
+    what: str = "the condition is true",
+    *,
+    timeout: float = WAIT_TIMEOUT,
+    pause: float = POLL_PAUSE,
+) -> T:
+    """Block until `condition` returns a true value, and return that value. Fails after `timeout` seconds."""
+    deadline = time.monotonic() + timeout
+    while not (value := condition()):
+        assert time.monotonic() < deadline, f"not within {timeout:.0f} s: {what}"
+        time.sleep(pause)
+    return value
+
+
+async def until(condition: Callable[[], object]) -> None:
+    """Let other tasks run until `condition` returns a true value. Fails after `WAIT_TIMEOUT`."""
+    with anyio.fail_after(WAIT_TIMEOUT):
+        while not condition():
+            await anyio.sleep(POLL_PAUSE)
