@@ -26,9 +26,20 @@ class Event(Protocol):
 
 
 def running_trio() -> ModuleType | None:
-    """Return the module `trio` if it runs the current event loop, else None."""
+    """Return the module `trio` if it runs the current event loop, else None.
+
+    A program on asyncio or threads may have imported any version of trio, so this function requires nothing of trio.
+    """
     trio = sys.modules.get("trio")
-    return trio if trio is not None and trio.lowlevel.in_trio_run() else None
+    if trio is None:
+        return None
+    try:
+        trio.lowlevel.current_trio_token()
+    except RuntimeError:  # trio does not run in this thread
+        return None
+    except AttributeError:  # trio is older than 0.15, or another thread is still importing it
+        return None
+    return trio
 
 
 def current_task() -> object:

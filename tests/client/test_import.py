@@ -50,3 +50,24 @@ def test_every_error_can_be_imported_from_the_client() -> None:
     for name, kind in vars(errors).items():
         if isinstance(kind, type) and issubclass(kind, errors.CoordError):
             assert getattr(coord_client, name) is getattr(coord_client.sync, name) is kind
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize(
+    "removed",
+    [
+        pytest.param("trio.lowlevel.in_trio_run, trio.lowlevel.in_trio_task", id="before 0.29"),
+        pytest.param("trio.lowlevel", id="before 0.15"),
+    ],
+)
+def test_client_works_beside_a_trio_without_newer_names(removed: str, coord_address: str) -> None:
+    script = (
+        f"import trio; del {removed}\n"
+        "from coord_client.sync import connect\n"
+        f"with connect({coord_address!r}) as client, client.lock('/lock'):\n"
+        "    print(len(client.get_children('/lock')))"
+    )
+
+    result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False)
+
+    assert (result.stdout, result.stderr) == ("1\n", "")
