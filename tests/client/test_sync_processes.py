@@ -125,3 +125,17 @@ def test_connect_raises_if_event_loop_cannot_be_created_and_works_later(server: 
 def test_forked_process_uses_its_own_client(program: Callable[[str], None], server: str) -> None:
     with running(program, server) as process:
         assert end_of(process) == (0, "", "")
+
+
+def test_exit_handler_from_before_the_import_gets_an_error_with_the_remedy(server: str) -> None:
+    script = (
+        "import atexit\n"
+        "atexit.register(lambda: client.exists('/'))\n"
+        "from coord_client.sync import connect\n"
+        f"client = connect({server!r})"
+    )
+
+    ended = subprocess.run([sys.executable, "-c", script], capture_output=True, timeout=WAIT_TIMEOUT, check=True)
+
+    assert b"LocalProtocolError" in ended.stderr
+    assert b"import coord_client.sync" in ended.stderr

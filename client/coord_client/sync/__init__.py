@@ -44,8 +44,9 @@ nothing is sent on the connection; call `connect` again there. A server that for
 `preload_app`) must open its client in the worker. `coordination()` above opens it there, unless it is called before the
 fork. If that can happen, clear its cache in `os.register_at_fork(after_in_child=…)`.
 
-Exit: threads may use a client after the main thread has ended, and so may all atexit handlers. Then the open clients
-are closed. In a `__del__` that runs even later, `close()` does nothing, and other calls raise `LocalProtocolError`.
+Exit: threads may use a client after the main thread has ended, and so may each atexit handler that was registered after
+the import of this module. Then the open clients are closed. In code that runs even later, such as a `__del__`,
+`close()` does nothing, and other calls raise `LocalProtocolError`.
 
 Ctrl-C interrupts a blocking call, and cancels it. Callbacks that the client calls in its event loop's thread cannot
 make calls: these raise `LocalProtocolError`. In a coroutine of another event loop, a call works, but blocks that loop.

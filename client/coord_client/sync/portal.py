@@ -4,7 +4,7 @@
              waits on a latch      ◄── result or error    ◄──
 
 The portal of a process starts at the first use and stops at the interpreter's exit. It closes all clients after
-the last thread that is not a daemon has ended, and after all atexit handlers.
+the last thread that is not a daemon has ended, and after the atexit handlers that were registered after the import.
 
 anyio's portal does the same at nearly twice the cost per call: it creates a cancel scope, a `concurrent.futures.Future`
 and a wake-up for each call.
@@ -26,7 +26,6 @@ import threading
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass
-from functools import partial
 from typing import Any, Final, Protocol
 
 import anyio
@@ -43,7 +42,8 @@ _FORKED: Final = (
     "call connect() again in this one"
 )
 _STOPPED: Final = (
-    "the interpreter is exiting, and all clients are closed; use them earlier, such as in an atexit handler"
+    "the interpreter is exiting, and all clients are closed; "
+    "to use a client in an atexit handler, import coord_client.sync before you register the handler"
 )
 _INSIDE: Final = (
     "coord_client.sync was called from its own event loop's thread, by a callback or by `__del__`, where the call "
@@ -328,6 +328,7 @@ class Portal:
 
 
 _portal: Portal | None = None
+_loop: AsyncioLoop  # the loop of `_portal`
 _process = os.getpid()
 _starting = threading.RLock()  # reentrant, as a signal handler may call it, too
 _abandoned: list[Portal] = []  # kept, as their garbage collection would close sockets of the parent
@@ -335,40 +336,20 @@ _abandoned: list[Portal] = []  # kept, as their garbage collection would close s
 
 def the_portal() -> Portal:
     """Return the portal of this process, and start it if necessary."""
-    global _portal  # noqa: PLW0603  (one per process is the point)
+    global _loop, _portal  # noqa: PLW0603  (one per process is the point)
     with _starting:
         if _portal is None:
             if sys.is_finalizing():  # a new thread would never run
                 raise LocalProtocolError(_STOPPED)
-            loop = AsyncioLoop()
-            _portal = Portal(loop)
-            stop = partial(_stop, _portal, loop)
-            atexit.register(_AfterExitHandlers(stop))
+            _loop = AsyncioLoop()
+            _portal = Portal(_loop)
             if (finalizers := sys.modules.get("multiprocessing.util")) is not None:
-                finalizers.Finalize(None, _stop_forked_process, (stop,), exitpriority=0)
+                finalizers.Finalize(None, _stop_forked_process, exitpriority=0)
         return _portal
 
 
-class _AfterExitHandlers:
-    """An atexit handler that calls its function after all other handlers.
-
-    Handlers run in the reverse order of their registration, so a handler that the application has registered before its
-    first `connect` runs later than this handler. But `atexit` releases its handlers only when all have run, and threads
-    still work then. It also releases a handler that was registered by another handler, which it never calls.
-    """
-
-    def __init__(self, function: Callable[[], None]) -> None:
-        self._function = function
-
-    def __call__(self) -> None:
-        """Do nothing, because other handlers may follow."""
-
-    def __del__(self) -> None:
-        self._function()
-
-
-def _stop_forked_process(stop: Callable[[], None]) -> None:
-    """In a process that `multiprocessing` has forked, call `stop` when all threads but daemons have ended.
+def _stop_forked_process() -> None:
+    """In a process that `multiprocessing` has forked, stop the portal when all threads but daemons have ended.
 
     Such a process exits without `atexit`. It runs the finalizers of `multiprocessing`, and then waits for its threads.
     """
@@ -378,18 +359,19 @@ def _stop_forked_process(stop: Callable[[], None]) -> None:
         this = threading.current_thread()
         while others := [one for one in threading.enumerate() if one.is_alive() and not one.daemon and one is not this]:
             others[0].join()
-        stop()
+        _stop()
 
     if multiprocessing.parent_process() is not None and multiprocessing.get_start_method() != "spawn":
         threading.Thread(target=stop_last, name="coord_client.sync exit", daemon=False).start()
 
 
-def _stop(portal: Portal, loop: AsyncioLoop) -> None:
+def _stop() -> None:
+    """Close all clients, and stop the portal if it runs."""
     # From Python 3.13 on, a process of `multiprocessing` calls this in two threads. Both must wait for the clients.
     with _starting:
-        if portal.is_usable:
-            portal.stop()
-            loop.stop(portal.close_scopes, 2 * STOP_TIMEOUT)
+        if _portal is not None and _portal.is_usable:
+            _portal.stop()
+            _loop.stop(_portal.close_scopes, 2 * STOP_TIMEOUT)
 
 
 def _after_fork_in_child() -> None:
@@ -403,3 +385,5 @@ def _after_fork_in_child() -> None:
 
 
 call_in_forked_children(_after_fork_in_child)
+# Exit handlers run in reverse order, so each handler that the application registers after this import can use clients.
+atexit.register(_stop)
