@@ -198,3 +198,12 @@ async def test_failed_assertion_does_not_wait_for_a_paused_task(coord_world: Sim
             raise AssertionError
 
     assert trio.current_time() < 20
+
+
+async def test_simulation_names_the_tested_versions_if_trio_lacks_a_private_name() -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delattr(trio.lowlevel.current_task(), "_counter")
+
+        with pytest.raises(RuntimeError, match=scheduler.TESTED_TRIO):
+            async with coord.simulated():
+                pass

@@ -16,7 +16,6 @@ from random import Random
 from typing import Any, Final
 
 import trio
-from trio._core._run import GLOBAL_RUN_CONTEXT
 from trio.lowlevel import Task
 
 from coord.sim.timing.clock import Timeline
@@ -28,8 +27,26 @@ MAX_ROUNDS: Final = 200_000
 LONGEST_STEP: Final = 1.0
 """Virtual seconds after which trio gets control even if no task can continue, so that Ctrl-C works."""
 
+TESTED_TRIO: Final = ">=0.32,<0.36"
+"""Versions of trio that are known to have the private attributes."""
+
 Pause = Callable[[Task], bool]
 """Returns whether a task is paused."""
+
+
+def _current_runner() -> Any:
+    """Return trio's private state of this run. Raises `RuntimeError` if trio lacks a name that this module uses."""
+    task = trio.lowlevel.current_task()
+    try:
+        runner = attrgetter("_core._run.GLOBAL_RUN_CONTEXT.runner")(trio)
+        attrgetter("clock", "runq", "waiting_for_idle")(runner)
+        attrgetter("_counter")(task)
+    except AttributeError as error:
+        raise RuntimeError(
+            f"the simulation cannot control trio {trio.__version__}: {error}; "
+            f"install a tested version with `pip install 'trio{TESTED_TRIO}'`"
+        ) from None
+    return runner
 
 
 class RunQueue:
@@ -102,6 +119,7 @@ class Scheduler(trio.abc.Clock):
         self.failure: BaseException | None = None
         """First error of a task, a server or a check. It ends the simulation."""
         self.nursery = nursery
+        self._runner = _current_runner()
         self._time_limit = time_limit
         self._rounds = 0
         """Number of rounds since all tasks last waited."""
@@ -153,7 +171,7 @@ class Scheduler(trio.abc.Clock):
         """Advance to `deadline`, or to the first event that wakes a task. Return the real seconds to sleep."""
         self._rounds = 0
         timeline = self.timeline
-        if GLOBAL_RUN_CONTEXT.runner.waiting_for_idle:
+        if self._runner.waiting_for_idle:
             return inf  # `trio.testing.wait_all_tasks_blocked` continues first
         if self.nursery.cancel_scope.cancel_called:
             self._overtime += LONGEST_STEP
@@ -174,7 +192,7 @@ class Scheduler(trio.abc.Clock):
 @asynccontextmanager
 async def virtual_time(timeline: Timeline, seed: int, time_limit: float = inf) -> AsyncIterator[Scheduler]:
     """Run all tasks of this trio run on `timeline`, in an order that `seed` determines, until the scope ends."""
-    runner: Any = GLOBAL_RUN_CONTEXT.runner
+    runner = _current_runner()
     clock, queue = runner.clock, runner.runq
     if isinstance(clock, Scheduler):
         raise RuntimeError("this trio run has a simulation already: end it first, or use another `trio.run`")
