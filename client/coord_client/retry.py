@@ -10,6 +10,7 @@ import anyio
 from coord_protocol.errors import (
     ClientClosed,
     ConnectionLost,
+    CoordError,
     NotReadOnly,
     RequestTimeout,
     SessionExpired,
@@ -37,6 +38,17 @@ async def persistently(operation: Callable[[], Awaitable[T]]) -> T:
         except SessionExpired:
             continue
         except TEMPORARY:
+            await anyio.sleep(RETRY_PAUSE)
+
+
+async def repeat_until_closed(operation: Callable[[], Awaitable[None]]) -> None:
+    """Repeat the operation until the client is closed, also after errors that only an operator can repair."""
+    while True:
+        try:
+            await persistently(operation)
+        except ClientClosed:
+            return
+        except CoordError:
             await anyio.sleep(RETRY_PAUSE)
 
 

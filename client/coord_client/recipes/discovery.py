@@ -40,8 +40,9 @@ from coord_client.base_client import BaseClient
 from coord_client.misuse import scope_function, streaming
 from coord_client.parents import create_in_containers
 from coord_client.recipes.background import running
-from coord_client.recipes.recovery import clean_up, forever
+from coord_client.recipes.recovery import clean_up
 from coord_client.recipes.tree_cache import TreeCache
+from coord_client.retry import repeat_until_closed
 from coord_client.signals import Mailbox
 from coord_client.transaction import Check, Create, Delete, Set
 from coord_client.watches import Change
@@ -298,7 +299,7 @@ class ServiceRegistry:
         registration = Registration(self._client, join(join(self.base, service.name), service.id), service)
         try:
             (await registration._ensure_registered(evicts=True)).cancel()
-            async with running(self._client, partial(forever, registration._keep_registered)):
+            async with running(self._client, partial(repeat_until_closed, registration._keep_registered)):
                 yield registration
         finally:
             await registration._withdraw()

@@ -30,8 +30,8 @@ from coord_client.base_client import BaseClient
 from coord_client.misuse import scope_function, streaming
 from coord_client.recipes.background import running
 from coord_client.recipes.contenders import ContenderNode
-from coord_client.recipes.recovery import children_and_watch, forever
-from coord_client.retry import persistently
+from coord_client.recipes.recovery import children_and_watch
+from coord_client.retry import persistently, repeat_until_closed
 from coord_protocol.errors import BadArguments, NoNode, SessionExpired
 from coord_protocol.paths import join
 
@@ -76,7 +76,7 @@ class Party:
         node = ContenderNode(self._client, self.path, znode, self.name, sequence=False)
         try:
             member = Member(self.name, await node.ensure_created())
-            async with running(self._client, partial(forever, node.keep_until_changed)):
+            async with running(self._client, partial(repeat_until_closed, node.keep_until_changed)):
                 yield member
         finally:
             await node.leave()

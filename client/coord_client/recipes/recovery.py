@@ -1,18 +1,15 @@
-"""Helpers for recipes that repeat an operation through lost connections and expired sessions."""
+"""Reads and deletions for recipes, which stay correct if the session or the znode changes meanwhile."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TypeVar
 
-import anyio
-
 from coord_client.base_client import BaseClient
 from coord_client.blocks import cleaning_up
-from coord_client.retry import RETRY_PAUSE, TEMPORARY, persistently
+from coord_client.retry import TEMPORARY, persistently
 from coord_client.session_state import SessionState
 from coord_client.watches import Change
 from coord_protocol.errors import (
-    ClientClosed,
     CoordError,
     NoNode,
 )
@@ -36,17 +33,6 @@ async def read_current(client: BaseClient, path: str, read: Callable[[], Awaitab
         else:
             if client.session.lifetime.expiries == expiries:
                 return result
-
-
-async def forever(operation: Callable[[], Awaitable[None]]) -> None:
-    """Repeat the operation until the client is closed, also after errors that only an operator can repair."""
-    while True:
-        try:
-            await persistently(operation)
-        except ClientClosed:
-            return
-        except CoordError:
-            await anyio.sleep(RETRY_PAUSE)
 
 
 async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]]) -> None:
