@@ -152,7 +152,7 @@ def test_writer_learns_its_position_after_expiry_and_truncation(backend: str, ac
 
 
 @on_both_backends
-async def test_writer_whose_receipt_was_deleted_does_not_append_twice() -> None:
+async def test_writer_whose_marker_was_deleted_does_not_append_twice() -> None:
     server = InlineServer()
     async with client_of(server, name="away") as away, client_of(server) as other:
         ours = Log(away, PATH)
@@ -167,8 +167,8 @@ async def test_writer_whose_receipt_was_deleted_does_not_append_twice() -> None:
         happened = cut_off_at_next_append(server, Action.CUT_AFTER)
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(layout, "SEGMENT_ENTRIES", 100)
-            patch.setattr(appender, "KEPT_RECEIPTS", 2)
-            patch.setattr(appender, "DELETED_RECEIPTS", 2)
+            patch.setattr(appender, "KEPT_MARKERS", 2)
+            patch.setattr(appender, "DELETED_MARKERS", 2)
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(meanwhile)
                 with pytest.raises(ConnectionLost, match="other writers") as caught:
@@ -176,7 +176,7 @@ async def test_writer_whose_receipt_was_deleted_does_not_append_twice() -> None:
 
             assert not caught.value.definite
             assert list((await contents(ours)).values()).count(b"ours") == 1
-        assert len(server.children(f"{PATH}/segment-0/receipts.gapless")) <= 4
+        assert len(server.children(f"{PATH}/segment-0/markers.gapless")) <= 4
 
 
 @on_both_backends
@@ -184,8 +184,8 @@ async def test_idle_writer_knows_that_its_lost_request_was_not_applied() -> None
     server = InlineServer()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(layout, "SEGMENT_ENTRIES", 100)
-        patch.setattr(appender, "KEPT_RECEIPTS", 2)
-        patch.setattr(appender, "DELETED_RECEIPTS", 2)
+        patch.setattr(appender, "KEPT_MARKERS", 2)
+        patch.setattr(appender, "DELETED_MARKERS", 2)
         async with client_of(server) as client:
             idle = Log(client, PATH)
             await idle.append(b"first")
@@ -292,7 +292,7 @@ async def test_log_continues_after_two_billion_entries() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         for segment, count in enumerate((2**30, 2**30 - 1)):
-            for path in (f"{PATH}/segment-{segment}{child}" for child in ("/entries.gapless", "/receipts.gapless", "")):
+            for path in (f"{PATH}/segment-{segment}{child}" for child in ("/entries.gapless", "/markers.gapless", "")):
                 await client.ensure_path(path)
                 znode = server.znodes[path]
                 server.replace(path, replace(znode, version=count, creates=count, body=None))

@@ -183,8 +183,8 @@ _SMALL_LOG = {"recipes.log.layout.SEGMENT_ENTRIES": 4, "recipes.replicated.snaps
 
 LOG = recipe("log").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
 LOG_RECONNECTS = recipe("log", *breaks(3, times(0.5, 0.1, 25))).but(duration=3.0, think=0.03, **LONG_SESSIONS)
-LOG_LOSES_RECEIPTS = recipe("log").but(
-    duration=8.0, limits={"recipes.log.appender.KEPT_RECEIPTS": 1, "recipes.log.appender.DELETED_RECEIPTS": 2}
+LOG_LOSES_MARKERS = recipe("log").but(
+    duration=8.0, limits={"recipes.log.appender.KEPT_MARKERS": 1, "recipes.log.appender.DELETED_MARKERS": 2}
 )
 REPLICAS = recipe("replicated").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
 REPLICAS_EXPIRE = recipe("replicated", *_EXPIRIES).but(think=0.03, limits=_SMALL_LOG)

@@ -84,7 +84,7 @@ def test_chain_breaks_no_rule(situation: str) -> None:
 
 REPLICATION_SITUATIONS = {
     "append across connections": scenarios.LOG_RECONNECTS,
-    "receipt may be deleted": scenarios.LOG_LOSES_RECEIPTS,
+    "marker may be deleted": scenarios.LOG_LOSES_MARKERS,
     "reader behind the start": scenarios.LOG,
     "replica opened from a snapshot": scenarios.REPLICAS,
     "running replica loaded a snapshot": scenarios.REPLICAS_LOSE_REPLIES,

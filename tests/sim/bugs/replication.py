@@ -22,19 +22,19 @@ from tests.sim.bugs.registry import Stop, bug
 
 
 @bug(scenarios.LOG_RECONNECTS, "a log has each append once", is_slow=True)
-def writer_does_not_look_for_its_receipt(patch: pytest.MonkeyPatch) -> None:
+def writer_does_not_look_for_its_marker(patch: pytest.MonkeyPatch) -> None:
     """An entry whose reply is lost is appended twice."""
 
     async def find_nothing(*_: object) -> None:
         return None
 
-    patch.setattr(Appender, "_find_receipt", find_nothing)
+    patch.setattr(Appender, "_find_marker", find_nothing)
 
 
-@bug(scenarios.LOG_LOSES_RECEIPTS, "a log has each append once", is_slow=True)
-def deleted_receipt_counts_as_no_receipt(patch: pytest.MonkeyPatch) -> None:
+@bug(scenarios.LOG_LOSES_MARKERS, "a log has each append once", is_slow=True)
+def deleted_marker_counts_as_no_marker(patch: pytest.MonkeyPatch) -> None:
     """A writer that was away for long appends its entry again."""
-    find = Appender._find_receipt
+    find = Appender._find_marker
 
     async def find_or_none(self: Appender, *arguments: Any) -> str | None:
         try:
@@ -42,7 +42,7 @@ def deleted_receipt_counts_as_no_receipt(patch: pytest.MonkeyPatch) -> None:
         except ConnectionLost:
             return None
 
-    patch.setattr(Appender, "_find_receipt", find_or_none)
+    patch.setattr(Appender, "_find_marker", find_or_none)
 
 
 @bug(scenarios.LOG_RECONNECTS, "an append continues until it knows its outcome", is_slow=True)
@@ -52,7 +52,7 @@ def writer_gives_up_after_a_lost_reply(patch: pytest.MonkeyPatch) -> None:
     async def give_up(*_: object) -> None:
         raise ConnectionLost
 
-    patch.setattr(Appender, "_find_receipt", give_up)
+    patch.setattr(Appender, "_find_marker", give_up)
 
 
 @bug(scenarios.LOG, "an append returns the position of its entry", is_slow=True)
@@ -124,7 +124,7 @@ def _ignore_digests(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.REPLICAS_LOSE_REPLIES, "each command is applied once", is_slow=True)
 def batch_is_appended_again_after_a_lost_reply(patch: pytest.MonkeyPatch) -> None:
     """The commands of a batch whose reply is lost are applied twice, on all replicas."""
-    writer_does_not_look_for_its_receipt(patch)
+    writer_does_not_look_for_its_marker(patch)
 
 
 @bug(scenarios.REPLICAS, "a replica equals the sequential execution", is_slow=True)

@@ -166,8 +166,8 @@ SMALLEST: Final = {
 }
 
 OF_RECIPES: Final = {
-    "recipes.log.appender.DELETED_RECEIPTS": 2,
-    "recipes.log.appender.KEPT_RECEIPTS": 1,
+    "recipes.log.appender.DELETED_MARKERS": 2,
+    "recipes.log.appender.KEPT_MARKERS": 1,
     "recipes.log.appender.MAX_CONCURRENT_APPENDS": 1,
     "recipes.log.layout.SEGMENT_ENTRIES": 3,
     "recipes.log.log.DELETED_ENTRIES": 2,

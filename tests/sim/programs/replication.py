@@ -81,9 +81,9 @@ def _attempt(program: Program, path: str) -> Iterator[str]:
         with effects.attempt(value):
             yield value
     except (ConnectionLost, SessionExpired) as error:
-        if isinstance(error, SessionExpired) or not world.committed.log(path).has_deleted_receipts:
+        if isinstance(error, SessionExpired) or not world.committed.log(path).has_deleted_markers:
             raise Violation("an append continues until it knows its outcome", f"{value}: {error!r}") from error
-        world.cluster.trace.mark("receipt may be deleted")
+        world.cluster.trace.mark("marker may be deleted")
     _check_once(world, path)
 
 

@@ -1,17 +1,19 @@
 """Appends each entry to a log exactly once.
 
 A writer that has lost a reply cannot look for its entry, because another client may have truncated the log since. So
-each append also creates a *receipt*, a persistent znode with a random name and the sequence number of the entry. And
-each append deletes a *guard*: the receipt of an earlier append of this writer, or else a new ticket.
+each append also creates a *marker*, a persistent znode with a random name and the sequence number of the entry. And
+each append deletes a *guard*: the marker of an earlier append of this writer, or else a new ticket.
 
 The writer sends the same transaction again until it gets a reply. A guard can be deleted only once, so at most one of
-these attempts is applied. If the reply says that the guard is gone, the writer looks for the receipt. If the receipt
+these attempts is applied. If the reply says that the guard is gone, the writer looks for the marker. If the marker
 exists, its name tells the position. Otherwise no attempt was applied, and none ever will be: the guard has disappeared
 for another reason, and the writer begins again with a new ticket. Any other refusal is final too, because servers
 refuse the requests of a session's earlier connections.
 
-A writer leaves its last receipts behind when it ends. So new writers delete the oldest receipts if there are more than
-`KEPT_RECEIPTS`, and record in the data of the receipts' parent how far they have done so. No clock is involved.
+A writer leaves its last markers behind when it ends. So new writers delete the oldest markers if there are more than
+`KEPT_MARKERS`, and record in the data of the markers' parent how far they have done so. No clock is involved.
+
+The receipts of `coord_client.idempotence` cannot replace the markers, because receipts end with their session.
 """
 
 from contextlib import suppress
@@ -38,20 +40,20 @@ from coord_protocol.errors import (
 from coord_protocol.requests import ANY_VERSION
 
 MAX_CONCURRENT_APPENDS = 16
-"""Appends of one `Log` object that are under way at a time. Each needs a guard, and so leaves a receipt behind."""
+"""Appends of one `Log` object that are under way at a time. Each needs a guard, and so leaves a marker behind."""
 
-KEPT_RECEIPTS = 1000
-"""Receipts that are always kept in a segment. A writer lists them after a lost reply: about 50 kB."""
+KEPT_MARKERS = 1000
+"""Markers that are always kept in a segment. A writer lists them after a lost reply: about 50 kB."""
 
-DELETED_RECEIPTS = 100
-"""Receipts that a new writer deletes at once."""
+DELETED_MARKERS = 100
+"""Markers that a new writer deletes at once."""
 
 STALE_AFTER = 1.0
 """Seconds after which a writer reads the log's end again before it appends. After a lost reply, the writer needs to
-know that its receipt is not among the deleted receipts."""
+know that its marker is not among the deleted markers."""
 
 # Indexes of the operations in the transaction of an append.
-_GUARD, _RECEIPT, _ENTRY, _SEGMENT, _FENCE = range(5)
+_GUARD, _MARKER, _ENTRY, _SEGMENT, _FENCE = range(5)
 
 
 class Appender:
@@ -108,7 +110,7 @@ class Appender:
         layout = self._layout
         return [
             Delete(guard),
-            Create(f"{layout.receipts(segment)}/{self._client.session.unique_name()}-", sequence=True),
+            Create(f"{layout.markers(segment)}/{self._client.session.unique_name()}-", sequence=True),
             Create(layout.entry_prefix(segment), data, sequence=True),
             Set(layout.segment(segment), b"", count),
             *([] if fence is None else [fence]),
@@ -120,7 +122,7 @@ class Appender:
         known_last, attempts = self._known_last, 0
 
         async def send() -> str | None:
-            """Return the path of the receipt; None if the guard is gone."""
+            """Return the path of the marker; None if the guard is gone."""
             nonlocal attempts
             attempts += 1
             try:
@@ -129,29 +131,29 @@ class Appender:
                 if error.op_index == _GUARD:
                     return None
                 raise
-            if sequence_of(str(results[_RECEIPT])) != sequence_of(str(results[_ENTRY])):
+            if sequence_of(str(results[_MARKER])) != sequence_of(str(results[_ENTRY])):
                 raise DataInconsistency(self._layout.path, "the log is damaged: a client has added znodes by hand")
-            return str(results[_RECEIPT])
+            return str(results[_MARKER])
 
         try:
-            receipt = await persistently(partial(until_answered, send))
-            if receipt is None and attempts > 1:
-                receipt = await self._find_receipt(operations[_RECEIPT].path, segment, known_last)
+            marker = await persistently(partial(until_answered, send))
+            if marker is None and attempts > 1:
+                marker = await self._find_marker(operations[_MARKER].path, segment, known_last)
         except BaseException as error:
             self._guards.append(operations[_GUARD].path)  # the next append finds out whether this guard is gone
             # If the server has refused an operation behind the guard, the guard exists, and no attempt was applied.
             if isinstance(error, CoordError) and attempts > 1 and not (isinstance(error, ApiError) and error.op_index):
                 error.definite = False
             raise
-        if receipt is None:
+        if marker is None:
             return None
-        self._guards.append(receipt)
-        return sequence_of(receipt)
+        self._guards.append(marker)
+        return sequence_of(marker)
 
-    async def _find_receipt(self, prefix: str, segment: int, known_last: int) -> str | None:
-        """Return the path of the receipt that begins with `prefix`; None if its append was not applied. The log had
+    async def _find_marker(self, prefix: str, segment: int, known_last: int) -> str | None:
+        """Return the path of the marker that begins with `prefix`; None if its append was not applied. The log had
         reached `known_last` before that append was sent."""
-        parent = self._layout.receipts(segment)
+        parent = self._layout.markers(segment)
 
         async def read() -> tuple[list[str], int]:
             try:
@@ -160,13 +162,13 @@ class Appender:
                 return [], 0
             return [f"{parent}/{name}" for name in names], int((await self._client.get(parent)).data or b"0")
 
-        receipts, deleted_below = await persistently(partial(read_current, self._client, parent, read))
-        found = next((receipt for receipt in receipts if receipt.startswith(prefix)), None)
-        # The receipt would have had a position behind `known_last`. Have writers deleted receipts of such positions?
+        markers, deleted_below = await persistently(partial(read_current, self._client, parent, read))
+        found = next((marker for marker in markers if marker.startswith(prefix)), None)
+        # The marker would have had a position behind `known_last`. Have writers deleted markers of such positions?
         may_be_deleted = deleted_below > 0 and (segment, deleted_below) > split_position(known_last + 1)
         if found is None and may_be_deleted:
             raise ConnectionLost(
-                f"{self._layout.path}: a reply was lost, and more than {KEPT_RECEIPTS} other writers have appended"
+                f"{self._layout.path}: a reply was lost, and more than {KEPT_MARKERS} other writers have appended"
                 " since; read the log to learn whether it has the entry"
             )
         return found
@@ -181,32 +183,32 @@ class Appender:
             raise AppendConflict(path, after, last) from None
         if error.op_index == _SEGMENT:
             return  # the log was shorter, but has now reached the expected position
-        if error.op_index == _ENTRY:  # the receipts' parent exists, and both parents were created together
+        if error.op_index == _ENTRY:  # the markers' parent exists, and both parents were created together
             raise DataInconsistency(path, f"the log is damaged: a client has deleted {self._layout.entries(segment)}")
-        parents = (self._layout.segment(segment), self._layout.entries(segment), self._layout.receipts(segment))
+        parents = (self._layout.segment(segment), self._layout.entries(segment), self._layout.markers(segment))
         with suppress(NodeExists):
             await persistently(partial(self._client.multi, [Create(parent) for parent in parents]))
 
     async def _new_ticket(self) -> str:
-        """Create a guard for a writer that has no receipt, and return its path."""
+        """Create a guard for a writer that has no marker, and return its path."""
         client = self._client
         path = self._layout.ticket(client.session.unique_name())
         try:
             with suppress(NodeExists):  # the name is random, so an earlier attempt has created the ticket
                 await persistently(partial(client.create, path, ephemeral=True, make_parents=True))
             segment, _ = split_position(await persistently(self.read_last) + 1)
-            with suppress(NoNode, BadVersion):  # the segment is new, or another writer deletes the same receipts
-                await persistently(partial(self._delete_old_receipts, self._layout.receipts(segment)))
+            with suppress(NoNode, BadVersion):  # the segment is new, or another writer deletes the same markers
+                await persistently(partial(self._delete_old_markers, self._layout.markers(segment)))
         except BaseException:
             self._guards.append(path)  # otherwise each cancelled append leaves a ticket until the session ends
             raise
         return path
 
-    async def _delete_old_receipts(self, parent: str) -> None:
+    async def _delete_old_markers(self, parent: str) -> None:
         stat = (await self._client.get(parent)).stat
-        if stat.num_children < KEPT_RECEIPTS + DELETED_RECEIPTS:
+        if stat.num_children < KEPT_MARKERS + DELETED_MARKERS:
             return
         names = sorted(await self._client.list_children(parent), key=sequence_of)
-        if oldest := names[:-KEPT_RECEIPTS][:DELETED_RECEIPTS]:
+        if oldest := names[:-KEPT_MARKERS][:DELETED_MARKERS]:
             record = Set(parent, b"%d" % (sequence_of(oldest[-1]) + 1), stat.version)
             await self._client.multi([record, *(Delete(f"{parent}/{name}") for name in oldest)])

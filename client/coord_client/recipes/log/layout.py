@@ -1,12 +1,12 @@
 """The znodes of a log.
 
     /orders                                  data: the first position that is kept; empty if nothing was truncated
-    /orders/ticket-NAME                      ephemeral; a writer's substitute for a receipt before its first append
+    /orders/ticket-NAME                      ephemeral; a writer's substitute for a marker before its first append
     /orders/segment-0                        version: the number of appends to this segment
         entries.gapless/entry-0000000006     data: the entry at position 7
-        receipts.gapless/NAME-0000000006     proof that the append NAME has created that entry
+        markers.gapless/NAME-0000000006     proof that the append NAME has created that entry
 
-Each append writes the segment's znode, and creates one sequential entry and one sequential receipt, in one transaction.
+Each append writes the segment's znode, and creates one sequential entry and one sequential marker, in one transaction.
 So all three count the appends, and always agree. The names of the two parents end with `GAPLESS`, so that they still
 agree in a cluster that was restored from a backup.
 
@@ -46,8 +46,8 @@ class Layout:
     def entry_at(self, position: int) -> str:
         return self.entry(*split_position(position))
 
-    def receipts(self, segment: int) -> str:
-        return f"{self.segment(segment)}/receipts{GAPLESS}"
+    def markers(self, segment: int) -> str:
+        return f"{self.segment(segment)}/markers{GAPLESS}"
 
     def ticket(self, name: str) -> str:
         return join(self.path, f"ticket-{name}")
