@@ -4,7 +4,7 @@ Turns
 -----
 A driver owns one `Raft` object and calls it in turns. A turn is any number of inputs, with `advance_time` last, and
 then one `take_ready`. Inputs never block and never call back. `now` is a local monotonic clock in seconds; it never
-goes backwards. The driver reads it after the inputs of the turn have arrived (`lease` relies on that).
+goes backwards. The driver reads it after the inputs of the turn have arrived.
 
     advance_time(now)                     call it when next_deadline() is reached, or earlier; handles expired timers.
                                           It is the last input, so that a process that was busy first handles the
@@ -99,7 +99,7 @@ ready           the actions that result from a turn (`Ready`)
 local values    durable keys and values of one member, which are not replicated (`Persist.values`)
 
 The rules for all servers are in the module `server`, and the rules of each role in `follower`, `candidate` and
-`leader`. Linearizable reads are in `reads` and `lease`. The module `recovery` describes members that have lost data.
+`leader`. Linearizable reads are in `reads`. The module `recovery` describes members that have lost data.
 The simulator checks the invariants in `tests.sim.checks.consensus`.
 
 Speed

@@ -13,8 +13,7 @@
     9  ReadIndexReply   term batch index
    10  NewerTerm        term
    11  OfferSnapshot    term round index snapshot_term
-   12  AppendReply      term round match_index lease_ms, where lease_ms is not 0
-   13  RecoveringReply  integrity incarnation, then a message of kind 1, 2, 4, 6 or 12
+   13  RecoveringReply  integrity incarnation, then a message of kind 1, 2, 4 or 6
    14  SetIntegrity     term integrity incarnation
 
 Terms, indexes, rounds, batch numbers and incarnations take 8 bytes. Lengths, counts and milliseconds take 4 bytes,
@@ -52,7 +51,6 @@ from .types import MAX_BATCH_BYTES, MAX_BATCHES, MAX_NUMBER, EntryBatch, Integri
 _APPEND = Struct(">BQQQQQQI")
 _BATCH = Struct(">IQI")
 _APPEND_REPLY = Struct(">BQQQ")
-_LEASE_APPEND_REPLY = Struct(">BQQQI")
 _APPEND_REJECTED = Struct(">BQQQQQ")
 _REQUEST_PRE_VOTE = Struct(">BQQQ")
 _PRE_VOTE_REPLY = Struct(">BQB")
@@ -85,7 +83,6 @@ class _Kind(IntEnum):
     READ_INDEX_REPLY = 9
     NEWER_TERM = 10
     OFFER_SNAPSHOT = 11
-    LEASE_APPEND_REPLY = 12
     RECOVERING_REPLY = 13
     SET_INTEGRITY = 14
 
@@ -101,10 +98,6 @@ def encode_message(message: Message) -> bytes:
         case Append():
             return _encode_append(message)
         case AppendReply():
-            if message.lease_ms:
-                return _LEASE_APPEND_REPLY.pack(
-                    _Kind.LEASE_APPEND_REPLY, message.term, message.round, message.match_index, message.lease_ms
-                )
             return _APPEND_REPLY.pack(_Kind.APPEND_REPLY, message.term, message.round, message.match_index)
         case ReadIndex():
             return _READ_INDEX.pack(_Kind.READ_INDEX, message.term, message.read_batch)
@@ -258,12 +251,6 @@ def _decode(kind: int, body: bytes) -> Message:
             if index == 0:
                 raise MalformedMessage("an offer of an empty snapshot")
             return OfferSnapshot(term, round_, index, snapshot_term)
-        case _Kind.LEASE_APPEND_REPLY:
-            _, term, round_, match_index, lease_ms = _LEASE_APPEND_REPLY.unpack(body)
-            _check_numbers(term, round_, match_index)
-            if lease_ms == 0:
-                raise MalformedMessage("a promise of no duration")
-            return AppendReply(term, round_, match_index, lease_ms)
         case _Kind.RECOVERING_REPLY:
             return _decode_recovering_reply(body)
         case _Kind.SET_INTEGRITY:

@@ -41,15 +41,10 @@ class Config:
     """Seconds until a pre-vote is repeated, multiplied by a random factor from 1 to 2. It can be short, because a
     pre-vote does not disturb the cluster."""
 
-    lease_reads: bool = False
-    """Whether this member promises each leader not to help to replace it for T, and, as leader, uses such promises to
-    answer reads without a round (`lease`). Then the cluster has no leader for at least T after a leader fails. Turn the
-    option off only while the member is down for longer than T."""
-
     max_clock_drift: float = 0.1
-    """Highest relative difference between the clocks of members, for lease_reads: while the fastest clock advances by 1
-    s, the slowest advances by at least 1 s × (1 - max_clock_drift). A quartz clock is off by less than 0.0002. If the
-    limit is exceeded reads may be stale; nothing else is affected."""
+    """Highest relative difference between the clocks of members: while the fastest clock advances by 1 s, the slowest
+    advances by at least 1 s × (1 - max_clock_drift). A quartz clock is off by less than 0.0002. Only the read leases of
+    chain subtrees rely on this limit. Raft itself is correct with any clocks."""
 
     max_append_bytes: int = 1 << 20
     """Size limit in bytes for the entry batches of one Append. A larger entry batch is sent in an Append of its own. 1

@@ -123,16 +123,15 @@ class Follower:
     def on_recovering(self, raft: "Raft", sender: MemberId, message: RecoveringReply, now: float) -> None:
         """Do nothing: a follower counts no replies."""
 
-    def _restart_timer(self, raft: "Raft", now: float) -> None:
+    def _restart_timer(self, now: float) -> None:
         """Restart the election timer after a message of the leader."""
         self.contact = now
         self.deadline = now + self.silence
-        raft.promise.renew(now)
 
     def on_append(self, raft: "Raft", message: Append, now: float) -> None:
         """Append the entries if our log contains the entry before them, and update the commit index (Raft paper,
         section 5.3)."""
-        self._restart_timer(raft, now)
+        self._restart_timer(now)
         log = raft.log
         if message.commit_index > log.last_index and message.commit_index > log.reported_commit:
             log.reported_commit, log.reported_term = message.commit_index, raft.term
@@ -171,7 +170,7 @@ class Follower:
     def on_offer(self, raft: "Raft", sender: MemberId, message: OfferSnapshot, now: float) -> None:
         """Handle a snapshot offer: the leader no longer has the entries that follow our log (Raft paper, section 7). If
         our log already reaches the snapshot, the next answer tells the leader."""
-        self._restart_timer(raft, now)
+        self._restart_timer(now)
         self.round = max(self.round, message.round)
         log_id = LogId(message.index, message.snapshot_term)
         if raft.commit_index >= log_id.index:
@@ -218,11 +217,7 @@ class Follower:
     def on_time(self, raft: "Raft", now: float) -> None:
         """Start a pre-vote, because the leader is silent (Raft paper, section 5.2; Ongaro's thesis, section 9.6). A
         member without a vote waits. A member with priority 0 first lets the other members try."""
-        if raft.promise.binds(now):
-            # The other followers are bound until the same time if they received the leader's last message: a random
-            # delay lets one of them be first.
-            self.deadline = raft.promise.until + raft.config.heartbeat_interval * raft.jitter()
-        elif raft.promotable and not raft.config.priority and not self.has_yielded:
+        if raft.promotable and not raft.config.priority and not self.has_yielded:
             follower = raft.become_follower(raft.term, None, now, wait=2 * raft.config.election_timeout)
             follower.has_yielded = True
         elif raft.promotable:
@@ -268,7 +263,7 @@ class Follower:
         if match_index > self.replied_match or self.round > self.replied_round:
             self.replied_match = match_index
             self.replied_round = self.round
-            raft.send(leader, AppendReply(raft.term, self.round, match_index, raft.promise.lease_ms))
+            raft.send(leader, AppendReply(raft.term, self.round, match_index))
         if self.rejected is not None:
             if self.rejected.prev_index > self.match_index:  # otherwise a later Append brought the missing entry
                 raft.send(leader, self.rejected)

@@ -14,14 +14,13 @@ a round. Such a peer follows this leader, counts for the quorum and confirms rou
 """
 
 from collections.abc import Callable, Collection
-from math import inf
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
 from .configuration import ChangeUnderWay, Configuration, encode_configuration
-from .lease import Heartbeats
+from .heartbeats import Heartbeats
 from .messages import (
     ANY_INCARNATION,
     Append,
@@ -76,7 +75,6 @@ class Majority:
 _match_index = attrgetter("match_index")
 _acked_round = attrgetter("acked_round")
 _contact = attrgetter("contact")
-_lease_until = attrgetter("lease_until")
 
 
 class Transfer:
@@ -100,7 +98,6 @@ class Leader:
         "_disk_moved",
         "_heartbeats",
         "_majorities",
-        "_may_be_replaced",
         "_peers",
         "deadline",
         "progress",
@@ -131,9 +128,6 @@ class Leader:
         """Highest `Append.durable_index` that this leader has sent. A follower may have committed up to this index."""
         self._heartbeats = Heartbeats(raft.config)
         self._heartbeats.begin(self.round, now)
-        self._may_be_replaced = False
-        """Whether this leader ever sent TimeoutNow, which lets a peer start an election in spite of the promises given
-        to this leader."""
         self._disk_moved = False
         """Whether the durable index of this member or of a peer moved in this turn."""
         log.append(EntryBatch(self.term_start, 1, raft.term, b""))
@@ -254,12 +248,8 @@ class Leader:
         if peer is None or message.round < peer.since:
             return  # from a removed member, or from before it was removed and added again
         heartbeat = self._heartbeats.confirmed_by(message.round)
-        if heartbeat is not None:
-            if peer.acked_round < heartbeat.round:
-                peer.round_trip = now - heartbeat.begun_at
-            if message.lease_ms:
-                promised = message.lease_ms / 1000 * (1 - raft.config.max_clock_drift)
-                peer.lease_until = max(peer.lease_until, heartbeat.begun_at + promised)
+        if heartbeat is not None and peer.acked_round < heartbeat.round:
+            peer.round_trip = now - heartbeat.begun_at
         peer.answered(message.round, now)
         if peer.acknowledge(message.match_index):
             peer.match_round = self.round
@@ -412,15 +402,12 @@ class Leader:
                 self._end_change(raft)
         if self.reads.waiting and raft.commit_index >= self.term_start:
             index = self.read_index(raft)
-            if self._holds_lease(raft):
-                self._answer(raft, self.reads.take_all(index))
-            else:
-                # A follower has confirmed this leader by asking. If the two are a majority, its reads need no round.
-                confirmed = {read.asker for read in self.reads.waiting if self._is_majority_with(read.asker)}
-                self._answer(raft, self.reads.take_of(confirmed, index))
-                if self.reads.waiting:
-                    self.round = Round(self.round + 1)
-                    self.reads.start(self.round, index)
+            # A follower has confirmed this leader by asking. If the two are a majority, its reads need no round.
+            confirmed = {read.asker for read in self.reads.waiting if self._is_majority_with(read.asker)}
+            self._answer(raft, self.reads.take_of(confirmed, index))
+            if self.reads.waiting:
+                self.round = Round(self.round + 1)
+                self.reads.start(self.round, index)
         self._replicate(raft)
         if self.reads.under_way:
             self._answer_confirmed(raft)
@@ -498,13 +485,6 @@ class Leader:
         assert log_id.index >= raft.log.start.index, "the log starts after the newest snapshot"
         return OfferSnapshot(raft.term, self.round, log_id.index, log_id.term)
 
-    def _holds_lease(self, raft: "Raft") -> bool:
-        """Return whether leases guarantee that no other member can lead at this turn's time (Ongaro's thesis, section
-        6.4.1)."""
-        if self._may_be_replaced or not raft.config.lease_reads:
-            return False
-        return raft.now < min([majority.agrees_on(inf, _lease_until) for majority in self._majorities])
-
     def _answer_confirmed(self, raft: "Raft") -> None:
         """Answer the reads whose round is confirmed: after the reads arrived, a majority still followed this leader
         (Ongaro's thesis, section 6.4)."""
@@ -531,5 +511,4 @@ class Leader:
             peer = self.progress.get(transfer.target)
             if peer is not None and peer.match_index == raft.log.last_index:
                 transfer.asked_round = self.round
-                self._may_be_replaced = True
                 raft.send(transfer.target, TimeoutNow(raft.term))

@@ -97,9 +97,6 @@ class AppendReply(msgspec.Struct, frozen=True, gc=False):
     """Newest round among the accepted Appends and snapshot offers of this term."""
     match_index: Index
     """Last index up to which the log is on the sender's disk and equal to the leader's log."""
-    lease_ms: int = 0
-    """Milliseconds from the arrival of that round during which the sender does not help to replace this leader
-    (`lease`); 0 for no promise."""
 
 
 class AppendRejected(msgspec.Struct, frozen=True, gc=False):

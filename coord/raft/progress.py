@@ -16,7 +16,6 @@ from collections import deque
 from dataclasses import dataclass, field
 
 from .config import Config
-from .lease import NEVER
 from .recovery import Recovery
 from .types import BEFORE_FIRST, NO_ROUND, Index, MemberId, Round
 
@@ -60,9 +59,6 @@ class Progress:
     round_trip: float | None = None
     """Seconds from the newest answered heartbeat to its answer, including the turns of both members. None before the
     first answer."""
-
-    lease_until: float = NEVER
-    """Time, by our clock, until which the peer does not help to replace this leader."""
 
     acked_round: Round = NO_ROUND
     """Newest round in which the peer followed this leader."""

@@ -10,8 +10,6 @@
 All requests of a turn share one round, whose number is part of the Appends that are sent in that turn. A follower sends
 the reads of a turn to the leader as one read batch, and gets only the index back.
 
-A leader that holds a lease (`lease`) answers at once and skips step 3.
-
 Reads are not retried here. When the leader is lost, waiting requests are dropped: a read does not change the log, and
 the caller knows whether its client still waits for the answer.
 """
@@ -59,14 +57,6 @@ class ReadRounds:
         while self.under_way and self.under_way[0][0] <= round_:
             _, index, requests = self.under_way.popleft()
             confirmed += [(index, request) for request in requests]
-        return confirmed
-
-    def take_all(self, read_index: Index) -> list[tuple[Index, ReadRequest]]:
-        """Remove and return all reads, in order of arrival. A leader with a lease needs no round for them."""
-        confirmed = [(index, request) for _, index, requests in self.under_way for request in requests]
-        confirmed += [(read_index, request) for request in self.waiting]
-        self.under_way.clear()
-        self.waiting = []
         return confirmed
 
 

@@ -13,7 +13,6 @@ from .config import Config
 from .configuration import UNKNOWN_MEMBERSHIP, Configuration, Membership
 from .follower import NO_CONTACT, Follower
 from .leader import Leader
-from .lease import Promise
 from .log import Log
 from .messages import (
     Append,
@@ -89,7 +88,6 @@ class Raft:
         "member",
         "now",
         "outbox",
-        "promise",
         "role",
         "snapshot",
         "term",
@@ -131,8 +129,6 @@ class Raft:
         self._distrusted: MemberId | None = None
         """Leader whose messages are ignored until `_distrusted_until` (`distrust`)."""
         self._distrusted_until = now
-        self.promise = Promise(config, now)
-        """Promise to the last leader that this member heard from, in any role and term."""
         self.outbox: list[Outgoing] = []
         """Messages that become `Ready.messages` at the end of this turn."""
         self._reads: list[ReadReady] = []
@@ -145,7 +141,7 @@ class Raft:
 
         # At the start of a cluster there is no leader yet, so the first wait is short.
         self.role: Role = Follower(now, config.heartbeat_interval * (1 + jitter()), NO_CONTACT)
-        if self.configuration.members == (self.member,) and not self.promise.binds(now):
+        if self.configuration.members == (self.member,):
             self.become_candidate(now, pre=True)
 
     # State.
@@ -233,7 +229,6 @@ class Raft:
                     role.on_vote_reply(self, sender, message, now)
             case TimeoutNow():
                 if isinstance(role, Follower) and sender == self.leader and self.configuration.has_vote(self.member):
-                    self.promise.release()
                     self.become_candidate(now, pre=False, transfer=True)
             case OfferSnapshot():
                 follower = self._follow(sender, now)
@@ -401,7 +396,7 @@ class Raft:
                 return True  # a pre-vote request only asks about the higher term
             case PreVoteReply() if message.granted:
                 return True  # a granted pre-vote only repeats the term that we asked about
-            case RequestVote() if not message.transfer and self.in_leader_lease(now):
+            case RequestVote() if not message.transfer and self.role.hears_leader(now, self):
                 # Entering the term would already depose the leader that we hear from (Ongaro's thesis, section 4.2.3).
                 self.send(sender, VoteReply(self.term, granted=False))
                 return False
@@ -438,11 +433,6 @@ class Raft:
 
     # Votes (Raft paper, sections 5.2 and 5.4.1; Ongaro's thesis, section 9.6).
 
-    def in_leader_lease(self, now: float) -> bool:
-        """Return whether this member must not help to replace a leader, because it has heard from the leader recently,
-        or is bound by a promise (`lease`)."""
-        return self.role.hears_leader(now, self) or self.promise.binds(now)
-
     @property
     def can_vote(self) -> bool:
         """Whether this member may vote. A member that will join a cluster and has no configuration yet must not: it may
@@ -455,7 +445,7 @@ class Raft:
         if (
             message.term > self.term
             and self.can_vote
-            and not self.in_leader_lease(now)
+            and not role.hears_leader(now, self)
             and self.log.is_up_to_date(message.last_index, message.last_term)
             and not (isinstance(role, Candidate) and role.goes_before(self, sender, message))
         ):
@@ -467,7 +457,7 @@ class Raft:
         if (
             self.voted_for not in (None, sender)
             or not self.can_vote
-            or (self.in_leader_lease(now) and not message.transfer)
+            or (self.role.hears_leader(now, self) and not message.transfer)
             or not self.log.is_up_to_date(message.last_index, message.last_term)
         ):
             self.send(sender, VoteReply(self.term, granted=False))

@@ -52,7 +52,6 @@ def _timing(config: ReplicaConfig) -> TimingStatus:
         min_session=config.min_session_timeout,
         max_session=config.max_session_timeout,
         tick=config.tick,
-        lease_reads=config.raft.lease_reads,
         max_clock_drift=config.raft.max_clock_drift,
     )
 

@@ -28,9 +28,7 @@ from tests.cli.commands import Shell
 from tests.docs.reader import ROOT
 from tests.replica.slow_world import SlowWorld
 
-DEFAULTS = TimingStatus(
-    heartbeat=0.05, election=0.5, min_session=2.0, max_session=60.0, tick=0.1, lease_reads=False, max_clock_drift=0.1
-)
+DEFAULTS = TimingStatus(heartbeat=0.05, election=0.5, min_session=2.0, max_session=60.0, tick=0.1, max_clock_drift=0.1)
 REGIONS = (60.0,) * 5
 
 
@@ -120,7 +118,6 @@ def test_round_trip_that_no_setting_allows_is_reported() -> None:
     [
         ("election", 1.0, "500 ms on members 1, 2 and 1 s on member 3", "with --election 500ms,"),
         ("max_clock_drift", 0.2, "0.1 on members 1, 2 and 0.2 on member 3", "with --max-clock-drift 0.1,"),
-        ("lease_reads", True, "false on members 1, 2 and true on member 3", "leave each member stopped for 500 ms"),
     ],
 )
 def test_member_with_another_setting_is_named(name: str, value: Any, values: str, remedy: str) -> None:

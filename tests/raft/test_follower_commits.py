@@ -1,6 +1,5 @@
 """A follower commits by itself when it and the leader are a majority (`coord.raft.follower`)."""
 
-from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -15,8 +14,8 @@ from .texts import append, follower, leader, save, save_and_take_messages, take_
 ONE, TWO, THREE, FOUR = map(MemberId, (1, 2, 3, 4))
 
 
-def acknowledge(raft: Raft, peer: MemberId, index: int, *, round_: int = 1, lease_ms: int = 0) -> None:
-    raft.step(peer, AppendReply(raft.term, Round(round_), Index(index), lease_ms), 0.0)
+def acknowledge(raft: Raft, peer: MemberId, index: int, *, round_: int = 1) -> None:
+    raft.step(peer, AppendReply(raft.term, Round(round_), Index(index)), 0.0)
 
 
 def settled_leader(voters: tuple[int, ...] = (1, 2, 3)) -> Raft:
@@ -201,17 +200,6 @@ def test_read_index_covers_what_a_follower_may_have_committed() -> None:
 
     assert raft.take_ready().reads == [ReadReady(7, Index(2))]
     assert raft.commit_index == 1
-
-
-def test_lease_read_covers_what_a_follower_may_have_committed() -> None:
-    raft = settled_leader()
-    raft.config = replace(raft.config, lease_reads=True)
-    acknowledge(raft, TWO, 1, lease_ms=500)
-    told_of_the_disk(raft)
-
-    raft.read_index(7, 0.0)
-
-    assert raft.take_ready().reads == [ReadReady(7, Index(2))]
 
 
 def test_read_does_not_wait_for_entries_that_are_not_on_the_leaders_disk() -> None:

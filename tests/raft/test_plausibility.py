@@ -61,7 +61,7 @@ def is_well_formed(message: Message) -> bool:
 
 MESSAGES: st.SearchStrategy[Message] = st.one_of(
     appends(),
-    st.builds(AppendReply, TERMS, INDEXES, INDEXES, st.integers(0, 9)),
+    st.builds(AppendReply, TERMS, INDEXES, INDEXES),
     st.builds(AppendRejected, TERMS, INDEXES, INDEXES, INDEXES, TERMS),
     st.builds(RequestPreVote, TERMS, INDEXES, TERMS),
     st.builds(PreVoteReply, TERMS, FLAGS),

@@ -31,6 +31,17 @@ def test_same_seed_gives_same_schedule() -> None:
     assert storms[0].cluster.sent == storms[1].cluster.sent
 
 
+@pytest.mark.parametrize("seed", seeds(range(1, STORMS + 1), default=2))
+def test_reads_are_linearizable_with_clocks_of_any_speed(seed: int) -> None:
+    """An isolated leader with a slow clock still leads when its successor commits. `Cluster` checks each answer."""
+    network = replace(CLEAR, coups=1.0, transfers=1.0, reads=200.0)
+    storm = Storm(seed, 3, network, USUAL, rates={MemberId(1): 0.2, MemberId(2): 2.0})
+
+    storm.run(4.0)
+
+    assert storm.cluster.answers
+
+
 def calm(seed: int, size: int) -> tuple[Storm, Raft]:
     """Return a cluster that has worked without faults for a second, and its leader."""
     storm = Storm(seed, size, CLEAR, USUAL)

@@ -3,6 +3,8 @@ not happened."""
 
 import pytest
 
+from coord.raft.leader import Leader
+from coord.raft.messages import AppendReply
 from coord.tree import commands
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ConsistencyCheck, FreshnessRequest
@@ -40,7 +42,6 @@ def test_write_at_a_follower_takes_one_round_trip() -> None:
     write_unknown_to_the_leader(world, three_clients(world)[1])
 
 
-@pytest.mark.parametrize("lease_reads", [False, True])
 @pytest.mark.parametrize(
     ("opcode", "check"),
     [
@@ -50,8 +51,8 @@ def test_write_at_a_follower_takes_one_round_trip() -> None:
     ],
     ids=["sync", "linearizable", "leader"],
 )
-def test_read_at_the_leader_shows_the_write(opcode: OpCode, check: bytes, lease_reads: bool) -> None:
-    world = World(3, lease_reads=lease_reads)
+def test_read_at_the_leader_shows_the_write(opcode: OpCode, check: bytes) -> None:
+    world = World(3)
     reader, writer, _ = three_clients(world)
     write_unknown_to_the_leader(world, writer)
 
@@ -65,10 +66,9 @@ def test_read_at_the_leader_shows_the_write(opcode: OpCode, check: bytes, lease_
     assert GetDataResponse.decode(reader.take()[3]).data == b"new"
 
 
-@pytest.mark.parametrize("lease_reads", [False, True])
-def test_leader_accepts_a_client_that_has_seen_the_write(lease_reads: bool) -> None:
+def test_leader_accepts_a_client_that_has_seen_the_write() -> None:
     """A zxid that the cluster does not know would be taken for lost data, and the client would be refused."""
-    world = World(3, lease_reads=lease_reads)
+    world = World(3)
     zxid = write_unknown_to_the_leader(world, three_clients(world)[1])
 
     client = world.client(world.leader.member)
@@ -93,13 +93,21 @@ def test_write_survives_the_leader() -> None:
 
 
 def test_read_does_not_wait_for_entries_that_the_next_leader_lacks() -> None:
-    world = World(3, lease_reads=True)
-    reader, *_ = three_clients(world)
+    world = World(3)
+    reader, other, _ = three_clients(world)
     leader, world.cut_off = world.leader, {reader.member}
     for _ in range(100):  # entries without commands, so that no member proposes them again
         leader.raft.propose(commands.batch_data(leader.machine.clock_ms, 0, []), 1, world.now)
     world.take_turns(2)
     reader.request(OpCode.SYNC, SyncRequest("/"))
+    world.take_turns(1)
+    # A follower confirms the round of the read, but crashes before the entries are on its disk.
+    raft = leader.raft
+    assert isinstance(raft.role, Leader)
+    raft.step(other.member, AppendReply(raft.term, raft.role.round, raft.commit_index), world.now)
+    world.take_turns(1)
+    assert not raft.role.reads.under_way
+    assert raft.role.read_index(raft) >= raft.commit_index + 100
 
     world.pass_time(1.5)
     assert reader.frames == []

@@ -1,4 +1,4 @@
-"""Reads after a sync are linearizable on every member, with rounds and with leader leases."""
+"""Reads after a sync are linearizable on every member."""
 
 import pytest
 
@@ -23,12 +23,10 @@ from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.also_at_readers
 
-LEASES = pytest.mark.parametrize("lease_reads", [False, True], ids=["rounds", "lease"])
 
-
-def grown(lease_reads: bool) -> World:
+def grown() -> World:
     """Create a cluster with three voters, and member 4 as a learner."""
-    world = World(3, lease_reads=lease_reads)
+    world = World(3)
     world.join(4)
     client = world.client(is_operator=True)
     client.connect()
@@ -45,9 +43,8 @@ def connected(world: World, member: int) -> Client:
     return client
 
 
-@LEASES
-def test_read_after_sync_is_linearizable_on_every_member(lease_reads: bool) -> None:
-    world = grown(lease_reads)
+def test_read_after_sync_is_linearizable_on_every_member() -> None:
+    world = grown()
     clients = {member: connected(world, member) for member in (1, 2, 3, 4)}
     for number, reader in clients.items():
         value = str(number).encode()
@@ -61,27 +58,15 @@ def test_read_after_sync_is_linearizable_on_every_member(lease_reads: bool) -> N
         assert GetDataResponse.decode(body).data == value
 
 
-def is_answered_alone(lease_reads: bool, after: float = 0.0) -> bool:
-    """Return whether a leader answers a sync when it has been cut off from the other members for `after` seconds."""
-    world = World(3, lease_reads=lease_reads)
+def test_leader_does_not_answer_sync_without_a_quorum() -> None:
+    world = World(3)
     client = connected(world, world.leader.member)
     client.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
     world.pass_time(0.1)
     world.cut_off.update(MemberId(member) for member in (1, 2, 3) if member != world.leader.member)
-    world.pass_time(after)
     client.request(OpCode.SYNC, SyncRequest("/a"), 8)
     world.settle()
-    return bool(client.frames)
-
-
-def test_leader_with_a_lease_answers_sync_alone() -> None:
-    assert is_answered_alone(lease_reads=True)
-    assert not is_answered_alone(lease_reads=False)
-
-
-def test_leader_without_a_valid_lease_needs_a_quorum() -> None:
-    """The lease ends 0.45 s after the last heartbeat: the election timeout less a clock drift of a tenth."""
-    assert not is_answered_alone(lease_reads=True, after=0.46)
+    assert not client.frames
 
 
 # -- the policy of a subtree

@@ -292,11 +292,10 @@ def test_successor_is_not_a_preferred_member_with_a_full_disk() -> None:
     assert leader_of(world) == 3
 
 
-@pytest.mark.parametrize("lease_reads", [False, True])
 @pytest.mark.parametrize("is_link_broken", [False, True])
-def test_member_with_priority_0_lets_another_member_win(is_link_broken: bool, lease_reads: bool) -> None:
+def test_member_with_priority_0_lets_another_member_win(is_link_broken: bool) -> None:
     """In this world, the timeouts of member 2 are shorter than the timeouts of member 3."""
-    world = World(3, priorities={2: 0}, lease_reads=lease_reads)
+    world = World(3, priorities={2: 0})
 
     world.cut_off.add(ONE)
     for member in (TWO, THREE) if is_link_broken else ():
@@ -320,9 +319,8 @@ def test_member_with_priority_0_that_was_alone_lets_a_returning_member_win() -> 
     assert leader_of(world) == 3
 
 
-@pytest.mark.parametrize("lease_reads", [False, True])
-def test_member_with_priority_0_leads_if_it_has_the_newest_log_and_hands_over_soon(lease_reads: bool) -> None:
-    world = World(3, priorities={2: 0}, lease_reads=lease_reads)
+def test_member_with_priority_0_leads_if_it_has_the_newest_log_and_hands_over_soon() -> None:
+    world = World(3, priorities={2: 0})
     world.cut_off = {THREE}
     write(world)
 

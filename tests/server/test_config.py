@@ -36,7 +36,6 @@ log_level = "warning"
 [timing]
 heartbeat = 0.1
 election = 1
-lease_reads = true
 max_clock_drift = 0.02
 [limits]
 max_connections = 10
@@ -70,7 +69,7 @@ def test_file_sets_all_keys(tmp_path: Path) -> None:
         MemberInfo(MemberId(2), "db2.example:2281"),
     )
     assert (replica.raft.incarnation, replica.raft.heartbeat_interval) == (3, 0.1)
-    assert (replica.raft.lease_reads, replica.raft.max_clock_drift) == (True, 0.02)
+    assert replica.raft.max_clock_drift == 0.02
 
 
 def test_flags_override_the_file(tmp_path: Path) -> None:
@@ -91,7 +90,6 @@ def test_default_is_a_cluster_of_one() -> None:
     assert settings.peer is None
     assert settings.admin is None
     assert settings.audit_log is None
-    assert not settings.timing.lease_reads
 
 
 @pytest.mark.parametrize(
@@ -101,7 +99,6 @@ def test_default_is_a_cluster_of_one() -> None:
         ("priority = -1", "priority = -1: expected a number from 0 to 1000"),
         ("priority = 1001", "priority = 1001: expected a number from 0 to 1000"),
         ("id = true", "id = True: expected a whole number"),
-        ("[timing]\nlease_reads = 'no'", "timing.lease_reads = 'no': expected true or false"),
         ("[timing]\nmax_clock_drift = 1", "timing.max_clock_drift = 1.0: expected a part of the time from 0"),
         ("client = '127.0.0.1'", "client = '127.0.0.1': expected HOST:PORT"),
         ("client = 'a:99999'", "client = 'a:99999': expected HOST:PORT"),

@@ -214,9 +214,7 @@ POWER_FAILURE = scenario("probe " * 3, 2.5, KillAll(1.2, 0.1))
 LEADER_DIES = scenario(
     "queue queue", 1.5, Freeze(1.0, LEADER, 0.3), kill(1.2, LEADER, 0.1), think=0.04, hardware=Hardware(turn=0.01)
 )
-LEADER_WITH_LEASE_IS_CUT = scenario(
-    "probe probe probe register", 2.5, cut(1.0, LEADER, 1.5), lease_reads=True, **LONG_SESSIONS
-)
+LEADER_IS_CUT_FOR_LONG = scenario("probe probe probe register", 2.5, cut(1.0, LEADER, 1.5), **LONG_SESSIONS)
 LEADER_CUTS = scenario(
     "queue queue probe probe probe",
     4.0,

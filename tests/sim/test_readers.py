@@ -25,7 +25,7 @@ def test_seeds_with_readers_include_all_other_kinds() -> None:
     assert len(runs) == 200
     assert {profile.hardware.readers for profile in profiles} == {1, 2, 3}
     assert {profile.seed % 4 for profile in profiles} > {CRDT, CHAIN}
-    for kind in ("audit", "is_mixed", "is_lost", "early", "lease_reads"):
+    for kind in ("audit", "is_mixed", "is_lost", "early"):
         assert {bool(getattr(profile, kind)) for profile in profiles} == {False, True}, kind
     assert any(isinstance(fault, Move) for _, faults in runs for fault in faults)
 

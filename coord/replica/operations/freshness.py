@@ -5,6 +5,7 @@ The two replies keep that order, so the state that the read shows is at least as
 
 from collections.abc import Mapping
 from functools import partial
+from math import inf
 
 from coord.frontend import reply_encoding
 from coord.frontend.reply import Handler, Reply
@@ -12,13 +13,15 @@ from coord.frontend.request import BODY, Request, RequestRefused
 from coord.raft import Raft
 from coord.raft.follower import Follower
 from coord.raft.leader import Leader
-from coord.raft.lease import NEVER
 from coord.replica.core import Core
 from coord.replica.subsystem import Subsystem
 from coord.tree.machine import Machine
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ConsistencyCheck, Freshness, FreshnessRequest
 from coord_protocol.requests import OpCode
+
+NEVER = -inf
+"""Time of an event that has not happened yet."""
 
 UNKNOWN_AGE = -1
 """`Freshness.age_ms` of a server that has not heard from a leader since its start."""
@@ -91,7 +94,7 @@ class FreshnessRequests(Subsystem):
         assert isinstance(role, Follower), "a candidate knows no leader"
         reported = log.reported_commit if log.reported_term == raft.term else 0
         offered = 0 if role.offer is None else role.offer.log_id.index
-        return max(raft.commit_index, role.match_index, reported, offered), raft.promise.heard_at
+        return max(raft.commit_index, role.match_index, reported, offered), role.contact
 
 
 def check_leader(raft: Raft, machine: Machine) -> Leader:

@@ -285,10 +285,10 @@ def synced_read_joins_the_round_under_way(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ReadIndexWaiters, "add", join)
 
 
-@bug(scenarios.LEADER_WITH_LEASE_IS_CUT, "a sync shows everything known before it")
+@bug(scenarios.LEADER_IS_CUT_FOR_LONG, "a sync shows everything known before it")
 def isolated_leader_answers_reads(patch: pytest.MonkeyPatch) -> None:
-    """Its lease never ends, and it does not step down, so its clients do not see the writes of the next leader."""
-    patch.setattr(Leader, "_holds_lease", lambda self, raft: True)
+    """The leader waits for no round, and does not step down, so its clients miss the writes of the next leader."""
+    patch.setattr(Leader, "_confirmed_round", lambda self: self.round)
     patch.setattr("coord.raft.leader._contact", lambda peer: float("inf"))
 
 

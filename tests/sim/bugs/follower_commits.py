@@ -9,7 +9,6 @@ from coord.raft import Raft
 from coord.raft.follower import Follower
 from coord.raft.leader import Leader
 from coord.raft.progress import Progress
-from coord.raft.reads import ReadRounds
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 
@@ -117,20 +116,3 @@ def recovering_member_commits(patch: pytest.MonkeyPatch) -> None:
 def read_index_is_the_leaders_commit_index(patch: pytest.MonkeyPatch) -> None:
     """A read misses a write that a follower has acknowledged to its client."""
     patch.setattr(Leader, "read_index", lambda self, raft: raft.commit_index)
-
-
-@bug(
-    scenarios.FOLLOWERS_COMMIT_FIRST.but(lease_reads=True),
-    "a read index covers the commits of all members",
-    "a sync shows everything known before it",
-)
-def lease_read_uses_the_leaders_commit_index(patch: pytest.MonkeyPatch) -> None:
-    """A lease proves that no other member leads, but not that no other member has committed more."""
-    holds_lease, take_all = Leader._holds_lease, ReadRounds.take_all
-
-    def answer_early(self: Leader, raft: Raft) -> bool:
-        if is_held := holds_lease(self, raft):
-            self._answer(raft, take_all(self.reads, raft.commit_index))
-        return is_held
-
-    patch.setattr(Leader, "_holds_lease", answer_early)

@@ -416,8 +416,7 @@ class Invariants:
                 f"member {member} leads term {message.term}, answers with {message.index} of term {term}",
             )
         self._quorums.check_read_index(member, asker, message)
-        if not self._rafts[member].config.lease_reads:
-            self._quorums.check_read(member, message.term, asker, message.read_batch, self._configurations[member])
+        self._quorums.check_read(member, message.term, asker, message.read_batch, self._configurations[member])
 
     def on_received(self, process: ProcessView, connection: ConnectionId, data: bytes) -> None:
         if process.member in self._barriers:

@@ -1,7 +1,7 @@
 """Checks that each decision of a leader is justified by the messages that the other members have sent to it.
 
     commit      an intact majority, or all voters, have acknowledged the entry
-    read        a majority has followed the leader after a follower sent the read; not checked with leases
+    read        a majority has followed the leader after a follower sent the read
     read index  covers every entry that any member had committed when a follower sent the read
     recovery    a member gets its vote back after it has acknowledged all entries that were committed before its report
 
@@ -95,7 +95,7 @@ class Quorums:
     def check_read(
         self, leader: MemberId, term: Term, asker: MemberId, read_batch: int, configurations: Collection[Configuration]
     ) -> None:
-        """Check the answer to a follower's read batch, from a leader that uses no lease."""
+        """Check the answer to a follower's read batch."""
         peers = self._sent[leader, term]
         asked = peers[asker].reads[read_batch]
         following = {leader, *[member for member, sent in peers.items() if sent.last >= asked]}

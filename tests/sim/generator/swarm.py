@@ -409,7 +409,6 @@ def _draw(seed: int, kind: int, duration: float, rng: Random, *, is_mixed: bool 
         has_chain=kind == CHAIN or is_mixed,
         is_lost=seed % 12 == LOST and not is_calm,
         priorities=PRIORITIES.get(seed % 19, (1,)),
-        lease_reads=keeps_drift and seed % 3 == 0,
         member_change_timeout=rng.choice((0.5, 1.0, 2.0)),
         retained_log_bytes=rng.choice((0, 0, 1000, 10_000)),
     )

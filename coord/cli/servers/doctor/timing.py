@@ -6,7 +6,7 @@ sync of the slowest disk. These steps must fit into a timer:
     step                                 takes      timer
     collecting votes, first attempt      R + 2F     2 to 4 heartbeats
     collecting votes, later attempts     R + 2F     twice as long each time, up to 1 to 2 election timeouts
-    answering a heartbeat                R          the election timeout, also for `lease_reads`
+    answering a heartbeat                R          the election timeout
     transferring the leadership          2R + 2F    the election timeout
     renewing a read lease of the chain   2R + F     the election timeout, which is half of the lease
     a sync that blocks the leader        F          the election timeout
@@ -197,15 +197,8 @@ def _remedy(settings: Sequence[TimingStatus], advice: TimingStatus) -> str:
     for name, value in asdict(advice).items():
         if any(getattr(each, name) != value for each in settings):
             flag = name.replace("_", "-")
-            if isinstance(value, bool):
-                flags.append(f"--{flag}" if value else f"--no-{flag}")
-            else:
-                flags.append(f"--{flag} {_value(name, value).replace(' ', '')}")
-    remedy = f"restart the members one at a time with {' '.join(flags)}, or with these values in [timing]"
-    promise = max(each.election * each.lease_reads for each in settings)
-    if promise > advice.election * advice.lease_reads:  # a restart must not shorten a promise (`coord.raft.lease`)
-        remedy += f"; leave each member stopped for {_text(promise)}, until the leader's lease has ended"
-    return remedy
+            flags.append(f"--{flag} {_value(name, value).replace(' ', '')}")
+    return f"restart the members one at a time with {' '.join(flags)}, or with these values in [timing]"
 
 
 def _check_needs(settings: Mapping[int, TimingStatus], needs: Sequence[_Need], remedy: str) -> Iterator[Finding]:
@@ -233,7 +226,7 @@ def _values(settings: Mapping[int, TimingStatus], name: str) -> str:
 
 
 def _value(name: str, value: float) -> str:
-    return str(value).lower() if name in ("lease_reads", "max_clock_drift") else _text(value)
+    return str(value) if name == "max_clock_drift" else _text(value)
 
 
 def _text(seconds: float) -> str:
