@@ -1,4 +1,4 @@
-"""Example of a server's status, for the tests of its readers."""
+"""Example of a server's status, for the tests of the code that shows it."""
 
 from typing import Final
 
@@ -8,8 +8,6 @@ from coord_protocol.status import (
     FeatureLevelStatus,
     MemberStatus,
     Part,
-    ReaderState,
-    ReaderStatus,
     RequestCounts,
     Role,
     ServerStatus,
@@ -51,18 +49,4 @@ LEADER: Final = ServerStatus(
     is_handing_over=False,
     change=ChangeStatus(doing="", failure="", index=1),
     events=(),
-)
-
-READER: Final = ReaderStatus(
-    number=1,
-    pid=4711,
-    state=ReaderState.SERVING,
-    lag_ms=0,
-    connections=12,
-    restarts=0,
-    reported_s=3599.9,
-    applied_index=4990,
-    watches=34,
-    requests=5,
-    cpu_s=1.5,
 )

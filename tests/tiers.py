@@ -40,7 +40,7 @@ SELECTIONS: Final[dict[str, set[Tier]]] = {
 
 WITHOUT_IO: Final = (
     *(f"tests/{package}/" for package in ("chain", "crdt", "protocol", "raft", "replica", "tree")),
-    *(f"coord/{package}/" for package in ("backends", "crdt", "frontend", "raft", "readers", "replica", "tree")),
+    *(f"coord/{package}/" for package in ("backends", "crdt", "frontend", "raft", "replica", "tree")),
     "client/coord_protocol/",
 )
 """Directories of the quick tier: the tests of the packages without I/O, and the doctests of these packages."""

@@ -142,16 +142,6 @@ _ALIASES = {
 }
 
 
-def word_of(name: str) -> str:
-    """Return the four-letter word for a command's name or alias; "" if the command has no such word.
-
-    >>> word_of("watches_by_path"), word_of("config"), word_of("zabstate")
-    ('wchp', 'conf', '')
-    """
-    command = _ALIASES.get(name, name)
-    return next((alias for alias, target in _ALIASES.items() if target == command and len(alias) == 4), "")
-
-
 def _configuration(stats: Statistics) -> Document:
     settings = stats.configuration
     return {

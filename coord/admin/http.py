@@ -23,7 +23,7 @@ from typing import NamedTuple, NoReturn
 import h11
 import trio
 
-from coord.admin.commands import Commands, word_of
+from coord.admin.commands import Commands
 from coord.admin.metrics import CONTENT_TYPE, exposition
 from coord.admin.statistics import StatisticsSource
 from coord.tree.acl import is_digest_of
@@ -151,7 +151,6 @@ class HttpServer:
                 )
                 log.warning("login failed for the client at %s (HTTP): %s", host, reason)
             return _text(401, _ONLY_OPERATORS, ("WWW-Authenticate", 'Basic realm="coord"'))
-        await self._source.refresh("mntr" if path == "/metrics" else word_of(path.removeprefix(f"{_ROOT}/")))
         async with self._answering:  # an answer blocks the main loop, so a turn must run between two answers
             return self._answer(request.method, path)
 

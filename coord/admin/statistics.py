@@ -353,10 +353,6 @@ class StatisticsSource(Protocol):
         """Cache of complete answers. `reset_statistics` and `reset_connection_counters` clear it."""
         ...
 
-    async def refresh(self, word: str) -> None:
-        """Wait until the reader processes have reported the data that this four-letter word needs, if it needs any."""
-        ...
-
     def collect(self) -> Statistics:
         """Return the current statistics."""
         ...

@@ -1,7 +1,5 @@
 """Fires watches for changes that a backend makes to its own data. The state machine fires the watches for the log."""
 
-from collections.abc import Callable
-
 from coord.tree.acl import Acl
 from coord.tree.machine import Machine
 from coord.tree.watches import Change, ChangeKind
@@ -9,17 +7,15 @@ from coord_protocol.paths import parent_of
 
 
 class Notifier:
-    """Sends watch events to the clients of all processes of a server."""
+    """Sends watch events to the clients of this server."""
 
-    def __init__(self, machine: Machine, broadcast: Callable[[Change], None] | None = None) -> None:
-        """`broadcast` passes a change to the server's other processes, if it has any."""
+    def __init__(self, machine: Machine) -> None:
         self._machine = machine
-        self._broadcast = broadcast
 
     @property
     def has_watchers(self) -> bool:
-        """Whether any client may have a watch. If not, the caller can save the work of finding a change's ACL."""
-        return self._broadcast is not None or bool(self._machine.watches.connections)
+        """Whether any client has a watch. If not, the caller can save the work of finding a change's ACL."""
+        return bool(self._machine.watches.connections)
 
     def fire(self, kind: ChangeKind, path: str, acl: Acl | None = None) -> None:
         """Send the events for a change of a znode to the clients that may read it.
@@ -27,8 +23,6 @@ class Notifier:
         Only a backend whose view `has_own_acls` gives `acl`: the ACL of the znode, and of its parent if it is new.
         """
         change = Change(kind, path, self._machine.applied_index)
-        if self._broadcast is not None:
-            self._broadcast(change)
         acl_of = self._machine.tree.nearest_acl
         self._machine.watches.fire(change, acl or acl_of(path), acl or acl_of(parent_of(path)))
 

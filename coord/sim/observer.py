@@ -7,7 +7,7 @@ error, which ends the simulation.
 from collections.abc import Callable, Sequence
 from typing import Protocol, TypeAlias
 
-from coord.assembly import MainProcessParts
+from coord.assembly import ServerParts
 from coord.frontend.inputs import ConnectionId, Replies
 from coord.raft import Persist
 from coord.raft.types import MemberId
@@ -55,7 +55,7 @@ class DiskObserver(Protocol):
 class ProcessObserver(TurnObserver, DiskObserver, Protocol):
     """Observer of the main process of a server."""
 
-    def on_replica(self, parts: MainProcessParts, stopwatch: RandomStopwatch) -> None:
+    def on_replica(self, parts: ServerParts, stopwatch: RandomStopwatch) -> None:
         """The process has built its replica, which measures its turns with `stopwatch`. This is the first call."""
 
     def on_turn_begin(self) -> None:

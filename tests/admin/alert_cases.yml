@@ -171,15 +171,6 @@ tests:
 
   - interval: 1m
     input_series:
-      - {series: 'coord_reader_restarts_total{instance="bad", reader="1"}', values: 0+1x20}
-      - {series: 'coord_reader_restarts_total{instance="good", reader="1"}', values: 7x9 8x10}
-    promql_expr_test:
-      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
-        eval_time: 15m
-        exp_samples: [{labels: '{alertname="CoordReaderRestarts", instance="bad"}', value: 1}]
-
-  - interval: 1m
-    input_series:
       - {series: 'coord_certificate_expiry_timestamp_seconds{instance="bad"}', values: 1200000x20}
       - {series: 'coord_certificate_expiry_timestamp_seconds{instance="good"}', values: 1220000x20}
     promql_expr_test:

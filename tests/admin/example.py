@@ -117,9 +117,6 @@ class FixedSource:
     resets: list[str] = field(default_factory=list)
     cache: AnswerCache = field(default_factory=AnswerCache)
 
-    async def refresh(self, word: str) -> None:
-        pass
-
     def collect(self) -> Statistics:
         return self.statistics
 

@@ -21,7 +21,6 @@ from coord_protocol.address import Address
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.requests import DeleteRequest, OpCode
 from coord_protocol.status import CertificateStatus
-from tests import statuses
 from tests.admin.example import LEADER
 from tests.admin.http_client import get, samples, scrape_until
 from tests.docs.reader import ROOT, examples_in
@@ -94,9 +93,9 @@ def promtool(*arguments: str | Path, text: str = "") -> tuple[int, str]:
     return made.returncode, made.stdout + made.stderr
 
 
-def with_reader_and_tls() -> str:
+def with_tls() -> str:
     certificate = CertificateStatus(setting="tls.cert", subject="CN=a", not_before_s=1, not_after_s=2)
-    status = replace(LEADER.status, readers=(statuses.READER,), certificates=(certificate,))
+    status = replace(LEADER.status, certificates=(certificate,))
     return exposition(replace(LEADER, status=status)).decode()
 
 
@@ -156,22 +155,22 @@ def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
     queries = " ".join([*re.findall(r"expr: (.*)", ALERTS.read_text()), *queries_of_dashboard()])
     without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\bon \(.*?\)|\b(and|or)\b|\w+\(", " ", queries)
     used = set(re.findall(r"[a-z]\w+", without_syntax)) | OF_ZOOKEEPERS_ALERTS
-    exported = {name.partition("{")[0] for name in samples(seen.healthy + with_reader_and_tls())}
+    exported = {name.partition("{")[0] for name in samples(seen.healthy + with_tls())}
 
     assert used - exported == {"up"}  # from Prometheus itself
 
 
 def test_each_defined_metric_is_exported(seen: Seen) -> None:
-    """The reference lists the definitions. These servers have no chain subtree, and the reader has no process."""
-    exported = set(re.findall(r"^# TYPE (\w+)", seen.healthy + with_reader_and_tls(), re.MULTILINE))
+    """The reference lists the definitions. These servers have no chain subtree."""
+    exported = set(re.findall(r"^# TYPE (\w+)", seen.healthy + with_tls(), re.MULTILINE))
 
-    absent = {"coord_chain_serving", "coord_chain_dirty_updates", "coord_reader_resident_memory_bytes"}
+    absent = {"coord_chain_serving", "coord_chain_dirty_updates"}
     assert METRICS.keys() - exported <= absent
 
 
 @pytest.mark.needs("prometheus")
 def test_promtool_objects_only_to_the_names_of_zookeeper(seen: Seen) -> None:
-    for text in seen.healthy, seen.alone, with_reader_and_tls():
+    for text in seen.healthy, seen.alone, with_tls():
         _, output = promtool("check", "metrics", text=text)
 
         assert output

@@ -6,8 +6,6 @@ from coord_protocol.extensions import ChangesPage, ReadChangesRequest
 from coord_protocol.requests import OpCode
 from tests.chain.world import create, heal, lose, send_set, start
 
-pytestmark = pytest.mark.also_at_readers
-
 
 @pytest.mark.parametrize(("path", "waits"), [("/c/a", True), ("/c", True), ("/", True), ("/plain", False)])
 def test_page_that_may_show_a_dirty_znode_waits_for_the_tail(path: str, waits: bool) -> None:

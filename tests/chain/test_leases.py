@@ -32,8 +32,6 @@ from tests.chain.world import (
 )
 from tests.replica.world import TIMEOUT_MS, World
 
-pytestmark = pytest.mark.also_at_readers
-
 
 def is_serving(world: World, member: MemberId) -> bool:
     chain = world.replicas[member].status().chain

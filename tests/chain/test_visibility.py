@@ -46,8 +46,6 @@ from tests.chain.world import (
 )
 from tests.replica.world import TIMEOUT_MS, World
 
-pytestmark = pytest.mark.also_at_readers
-
 Request = tuple[OpCode, Record | bytes]
 
 
@@ -258,7 +256,6 @@ def test_ping_is_answered_while_a_reply_waits(version: int) -> None:
 
 
 def test_missed_event_waits_for_the_tail_beside_a_crdt_subtree() -> None:
-    """A reader then delegates setWatches to the main process."""
     world, (head, middle, tail) = start()
     create_subtree(head, "/m", b"kind=crdt type=counter")
     world.cut_off.add(tail.member)
@@ -346,7 +343,6 @@ def test_expiry_of_a_session_makes_its_ephemeral_znode_dirty() -> None:
 
 
 def test_audited_write_waits_for_the_tail() -> None:
-    """A reader delegates such a write to the main process."""
     world, (head, _, tail) = start(audit=True)
     world.cut_off.add(tail.member)
 

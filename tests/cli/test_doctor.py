@@ -18,8 +18,6 @@ from coord.cli.servers.doctor.machine import check_data, judge_syncs
 from coord.cli.servers.doctor.servers import Probe, check_servers
 from coord.local.cluster import running
 from coord.local.ports import free_ports
-from coord.server.configuration.loading import load_settings
-from coord.server.configuration.plausibility import implausible_settings
 from coord_client import Create
 from coord_client.profiles.values import parse_acl
 from coord_client.sync import connect
@@ -58,15 +56,6 @@ def configuration(directory: Path, text: str) -> list[Finding]:
     file = directory / "coord.toml"
     file.write_text(text)
     return check_configuration(file)[0]
-
-
-@pytest.mark.parametrize(("readers", "min_session", "warns"), [(2, 1.0, True), (2, 1.5, False), (0, 1.0, False)])
-def test_sessions_must_outlast_the_wait_for_a_reader(readers: int, min_session: float, warns: bool) -> None:
-    flags = {"readers": readers, "timing.min_session": min_session, "timing.election": 0.3}
-
-    remedies = [warning.remedy for warning in implausible_settings(load_settings(None, flags))]
-
-    assert remedies == ["set timing.min_session to 1.5 s or more"] * warns
 
 
 def test_good_configuration_has_no_findings(tmp_path: Path) -> None:

@@ -100,7 +100,7 @@ async def test_status_without_a_quorum_needs_tls_and_the_required_login(tmp_path
     authority = Authority(tmp_path)
     papers = authority.issue("127.0.0.1")
     (users := tmp_path / "users").write_text(json.dumps({"ann": "secret"}))
-    options = [f"--tls-cert={papers.cert}", f"--tls-key={papers.key}", "--tls-required", "--readers=1"]
+    options = [f"--tls-cert={papers.cert}", f"--tls-key={papers.key}", "--tls-required"]
     async with cluster_of_three(tmp_path, *options, f"--sasl-users={users}", "--required-auth=sasl") as cluster:
         await cluster.start_soon(1)
         address, tls = cluster.address(1), {"COORD_TLS_CA": str(authority.pem)}
@@ -128,15 +128,14 @@ async def test_status_names_wrong_secrets(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("readers", [0, 1])
-async def test_survivor_with_too_many_waiting_writes_reports_its_status(tmp_path: Path, readers: int) -> None:
+async def test_survivor_with_too_many_waiting_writes_reports_its_status(tmp_path: Path) -> None:
     """Back-pressure stops a server from reading requests, and only a quorum could end it."""
 
     async def write(client: Client) -> None:
         with trio.move_on_after(3), pytest.raises(ConnectionLost):
             await client.create("/large", bytes(1_000_000), sequence=True)
 
-    async with running(tmp_path, options=[f"--readers={readers}"]) as cluster:
+    async with running(tmp_path) as cluster:
         address = cluster.address(3)
         await cluster.kill(1)
         await cluster.leader()

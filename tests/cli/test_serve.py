@@ -80,11 +80,11 @@ def test_new_passwords_need_no_restart(tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
     files = f"--data={tmp_path}/data", f"--super-digest-file={tmp_path}/super", f"--sasl-users={tmp_path}/users"
     write("old")
-    command = [sys.executable, "-m", "coord", "serve", f"--client={address}", "--readers=1", *files]
+    command = [sys.executable, "-m", "coord", "serve", f"--client={address}", *files]
     with serving(command, address, tmp_path) as server:
         write("new")
         server.send_signal(signal.SIGHUP)
-        wait_until(lambda: (tmp_path / "log").read_text().count("in use for new connections") >= 4)  # in both processes
+        wait_until(lambda: (tmp_path / "log").read_text().count("in use for new connections") >= 2)
 
         bob = KazooClient(address, sasl_options={"mechanism": "DIGEST-MD5", "username": "bob", "password": "new"})
         admin = KazooClient(address, auth_data=[("digest", "super:new")])

@@ -9,12 +9,12 @@ from click.testing import CliRunner
 from rich.console import Console
 
 from coord.cli.common.survey import StatusAnswer
-from coord.cli.servers.status import print_readers, status, table, unfinished_upgrade
+from coord.cli.servers.status import status, table, unfinished_upgrade
 from coord.local.cluster import running
 from coord.local.embedded import embedded
 from coord.local.ports import free_ports
 from coord_protocol.address import Address
-from coord_protocol.status import FeatureLevelStatus, MemberStatus, Part, ReaderState, Role
+from coord_protocol.status import FeatureLevelStatus, MemberStatus, Part, Role
 from tests import statuses
 from tests.cli.commands import Shell
 from tests.cli.processes import coord
@@ -133,14 +133,3 @@ async def test_status_of_cluster_that_loses_members(tmp_path: Path) -> None:
 
 def row(member: int, address: str) -> list[str]:
     return [str(member), address, "no", "answer"]
-
-
-def test_readers_are_listed_only_if_there_are_any(capsys: pytest.CaptureFixture[str]) -> None:
-    print_readers([statuses.LEADER])
-    assert capsys.readouterr().out == ""
-
-    ended = replace(statuses.READER, number=2, pid=None, state=ReaderState.RESTARTING, restarts=3)
-    print_readers([replace(statuses.LEADER, readers=(statuses.READER, ended))])
-
-    rows = [" ".join(line.split()) for line in capsys.readouterr().out.strip().splitlines()]
-    assert rows[-4:-2] == ["1 1 serving 4711 4990 12 34 5 0", "1 2 restarting 4990 12 34 5 3"]

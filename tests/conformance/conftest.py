@@ -6,9 +6,6 @@ import pytest
 
 from tests.conformance.kinds import KINDS, Kind
 from tests.conformance.stage import Stage
-from tests.replica.conftest import process, pytest_generate_tests
-
-__all__ = ["process", "pytest_generate_tests"]  # they implement the mark `also_at_readers`
 
 VARIANTS: Final = {"any", "max", "set"}
 """Kinds that run only in the slow tier, to save time: they share nearly all of their code with another kind."""

@@ -22,7 +22,6 @@ class Exemption(Enum):
     LOST_MEMBER = "Write after the loss of a member", "kind=chain"
     QUOTA_IN_PARTITION = "Hard quota during a partition", "kind=crdt"
     LONG_REGISTER = "Size of a znode after a partition", "type=register"
-    WATCH_AT_READER = "Too many watches at a reader process", "kind=crdt"
     UNSAVED_READ = "Read before the disk has a write", "kind=crdt"
     ZXIDS = "Zxids in a stat", "kind=crdt"
     RESTORED_WATCH = "Watch after a reconnection", "kind=crdt"

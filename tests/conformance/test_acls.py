@@ -2,8 +2,6 @@
 
 from typing import Final
 
-import pytest
-
 from coord.tree.acl import digest_of
 from coord_protocol.errors import Code
 from coord_protocol.multi import culprit_of, decode_multi_response, encode_multi_request
@@ -22,8 +20,6 @@ from coord_protocol.requests import (
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Session, Stage
-
-pytestmark = pytest.mark.also_at_readers
 
 PASSWORD: Final = b"alice:secret"
 OWNER: Final = ACL(Permission.ALL, "digest", digest_of(PASSWORD))

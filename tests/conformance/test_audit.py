@@ -1,14 +1,10 @@
 """Each write has exactly one audit record, with its client and its true result. `test_commands.py` reads the file."""
 
-import pytest
-
 from coord_protocol.records import ACL, Permission
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
 from tests.replica.audit_records import take_lines, take_records
-
-pytestmark = pytest.mark.also_at_readers
 
 
 def test_each_write_has_one_record_and_a_read_has_none(kind: Kind) -> None:

@@ -13,8 +13,6 @@ from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
 
-pytestmark = pytest.mark.also_at_readers
-
 
 def test_request_that_is_too_long_ends_its_connection(stage: Stage) -> None:
     code, _ = stage.session().ask(OpCode.CREATE, CreateRequest(stage.znode, b"1" * MAX_FRAME_BYTES, OPEN, 0))
@@ -82,8 +80,7 @@ def test_memory_of_watches_is_limited(kind: Kind) -> None:
 
     codes = [client.ask(OpCode.EXISTS, ExistsRequest(f"{stage.root}/{number}", True))[0] for number in range(4)]
 
-    is_disconnected = stage.world.has_readers and Exemption.WATCH_AT_READER.covers(kind)
-    assert codes == [Code.NO_NODE] * 3 + [Code.CONNECTION_LOSS if is_disconnected else Code.BAD_ARGUMENTS]
+    assert codes == [Code.NO_NODE] * 3 + [Code.BAD_ARGUMENTS]
 
 
 def set_room(stage: Stage, *members: int, has_room: bool) -> None:

@@ -10,8 +10,6 @@ from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
 
-pytestmark = pytest.mark.also_at_readers
-
 
 def set_quota(stage: Stage, path: str, limits: str) -> None:
     stage.operator.put(f"{QUOTA_PATH}{path}{LIMITS}", limits.encode())

@@ -26,8 +26,6 @@ from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Session, Stage
 
-pytestmark = pytest.mark.also_at_readers
-
 
 def test_client_reads_its_own_writes_and_all_members_agree(stage: Stage, kind: Kind) -> None:
     client = stage.session()

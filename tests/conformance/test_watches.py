@@ -20,8 +20,6 @@ from coord_protocol.requests import (
 from tests.conformance.exemptions import Exemption
 from tests.conformance.stage import EVENT_XID, Session, Stage
 
-pytestmark = pytest.mark.also_at_readers
-
 
 def at_each_member(stage: Stage) -> list[Session]:
     return [stage.session(member) for member in stage.world.replicas]

@@ -1,16 +1,10 @@
-"""The page "Performance" shows the recorded results, and the commands of the guide to readers work."""
+"""The page "Performance" shows the recorded results."""
 
-from collections.abc import Callable
-from pathlib import Path
-
-import pytest
-
-from coord.local.ports import free_ports
 from tests.bench import clients
 from tests.bench.figures import figures_of
 from tests.bench.places import PLACES
 from tests.bench.recorded.__main__ import PASSAGE, growth_tables, pages, passages, pictures, recorded
-from tests.docs.reader import SITE, Environment, in_background, installations, run_script, shell_blocks
+from tests.docs.reader import SITE
 
 PAGE = (SITE / "guarantees/performance.md").read_text()
 
@@ -33,19 +27,3 @@ def test_each_figure_of_the_benchmarks_is_recorded() -> None:
     files |= {"resources-loopback": figures_of("resources", "loopback"), "clients": clients.FIGURES}
     for name, figures in files.items():
         assert [row.figure for row in recorded(name).rows if row.ratio is not None] == list(figures.values())
-
-
-@pytest.mark.slow
-@pytest.mark.e2e
-@pytest.mark.needs("uv")
-def test_guide_starts_a_server_with_readers(install: Callable[[str], Environment], tmp_path: Path) -> None:
-    serve, status = shell_blocks("coord/docs/guides/readers.md")
-    script = f"""
-        {in_background(serve)}
-        coord ls / --timeout 30
-        until [ "$({status.strip()} | grep -c serving)" = 2 ]; do sleep 0.1; done
-    """
-    address = f"127.0.0.1:{free_ports(1)[0]}"
-    environment = install(installations("README.md")[0]) | {"COORD_CLIENT": address, "COORD_SERVERS": address}
-
-    run_script(script, environment, tmp_path, 60)

@@ -63,26 +63,22 @@ async def freeze_and_kill(cluster: LocalCluster, register: Register, writer: int
     await register.progress(follower, writer)
 
 
-@pytest.mark.parametrize("readers", [pytest.param(0, marks=pytest.mark.ci), pytest.param(1, marks=pytest.mark.slow)])
-async def test_no_member_shows_an_older_value(tmp_path: Path, readers: int) -> None:
-    async with running(tmp_path, 3, ("--readers", str(readers))) as cluster, AsyncExitStack() as stack:
-
-        async def clients() -> dict[int, Client]:
-            return {
-                member: await stack.enter_async_context(connect(cluster.address(member), session_timeout=30))
-                for member in cluster.members
-            }
-
-        first, second = await clients(), await clients()  # a reader gets every other connection
+@pytest.mark.ci
+async def test_no_member_shows_an_older_value(tmp_path: Path) -> None:
+    async with running(tmp_path, 3) as cluster, AsyncExitStack() as stack:
+        clients = {
+            member: await stack.enter_async_context(connect(cluster.address(member), session_timeout=30))
+            for member in cluster.members
+        }
         writer = min(set(cluster.members) - {await cluster.leader()})
-        await first[writer].ensure_path(PATH)
+        await clients[writer].ensure_path(PATH)
         writing = await stack.enter_async_context(connect(cluster.address(writer)))
         register = Register()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(register.write, writing)
-            await first[writer].set_policy("/flags", "kind=chain")
-            await wait_for_leases(first)
-            for member, client in (*first.items(), *second.items()):
+            await clients[writer].set_policy("/flags", "kind=chain")
+            await wait_for_leases(clients)
+            for member, client in clients.items():
                 nursery.start_soon(register.read, member, client)
             await register.progress(*cluster.members)
 

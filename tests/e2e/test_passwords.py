@@ -114,7 +114,7 @@ async def use_in_logins(address: str, replies: list[bytes]) -> None:
 
 
 async def use_everywhere(address: str, replies: list[bytes]) -> None:
-    async with trio.open_nursery() as nursery:  # at the same time, so that main process and reader both get clients
+    async with trio.open_nursery() as nursery:
         nursery.start_soon(use_in_logins, address, replies)
         for parent in SUBTREES:
             nursery.start_soon(use_in_acls, address, parent, replies)
@@ -149,7 +149,7 @@ def test_password_is_found_nowhere(tmp_path: Path, tmp_path_factory: pytest.Temp
     digest = users.with_name("super")
     digest.write_text(digest_of(f"super:{PASSWORD}".encode()))
     address, http = (f"127.0.0.1:{port}" for port in free_ports(2))
-    options = f"--client {address} --admin {http} --data {tmp_path}/data --audit-log {tmp_path}/audit --readers 1"
+    options = f"--client {address} --admin {http} --data {tmp_path}/data --audit-log {tmp_path}/audit"
     options += f" --log-level debug --four-letter-words * --sasl-users {users} --super-digest-file {digest}"
     shell, seen = Shell(address), list[bytes]()
 

@@ -45,7 +45,7 @@ def test_server_and_command_take_up_renewed_files(tmp_path: Path, monkeypatch: p
     monkeypatch.setenv("XDG_CONFIG_HOME", str(volume))
     publish(volume, "old", address, days=3)
     serve = [
-        *(*COORD, "serve", f"--data={tmp_path}/data", f"--client={address}", f"--admin={admin}", "--readers=1"),
+        *(*COORD, "serve", f"--data={tmp_path}/data", f"--client={address}", f"--admin={admin}"),
         *(f"--tls-cert={volume}/{LOOPBACK}.pem", f"--tls-key={volume}/{LOOPBACK}.key", f"--tls-ca={volume}/ca.pem"),
         f"--sasl-users={volume}/users",
     ]
@@ -71,7 +71,7 @@ def test_server_and_command_take_up_renewed_files(tmp_path: Path, monkeypatch: p
 
                 publish(volume, "new", address, days=100)
 
-                wait_until(lambda: log.read_text().count("in use for new connections") >= 4)  # in both processes
+                wait_until(lambda: log.read_text().count("in use for new connections") >= 2)
                 assert expiry() > first_expiry
                 assert "is good for 100 days" in run("doctor")
                 server.terminate()

@@ -119,13 +119,13 @@ async def store_secrets(stack: AsyncExitStack, server: str, *, closes_root: bool
     return [owner.session_id, lease.id]
 
 
-@pytest.mark.parametrize(("readers", "closes_root"), [(0, False), pytest.param(2, True, marks=pytest.mark.ci)])
-async def test_no_reply_shows_a_stranger_what_acls_protect(tmp_path: Path, readers: int, closes_root: bool) -> None:
+@pytest.mark.parametrize("closes_root", [False, pytest.param(True, marks=pytest.mark.ci)])
+async def test_no_reply_shows_a_stranger_what_acls_protect(tmp_path: Path, closes_root: bool) -> None:
     """If a new request, word or HTTP command fails here, let it show paths through a `Viewer`."""
     (port,) = free_ports(1)
     (digest_file := tmp_path / "super").write_text(SUPER_DIGEST)
     options = [f"--admin=127.0.0.1:{port}", "--four-letter-words=*", f"--super-digest-file={digest_file}"]
-    async with running(tmp_path, 1, [*options, f"--readers={readers}"]) as cluster, AsyncExitStack() as stack:
+    async with running(tmp_path, 1, options) as cluster, AsyncExitStack() as stack:
         server, run = cluster.servers, trio.to_thread.run_sync
         watcher = RawClient(server)
         stack.callback(watcher.close)

@@ -10,7 +10,6 @@ from coord.tree.chain import MAX_DURATION_MS, LeaseRequest
 from coord.tree.commands import HEAD
 from tests.fuzz.commands import admit_at_once, apply_hostile_commands
 from tests.fuzz.requests import serve_hostile_requests
-from tests.replica.world import World
 from tests.tree.history import History, encoded
 from tests.tree.model import Model
 
@@ -80,10 +79,3 @@ def test_invalid_command_is_replaced_and_rest_of_block_is_served(command: bytes)
 
     assert reason
     assert block == commands.block(3, 1, 7, [before, commands.refused(session, epoch), after])
-
-
-@pytest.mark.ci
-def test_hostile_requests_do_not_disturb_other_clients_of_a_reader(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(World, "has_readers", True)
-
-    assert sum(serve_hostile_requests(seed) for seed in range(21, 31)) > 250

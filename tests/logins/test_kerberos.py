@@ -6,7 +6,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
@@ -19,8 +18,6 @@ from coord.local.ports import free_ports
 from coord.server.configuration.settings import ConfigError, KerberosSettings
 from coord.server.security.kerberos import check_keytab
 from coord_client import AuthFailed, Client, connect, sasl
-from coord_client.connection import Request
-from coord_protocol.requests import GetSASLRequest, OpCode
 from tests.docs.reader import in_background, run_script, shell_blocks, shell_environment
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.foreign.clients import ZKCLI
@@ -187,19 +184,6 @@ async def test_sdk_gets_the_same_name_from_zookeeper(realm: Any, tmp_path: Path)
             async with connect(server.address, auth=TICKET) as client:
                 await reconnect(client)
                 assert await sasl_users_of(client) == ["xbroker-kafka/broker"]
-
-
-async def test_clients_log_in_at_readers(realm: Any, tmp_path: Path) -> None:
-    options = "--kerberos-keytab", realm.keytab, "--kerberos-remove-host", "--kerberos-remove-realm", "--readers", "1"
-    with coord_server(tmp_path, *options) as server:
-        async with AsyncExitStack() as stack:
-            clients = [await stack.enter_async_context(connect(server.address, auth=TICKET)) for _ in range(6)]
-            for client in clients:
-                assert await sasl_users_of(client) == ["kafka"]
-                with pytest.raises(AuthFailed):  # the log shows which process serves this client
-                    await client.session.call(Request(OpCode.SASL, GetSASLRequest(b"no ticket").encode()))
-
-        assert "reader 1 WARNING coord.server: login failed" in server.log.read_text()
 
 
 async def test_keytab_that_blocks_delays_no_other_client(realm: Any, tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 from queue import Queue
+from threading import Lock
 
 import pytest
 
@@ -29,9 +30,15 @@ def test_logins_above_the_limit_are_disconnected(tmp_path: Path, monkeypatch: py
     """These clients get no error reply, so they try again. Each token that has waited is answered later."""
     monkeypatch.setattr(kerberos, "MAX_WAITING_TOKENS", LIMIT)
     results: Queue[TokenChecked] = Queue()
-    world = World(kerberos=kerberos.kerberos_logins(KerberosSettings(tmp_path / "keytab"), results.put))
+    worker_held = Lock()
 
-    with kerberos.no_token_checks():
+    def post(result: TokenChecked) -> None:
+        with worker_held:
+            results.put(result)
+
+    world = World(kerberos=kerberos.kerberos_logins(KerberosSettings(tmp_path / "keytab"), post))
+
+    with worker_held:
         clients = [send_token(world) for _ in range(LIMIT + 2)]
 
     waiting = [client for client in clients if not client.is_closed]

@@ -106,7 +106,6 @@ def test_replicas_change_no_pod_and_initial_members_are_immutable() -> None:
         ("initialMembers=1", "cannot grow"),
         ("replicaCount=5", "replicaCount"),
         ("resources.limits.memory=2Gi", "clients can fill 2624Mi: raise it"),
-        ("resources.limits.memory=4Gi,readers=1", "clients can fill 5248Mi: raise it"),
         ("resources.limits.memory=4000000000", "give it in Mi or Gi"),
         ("env[0].name=COORD_LIMITS_MAX_STATE_BYTES", "use the value limits.stateMiB"),
         ("env[0].name=COORD_SUPER_DIGEST", "use the value superuserSecret"),
@@ -182,7 +181,6 @@ def test_upgrade_keeps_the_password(tmp_path: Path) -> None:
     [
         ("", 256, "2624Mi"),
         ("limits.stateMiB=2048", 2048, "11584Mi"),
-        ("readers=2", 256, "7872Mi"),
         ("resources.limits.memory=2.75Gi", 256, "2.75Gi"),
         ("resources=null", 256, "2624Mi"),
     ],

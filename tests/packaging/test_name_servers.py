@@ -53,7 +53,7 @@ def machine_with(directory: Path, hosts: str = "", resolver: str = "", setup: st
 
 
 def serve(directory: Path, member: int, *flags: str) -> list[str]:
-    return [*COORD, "serve", "--id", str(member), "--data", f"{directory}/data{member}", "--readers", "0", *flags]
+    return [*COORD, "serve", "--id", str(member), "--data", f"{directory}/data{member}", *flags]
 
 
 def test_server_waits_for_its_name_and_reports_a_loopback_address(tmp_path: Path) -> None:

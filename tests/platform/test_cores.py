@@ -1,13 +1,11 @@
-"""The cores that the process may use, and the number of readers, which does not depend on them."""
+"""The cores that the process may use."""
 
 import os
 from pathlib import Path
 
 import pytest
 
-from coord.cli.servers.serve import settings_of
 from coord.platform import cores
-from coord.server.configuration.settings import ConfigError
 
 
 @pytest.mark.parametrize(
@@ -31,15 +29,3 @@ def test_quota_limits_the_cores(
         (tmp_path / name).write_text(f"{text}\n")
 
     assert cores.usable_cores(tmp_path) == expected
-
-
-def test_serve_has_no_readers_by_default_on_many_cores(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(64)), raising=False)
-
-    assert [settings_of(None, {"readers": given}).readers for given in (None, 7)] == [0, 7]
-
-
-@pytest.mark.parametrize("readers", [-1, 1000])
-def test_number_of_readers_is_limited(readers: int) -> None:
-    with pytest.raises(ConfigError, match="expected 0 to 32 processes"):
-        settings_of(None, {"readers": readers})

@@ -129,16 +129,6 @@ def test_refused_length_of_the_send_queue_is_zero(monkeypatch: pytest.MonkeyPatc
         assert sockets.queued_bytes(ours) == 0
 
 
-def test_packets_stay_whole_if_their_socket_type_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(socket, "SOCK_SEQPACKET", socket.SOCK_RDM, raising=False)  # no system has it for Unix sockets
-    ours, theirs = sockets.packet_pair(100_000)
-    with ours, theirs:
-        ours.send(bytes(100_000))
-        ours.send(b"x")
-
-        assert [len(theirs.recv(200_000)) for _ in range(2)] == [100_000, 1]
-
-
 def test_user_of_a_peer_is_read_as_macos_reports_it(monkeypatch: pytest.MonkeyPatch) -> None:
     class Connection(socket.socket):
         def getsockopt(self, *arguments: int) -> Any:

@@ -12,7 +12,6 @@ import trio
 from coord.local.cluster import running
 from coord_client import connect
 from coord_client.four_letter_words import monitor
-from tests.e2e.test_readers import clients_of, readers_of
 from tests.platform.portable_names import FOR_CLIENT, FOR_SERVER
 from tests.platform.without.sitecustomize import FEATURES, environment_without
 
@@ -79,15 +78,14 @@ def test_features_are_hidden_from_a_child() -> None:
     [pytest.param(FEATURES, id="all"), *(pytest.param([name], id=name, marks=pytest.mark.slow) for name in FEATURES)],
 )
 async def test_server_works_without(hidden: Collection[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Clients at the main process and at a reader, an operator, monitoring, a locked command, and a restart."""
+    """Clients, an operator, monitoring, a locked command, and a restart."""
     for name, value in environment_without(hidden).items():
         monkeypatch.setenv(name, value)
-    async with running(tmp_path, 1, ("--readers", "1")) as cluster:
+    async with running(tmp_path, 1) as cluster:
         address = cluster.address(1)
         async with connect(address) as first, connect(address) as second:
             await first.create("/large", bytes(500_000))
             assert len((await second.get("/large")).data) == 500_000
-            assert clients_of(*readers_of(cluster)) == 1
             assert (await first.snapshot()).zxid
         numbers = await trio.to_thread.run_sync(monitor, address)
         assert 3 < int(numbers["zk_open_file_descriptor_count"]) < 100
@@ -100,7 +98,6 @@ async def test_server_works_without(hidden: Collection[str], tmp_path: Path, mon
         async with connect(address) as client:
             assert await client.exists("/large")
         assert "Traceback" not in cluster.log_tail(1, 1000)
-        assert "reader 1 ended" not in cluster.log_tail(1, 1000)
 
 
 def test_server_starts_if_the_program_has_removed_a_socket_option() -> None:

@@ -25,7 +25,6 @@ STATUS = replace(
     statuses.LEADER,
     feature_level=FeatureLevelStatus(in_force=1, known=2, waits_for=(2, 3)),
     events=(ServerEvent(id=1, at_ms=5, what=EventKind.ELECTION, text="member 1 leads term 7", why=""),),
-    readers=(statuses.READER,),
     operator_socket=OperatorSocketAddress(path="/proc/1/fd/7", name="/tmp/coord-1/operators"),
 )
 JSON = st.recursive(
@@ -46,11 +45,11 @@ def test_status_is_decoded_as_it_was_encoded() -> None:
 
 def test_status_of_earlier_release_has_defaults() -> None:
     earlier = document()
-    del earlier["lease_znodes"], earlier["operator_socket"], earlier["readers"]
+    del earlier["lease_znodes"], earlier["operator_socket"]
 
     status = decode_status(json.dumps(earlier))
 
-    assert status == replace(STATUS, lease_znodes=0, operator_socket=None, readers=())
+    assert status == replace(STATUS, lease_znodes=0, operator_socket=None)
 
 
 def test_unknown_keys_and_words_of_later_release_are_accepted() -> None:

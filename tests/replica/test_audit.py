@@ -27,8 +27,6 @@ from tests.replica.crdt_subtrees import joined
 from tests.replica.membership import operator
 from tests.replica.world import World
 
-pytestmark = pytest.mark.also_at_readers
-
 
 def test_server_without_an_audit_log_has_no_auditor() -> None:
     world = World()
@@ -52,7 +50,6 @@ def test_request_with_any_body_has_one_record(body: bytes) -> None:
             assert len(take_records(world)) == 1, op
 
 
-@pytest.mark.only_at_main_process  # at a reader, the create waits for the auth, and ends with the connection
 def test_client_that_disconnects_at_once_is_recorded_without_its_secrets() -> None:
     world = World(3, audit=True)
     client = joined(world, 2)

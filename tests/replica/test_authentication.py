@@ -25,8 +25,6 @@ from coord_protocol.requests import (
 from tests.passwords import answer, digest
 from tests.replica.world import Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 USERS = {"bob": "secret", "björn": "pässwörd", "日本": "東京", "jörg": "東京"}
 
 
@@ -249,7 +247,7 @@ def test_client_without_a_required_identity_is_refused_every_request() -> None:
 
 
 def test_required_login_is_needed_again_on_each_connection() -> None:
-    world = World(sasl_users=USERS, required_auth=("sasl",), audit=True)  # a reader then passes writes on
+    world = World(sasl_users=USERS, required_auth=("sasl",))
     first, second = world.client(), world.client()
     session = first.connect()
     log_in(first, "bob", "secret")

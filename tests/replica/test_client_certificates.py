@@ -16,8 +16,6 @@ from coord_protocol.requests import (
 )
 from tests.replica.world import Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 ALICE = "CN=alice,O=Example"
 HERS = (ACL(31, "x509", ALICE),)
 READ = GetDataRequest("/hers", False)

@@ -10,8 +10,6 @@ from tests.chain.world import joined
 from tests.passwords import SUPER_DIGEST
 from tests.replica.world import Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 
 def create(client: Client, path: str, data: bytes = b"") -> int:
     return client.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, 0))[0]

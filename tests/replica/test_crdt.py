@@ -40,8 +40,6 @@ from tests.replica.crdt_subtrees import ADD_ONE, agreed, crdt_world, cut_off, jo
 from tests.replica.membership import operator
 from tests.replica.world import Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 
 def test_counter_has_all_additions_of_all_servers() -> None:
     world = crdt_world("counter")

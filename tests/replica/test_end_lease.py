@@ -17,8 +17,6 @@ from coord_protocol.requests import AuthPacket, Create2Response, CreateRequest, 
 from tests.passwords import SUPER_DIGEST
 from tests.replica.world import Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 SUPER = AuthPacket(0, "digest", b"super:admin")
 AUTH_XID = -4
 

@@ -26,8 +26,6 @@ from coord_protocol.requests import (
 from tests.replica.membership import change_members
 from tests.replica.world import Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 
 @pytest.fixture
 def world() -> World:

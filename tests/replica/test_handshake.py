@@ -6,8 +6,6 @@ from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
 from tests.replica.world import World
 
-pytestmark = pytest.mark.also_at_readers
-
 
 def greet(request: ConnectRequest) -> ConnectResponse:
     world = World()

@@ -7,8 +7,6 @@ from coord_protocol.frames import PING_XID
 from coord_protocol.requests import AuthPacket, ExistsRequest, OpCode
 from tests.replica.world import TIMEOUT_MS, World
 
-pytestmark = pytest.mark.also_at_readers
-
 
 @pytest.mark.parametrize("turns_between", [0, 1, 2])
 @pytest.mark.parametrize(

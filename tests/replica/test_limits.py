@@ -45,8 +45,6 @@ from coord_protocol.requests import (
 )
 from tests.replica.world import Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 ACL_OF_256 = tuple(ACL(31, "ip", f"10.0.0.{number}") for number in range(256))
 
 
@@ -61,7 +59,6 @@ def limits_reached(world: World) -> list[str]:
 
 
 @pytest.mark.parametrize("is_returning", [False, True])
-@pytest.mark.only_at_main_process
 def test_clients_that_disconnect_without_a_leader_leave_no_state(is_returning: bool) -> None:
     world = World(3)
     known = world.client(3).connect() if is_returning else None

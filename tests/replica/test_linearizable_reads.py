@@ -1,7 +1,5 @@
 """Reads after a sync are linearizable on every member."""
 
-import pytest
-
 from coord.frontend.connection import Pause
 from coord.frontend.handlers.reads import MAX_QUEUED_CHILDREN
 from coord.raft.types import MemberId
@@ -20,8 +18,6 @@ from coord_protocol.requests import (
     SyncRequest,
 )
 from tests.replica.world import Client, World
-
-pytestmark = pytest.mark.also_at_readers
 
 
 def grown() -> World:

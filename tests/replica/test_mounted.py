@@ -1,7 +1,5 @@
 """Rules that hold for the requests of every backend, also if a request is refused or a policy lasts only a moment."""
 
-import pytest
-
 from coord.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
 from coord.tree.acl import OPEN
 from coord_protocol.errors import Code
@@ -21,8 +19,6 @@ from coord_protocol.requests import (
 from tests.chain.world import create, create_subtree
 from tests.replica.crdt_subtrees import ADD_ONE, crdt_world, joined, write
 from tests.replica.world import TIMEOUT_MS, World
-
-pytestmark = pytest.mark.also_at_readers
 
 CHAIN_POLICY = CreateRequest(policy_path("/c"), b"kind=chain", OPEN, 0)
 
@@ -93,12 +89,12 @@ def test_crdt_write_is_answered_as_soon_as_the_disk_has_it() -> None:
     """`World.settle` would hide a missing deadline, so this test runs only the turns that the processes ask for."""
     world = crdt_world("counter")
     member = next(member for member, replica in world.replicas.items() if not replica.raft.is_leader)
-    client, replica, reader = joined(world, member), world.replicas[member], world.readers.get(member)
+    client, replica = joined(world, member), world.replicas[member]
     world.cut_off.add(member)
 
     client.request(OpCode.SET_DATA, ADD_ONE)
     for _ in range(100):
-        if world.has_input(member) or replica.next_deadline() <= world.now or (reader and reader.is_due(world.now)):
+        if world.has_input(member) or replica.next_deadline() <= world.now:
             world.turn(member)
 
     assert client.take()[2] == Code.OK

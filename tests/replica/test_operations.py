@@ -1,4 +1,4 @@
-"""The table of request types is complete, and every process serves each request as its row says."""
+"""The table of request types is complete, and a server serves each request as its row says."""
 
 from dataclasses import replace
 
@@ -56,16 +56,12 @@ def test_new_request_is_audited_or_listed_here() -> None:
     assert [row.opcode for row in SERVED if row.needs_operator and not row.is_audited] == []
 
 
-def send_every_request(client_kind: str) -> tuple[dict[OpCode, list[int]], set[OpCode]]:
-    """Send requests with every opcode to a new cluster, each on a connection of its own.
-
-    Return the error codes of the replies, and the opcodes for which the main process had the connection or its proxy.
-    """
+@pytest.mark.parametrize("client_kind", ["ordinary", "operator", "read-only"])
+def test_every_request_in_the_table_is_served(client_kind: str) -> None:
     is_read_only = client_kind == "read-only"
     world = World(3 if is_read_only else 1, super_digest=SUPER_DIGEST, read_only_mode=True)
     member = alone(world) if is_read_only else world.leader.member
     codes: dict[OpCode, list[int]] = {opcode: [] for opcode in OpCode}
-    at_main_process: set[OpCode] = set()
     for opcode in OpCode:
         for body in bodies_of(opcode, ["/a"], [0]):
             client = world.client(member)
@@ -76,18 +72,5 @@ def send_every_request(client_kind: str) -> tuple[dict[OpCode, list[int]], set[O
             client.request(opcode, body)
             world.settle()
             codes[opcode].append(client.take()[2])
-            if client.id in world.replicas[member].frontend.connections.table:
-                at_main_process.add(opcode)
-    return codes, at_main_process
 
-
-@pytest.mark.parametrize("client_kind", ["ordinary", "operator", "read-only"])
-def test_reader_serves_or_delegates_every_request(client_kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    without_reader, _ = send_every_request(client_kind)
-    monkeypatch.setattr(World, "has_readers", True)
-
-    codes, delegated = send_every_request(client_kind)
-
-    assert codes == without_reader
     assert {opcode for opcode in OpCode if Code.UNIMPLEMENTED not in codes[opcode]} == {row.opcode for row in SERVED}
-    assert delegated == {row.opcode for row in SERVED if row.needs_replica}

@@ -10,8 +10,6 @@ from coord_protocol.records import ACL
 from coord_protocol.requests import AuthPacket, GetDataRequest, OpCode, SetACLRequest
 from tests.replica.world import World
 
-pytestmark = pytest.mark.also_at_readers
-
 FOR_ALL: Final = {
     OpCode.STATUS,
     OpCode.LEASE_GRANT,

@@ -24,8 +24,6 @@ from coord_protocol.requests import (
 from tests.replica.world import Client, World
 from tests.tiers import seeds
 
-pytestmark = pytest.mark.also_at_readers
-
 LARGE = 300_000
 """Bytes. Four such answers are more than a client is sent before it must read them."""
 

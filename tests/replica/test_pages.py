@@ -93,7 +93,6 @@ def test_pages_skip_no_path_while_other_paths_come_and_go(
     assert listed >= set(staying)
 
 
-@pytest.mark.also_at_readers
 def test_list_of_leases_continues_after_the_last_id(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 2)
     world = World()

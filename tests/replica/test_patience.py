@@ -15,8 +15,6 @@ from tests.replica.crdt_subtrees import crdt_world
 from tests.replica.membership import change, operator
 from tests.replica.world import Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 STEP = 0.1
 """Seconds by which these tests advance the time. It is also the server's tick."""
 

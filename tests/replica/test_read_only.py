@@ -33,8 +33,6 @@ from coord_protocol.requests import (
 from tests.replica.outages import ELECTION, SILENCE, alone, leaderless, write
 from tests.replica.world import TIMEOUT_MS, Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 EPHEMERAL = 1
 
 

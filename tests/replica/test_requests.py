@@ -48,8 +48,6 @@ from coord_protocol.requests import (
 from coord_protocol.status import RequestCounts, Role, ServerStatus, decode_status
 from tests.replica.world import Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 SIZES = pytest.mark.parametrize("size", [1, 3])
 
 
@@ -383,7 +381,6 @@ def test_writes_survive_a_failed_leader() -> None:
     assert any(one.raft.is_leader for member, one in world.replicas.items() if member != leader)
 
 
-@pytest.mark.only_at_main_process
 def test_congestion_is_reported_and_ends() -> None:
     world = World(1, max_outstanding_bytes=1000)
     client = connected(world)
@@ -482,7 +479,6 @@ def status_for(client: Client) -> ServerStatus:
     return decode_status(client.call(OpCode.STATUS, StatusRequest(), StatusResponse).json)
 
 
-@pytest.mark.only_at_main_process
 def test_status_describes_the_cluster() -> None:
     world = World(3)
     client = connected(world, world.leader.member)

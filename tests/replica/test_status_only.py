@@ -11,8 +11,6 @@ from coord_protocol.status import ServerStatus, decode_status
 from tests.replica.outages import alone, write
 from tests.replica.world import Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 
 def status_only(world: World, member: int) -> Client:
     client = world.client(member)

@@ -28,8 +28,6 @@ from tests.chain.world import create, joined, read, send_get, send_set
 from tests.replica.toy_backend import ToyBackend
 from tests.replica.world import Client, World
 
-pytestmark = pytest.mark.also_at_readers
-
 
 class Scene(NamedTuple):
     world: World
@@ -107,7 +105,6 @@ def test_create_with_an_acl_of_its_own_is_refused() -> None:
     assert list(toy.znodes) == ["/toy/a"]
 
 
-@pytest.mark.only_at_main_process
 @pytest.mark.parametrize("path", ["/", "/toy/", "toy"])
 def test_mount_needs_a_valid_path(path: str) -> None:
     with pytest.raises(ValueError, match="cannot mount a backend"):

@@ -2,8 +2,6 @@
 
 from typing import Final
 
-import pytest
-
 from coord.tree.acl import OPEN, digest_of
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseInfo, LeaseInfoRequest, NameSessionRequest, StatusRequest, StatusResponse
@@ -23,8 +21,6 @@ from coord_protocol.status import ServerStatus, decode_status
 from tests.replica.every_request import bodies_of
 from tests.replica.users import connected, create
 from tests.replica.world import Client, World
-
-pytestmark = pytest.mark.also_at_readers
 
 CLOSED: Final = (ACL(31, "digest", digest_of(b"ann:a")),)
 PATHS: Final = ["/open/a", "/closed/secret", "/closed/secret-open/b"]

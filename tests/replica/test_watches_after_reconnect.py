@@ -1,13 +1,9 @@
 """Watches that a client sets again after a reconnect, on CRDT znodes."""
 
-import pytest
-
 from coord.tree.acl import OPEN
 from coord_protocol.records import EventType, WatcherEvent
 from coord_protocol.requests import CreateRequest, OpCode, SetWatches
 from tests.replica.crdt_subtrees import crdt_world
-
-pytestmark = pytest.mark.also_at_readers
 
 
 def test_client_reads_again_what_may_have_changed() -> None:

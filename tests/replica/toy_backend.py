@@ -1,6 +1,6 @@
 """A backend that the product does not know: each server keeps the znodes of a subtree in its memory, for itself.
 
-It has no code for ACLs, limits, the audit log, the order of replies, read requests, or reader processes.
+It has no code for ACLs, limits, the audit log, the order of replies, or read requests.
 """
 
 from functools import partial

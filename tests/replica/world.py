@@ -9,7 +9,7 @@ from itertools import count
 from types import MappingProxyType
 from typing import Any, TypeVar
 
-from coord.assembly import MainProcessParts, NewBackend, ReaderHooks, build_server
+from coord.assembly import NewBackend, ServerParts, build_server
 from coord.config import ReplicaConfig
 from coord.frontend.connection import Connection
 from coord.frontend.events import RequestFailed
@@ -28,7 +28,6 @@ from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
 from coord_protocol.jute import Record
 from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode
-from tests.replica.inline_reader import InlineReader
 from tests.replica.snapshot_disk import SnapshotDisk
 
 R = TypeVar("R", bound=Record)
@@ -54,20 +53,15 @@ class Client:
         """Maximum number of bytes received in one turn."""
         self._splitter = FrameSplitter()
         world.clients[member, self.id] = self
-        self.reader = None if is_operator else world.readers.get(member)
         self.give(Opened(self.id, address, subject, is_operator))
 
     @property
     def connection(self) -> Connection:
-        """Its state in the process that serves it."""
-        process = self.world.replicas[self.member] if self.reader is None else self.reader.core
-        return process.frontend.connections.table[self.id]
+        """Its state in the server."""
+        return self.world.replicas[self.member].frontend.connections.table[self.id]
 
     def give(self, item: Input) -> None:
-        if self.reader is None:
-            self.world.give(self.member, item)
-        else:
-            self.reader.inputs.append(item)
+        self.world.give(self.member, item)
 
     def send(self, data: bytes) -> None:
         self.give(Received(self.id, data))
@@ -133,9 +127,6 @@ class Client:
 class World:
     """`size` replicas with an instant network and instant disks."""
 
-    has_readers = False
-    """Whether each member has a reader, which serves all clients but those of the operator socket."""
-
     def __init__(
         self,
         size: int = 1,
@@ -182,10 +173,7 @@ class World:
         self.separated: set[MemberId] = set()
         """Members that reach only each other."""
         self.replicas: dict[MemberId, Replica] = {}
-        self.parts: dict[MemberId, MainProcessParts] = {}
-        self.published: dict[MemberId, int] = {}
-        """The index that each main process has published for its reader."""
-        self.readers: dict[MemberId, InlineReader] = {}
+        self.parts: dict[MemberId, ServerParts] = {}
         self.disks: dict[MemberId, SnapshotDisk] = {}
         self._inbox: dict[MemberId, list[Input]] = defaultdict(list)
         self._template = ReplicaConfig(
@@ -249,18 +237,9 @@ class World:
             self.now,
             Surroundings(jitter, bytes, self._stopwatch, self._on_event, kerberos=self._kerberos),
             pieces,
-            readers=ReaderHooks(partial(self.published.__setitem__, member)) if self.has_readers else None,
             mounts=self._mounts,
         )
         self.replicas[member] = parts.replica
-        self._start_reader(member)
-
-    def _start_reader(self, member: MemberId) -> None:
-        parts = self.parts[member]
-        if parts.feed is not None:
-            self.published[member] = 0
-            surroundings = parts.replica.core.surroundings
-            self.readers[member] = InlineReader(parts, lambda: self.published[member], surroundings, self._mounts)
 
     def client(
         self, member: int = 1, address: str = "10.1.2.3", subject: str = "", *, is_operator: bool = False
@@ -283,9 +262,6 @@ class World:
     def take_inbox(self, member: MemberId) -> bytes:
         """Remove and return the bytes that wait for this replica."""
         inputs = self._inbox.pop(member, [])
-        if member in self.readers:
-            inputs += self.readers[member].inputs
-            self.readers[member].inputs = []
         return b"".join(item.data for item in inputs if isinstance(item, Received))
 
     @property
@@ -322,8 +298,6 @@ class World:
         for _ in range(10_000):
             busy = [member for member in self.replicas if self._inbox[member]]
             if not busy:
-                busy = [member for member, one in self.readers.items() if one.is_due(self.now)]
-            if not busy:
                 busy = [member for member, one in self.replicas.items() if one.next_deadline() <= self.now]
             if busy:
                 is_resting = False
@@ -339,7 +313,6 @@ class World:
         raise AssertionError("the replicas do not come to rest")
 
     def turn(self, member: MemberId) -> None:
-        self._turn_reader(member)
         replica = self.replicas[member]
         replica.advance_time(self.now, int(self.now * 1000))
         for item in self._inbox.pop(member, []):
@@ -349,24 +322,13 @@ class World:
             self._deliver(member, to, list(messages))
         if turn.persist is not None and member not in self.stalled:
             self.give(member, Persisted(turn.persist.token))
-        self._reply(member, None, replica.apply(turn))
+        self._reply(member, replica.apply(turn))
         for work in replica.take_snapshot_work():
             self._inbox[member] += self.disks[member].work(work)
 
-    def _turn_reader(self, member: MemberId) -> None:
-        reader = self.readers.get(member)
-        if reader is None:
-            return
-        if reader.link.is_closed:
-            self._reply(member, reader, Replies([], closing=[connection for _, connection in self.clients]))
-            self._start_reader(member)
-        else:
-            self._reply(member, reader, reader.turn(self.now))
-
-    def _reply(self, member: MemberId, reader: InlineReader | None, replies: Replies) -> None:
+    def _reply(self, member: MemberId, replies: Replies) -> None:
         def find(connection: ConnectionId) -> Client | None:
-            client = self.clients.get((member, connection))
-            return client if client is not None and client.reader is reader else None
+            return self.clients.get((member, connection))
 
         for connection, data in replies.chunks:
             if client := find(connection):

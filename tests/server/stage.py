@@ -8,7 +8,6 @@ from typing import Any
 
 from coord.replica.inputs import Input
 from coord.server.configuration.settings import Limits
-from coord.server.network.clients import SingleProcess
 from coord.server.network.hub import SocketHub
 from coord.server.security.certificates import Certificates
 
@@ -30,7 +29,7 @@ class Stage:
     """A listening hub, and the inputs that it returned."""
 
     def __init__(self, limits: Limits, certificates: Certificates | None) -> None:
-        self.hub = SocketHub(limits, SingleProcess(answer_word), certificates)
+        self.hub = SocketHub(limits, answer_word, certificates)
         self.listeners: list[socket.socket] = []
         self.address = self.listen()
         self.seen: list[Input] = []

@@ -10,7 +10,6 @@
     workloads         clients that test the servers with single requests
     programs          clients that use recipes, caches, threads and CRDT data
     cluster           a simulated cluster with checks, whose members and disks can change
-    readers           reader processes on a virtual link
     checks            invariants that are checked while the cluster runs, through `coord.sim.observer`
     consistency       checkers of the answers that the clients have received
 

@@ -2,22 +2,18 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from functools import partial
 from random import Random
 from types import MappingProxyType
 from typing import NamedTuple
 
-from coord.assembly import MainProcessParts
+from coord.assembly import ServerParts
 from coord.frontend.inputs import ConnectionId
 from coord.frontend.request import Caller
 from coord.raft.configuration import Configuration
 from coord.raft.types import Integrity, MemberId
-from coord.readers.feed import Feed
-from coord.replica.replica import Replica
 from coord.sim.cluster import SimulatedCluster
 from coord.sim.servers.disk import DiskImage
 from coord.sim.servers.server import Server
-from coord.sim.servers.turns import TurnLoop
 from coord.sim.timing.clock import Timeline
 from coord.sim.trace import Trace
 from coord.storage.store import Store
@@ -26,11 +22,10 @@ from coord.tree.members import Members
 from coord_protocol.requests import OpCode
 from tests.sim.checks.durability import Durable
 from tests.sim.checks.invariants import Invariants
-from tests.sim.checks.observers import MainObserver, ReaderObserver
+from tests.sim.checks.observers import CheckingObserver
 from tests.sim.faults.kinds import LEADER
 from tests.sim.generator.limits import value_of
 from tests.sim.generator.swarm import Profile
-from tests.sim.readers import ReaderSupervisor
 
 PREVIOUS_FEATURE_LEVEL = LATEST_FEATURE_LEVEL - 1
 """Feature level of the previous release."""
@@ -75,7 +70,6 @@ class CheckedCluster:
             rng,
             trace,
             observe=self._observe,
-            start_readers=self._start_readers,
         )
         self.environment = self.simulated.environment
         self.servers = self.simulated.servers
@@ -93,13 +87,8 @@ class CheckedCluster:
                 server.feature_level = PREVIOUS_FEATURE_LEVEL
             invariants.on_disk(server)
 
-    def _observe(self, member: MemberId, store: Store) -> MainObserver:
-        return MainObserver(self.invariants, self.servers[member], store)
-
-    def _start_readers(self, process: TurnLoop, replica: Replica, feed: Feed) -> ReaderSupervisor:
-        return ReaderSupervisor(
-            process, replica, feed, partial(ReaderObserver, self.invariants, self.servers[process.member])
-        )
+    def _observe(self, member: MemberId, store: Store) -> CheckingObserver:
+        return CheckingObserver(self.invariants, self.servers[member], store)
 
     # -- servers and disks
 
@@ -249,8 +238,8 @@ class CheckedCluster:
         return znodes > GENTLE_COPY_TURNS * value_of(self.profile.limits, "tree.snapshots.MAX_COPIED_ZNODES")
 
 
-def _accepts_crdt_writes(parts: MainProcessParts) -> bool:
-    """Return whether a main process would accept a write to a CRDT subtree from a client with a session."""
+def _accepts_crdt_writes(parts: ServerParts) -> bool:
+    """Return whether a server would accept a write to a CRDT subtree from a client with a session."""
     backend = parts.replica.frontend._router.mounts.by_opcode[OpCode.CRDT]
     return backend.accepts_writes(Caller(ConnectionId(0), "", session=1, epoch=1))
 

@@ -38,8 +38,7 @@ from tests.sim.checks.chain import has_lease
 from tests.sim.checks.committed import Committed
 from tests.sim.checks.exclusivity import Exclusivity, LeaseBook
 from tests.sim.checks.invariants import Invariants
-from tests.sim.checks.readers import REPLACED_WITHIN, leftovers_of
-from tests.sim.checks.views import ProcessView, processes_of
+from tests.sim.checks.views import ProcessView
 from tests.sim.cluster import CheckedCluster
 from tests.sim.consistency.replay import Replay
 from tests.sim.faults.injector import FaultInjector
@@ -63,11 +62,10 @@ from tests.sim.programs.replication import carry_logs_over, log, replicated
 from tests.sim.programs.resuming import changes
 from tests.sim.programs.stale_reads import stale_reads
 from tests.sim.programs.tally import carry_over, judge, rounds, tally, texts
-from tests.sim.readers import ReaderProcess, readers_of
 from tests.sim.workloads.backlogs import bulk, elements, policies
 from tests.sim.workloads.basic import audit, ephemeral, pair, probe, queue, watch
 from tests.sim.workloads.chains import carry_registers_over, chain_end, chain_spread, chain_switch
-from tests.sim.workloads.delegated import delegated
+from tests.sim.workloads.pipelines import pipelines
 from tests.sim.workloads.registers import register
 from tests.sim.workloads.session import CheckedSession
 from tests.sim.workloads.world import World
@@ -77,7 +75,7 @@ Workload = Callable[[CheckedSession, World], Awaitable[None]]
 WORKLOADS: dict[str, Workload] = {
     one.__name__: one
     for one in (
-        *(register, queue, pair, watch, probe, ephemeral, delegated, bulk, elements, policies),
+        *(register, queue, pair, watch, probe, ephemeral, pipelines, bulk, elements, policies),
         *(chain_spread, chain_switch),
     )
 }
@@ -226,7 +224,13 @@ class Simulation:
     def __post_init__(self) -> None:
         profile = self.profile
         book = LeaseBook(profile.keeps_drift)
-        self.invariants = Invariants(book, self.timeline, profile.rates[1], self.beginning.log_id)
+        self.invariants = Invariants(
+            book,
+            self.timeline,
+            profile.rates[1],
+            self.beginning.log_id,
+            pauses_batches="pipelines" in profile.workloads,
+        )
         self.cluster = CheckedCluster(
             profile, self.timeline, self.rng, self.trace, self.invariants, self.beginning.disks
         )
@@ -350,7 +354,6 @@ class Simulation:
         self.healed_at = self.timeline.now
         if self.injector.final_cut:
             await self._serve_without_link()
-        replaced_at = self.timeline.now + REPLACED_WITHIN / self.profile.rates[0]
         await self._wait(
             "a leader is elected",
             LEADER_WITHIN * self.profile.election_timeout,
@@ -358,12 +361,6 @@ class Simulation:
             lambda: "no leader",
         )
         self.world.is_stopping = True
-        await self._wait(
-            "a reader that hangs is replaced",
-            replaced_at - self.timeline.now,
-            lambda: not any(reader.is_frozen for reader in self._readers()),
-            lambda: "it is still there",
-        )
         await self._finish()
         await self._wait(
             "a change of members ends",
@@ -455,11 +452,6 @@ class Simulation:
         if remains and not self.beginning.disks and not self.parents_may_stay:
             raise Violation("recipes leave nothing behind", str(remains))
         await self._wait("every delta is merged", self._time_to_merge(), self._is_merged, lambda: "some are still held")
-        await self._wait(
-            "readers leave nothing behind", SETTLE_WITHIN, lambda: not self._reader_leftovers(), self._reader_leftovers
-        )
-        for reader in self._readers():
-            self.invariants.check_digest(reader.member, reader.core.machine)
         for server in self.cluster.present():
             assert server.process is not None
             # The marks include the losses of the old cluster. The faults of a new one lose no data.
@@ -489,13 +481,7 @@ class Simulation:
         await self._wait("every wait ends", FINISH_WITHIN, lambda: not self.working, lambda: "a chain policy remains")
 
     def _processes(self) -> list[ProcessView]:
-        return [process for server in self.cluster.present() for process in processes_of(server)]
-
-    def _readers(self) -> list[ReaderProcess]:
-        return [reader for server in self.cluster.present() for reader in readers_of(server)]
-
-    def _reader_leftovers(self) -> str:
-        return "; ".join(found for server in self.cluster.present() for found in leftovers_of(server))
+        return [ProcessView.of(server, server.process.replica) for server in self.cluster.present() if server.process]
 
     def _surplus(self) -> str:
         return "; ".join(filter(None, (self.invariants.surplus(one, self.profile) for one in self.cluster.present())))
@@ -518,8 +504,7 @@ class Simulation:
         )
 
     def _command_queues(self) -> list[CommandQueue]:
-        main = [server.process.replica.core.command_queue for server in self.cluster.present() if server.process]
-        return main + [reader.core.uplink.command_queue for reader in self._readers()]
+        return [server.process.replica.core.command_queue for server in self.cluster.present() if server.process]
 
     def _has_applied(self, last: dict[CommandQueue, int]) -> bool:
         """Return whether all members run, and have applied their commands up to these numbers."""

@@ -10,19 +10,16 @@ from typing import Any, TypeAlias
 
 from coord.sim.network.links import NetworkProfile
 from coord.sim.profile import Hardware
-from tests.sim.checks.readers import REPLACED_WITHIN
 from tests.sim.faults.kinds import (
     LEADER,
     BreakClient,
     ChangeRate,
-    CrashReader,
     CutClient,
     DamageSnapshot,
     FailSync,
     Fault,
     FlipByte,
     Freeze,
-    HangReader,
     Isolate,
     Kill,
     KillAll,
@@ -116,7 +113,7 @@ PAIRS = scenario("pair pair", 1.0, members=1, think=0.04)
 WATCHES = scenario("watch " * 3, 1.5, members=1, think=0.04)
 QUEUE = scenario("queue", 1.0, members=1)
 EPHEMERALS = scenario("ephemeral ephemeral", 1.5, members=1)
-PIPELINES = scenario("delegated delegated", 1.0, members=1, think=0.04)
+PIPELINES = scenario("pipelines pipelines", 1.0, members=1, think=0.04)
 IDLE_SESSIONS = scenario("register register", 3.0, members=1, think=1.0)
 BUSY_SESSIONS = scenario("watch watch", 5.0, members=1, think=0.2, **FAST_ELECTIONS)
 LONG_LOG = scenario("pair pair", 3.0, members=1, think=0.01, **SNAPSHOTS).but(
@@ -313,27 +310,6 @@ SLOW_RECOVERY = scenario(
 LOST_WRITES = scenario("queue", 2.5, LoseWrites(1.5, 2, 0.1))
 LOST_CLUSTER = scenario("queue", 2.0, cut(1.2, 1, 9.0), is_lost=True, snapshot_log_bytes=1000)
 
-# -- reader processes
-
-_TWO_READERS = Hardware(readers=2, reader_delay=0.005)
-
-READERS = scenario("delegated " * 3, 1.5, members=1, think=0.04, hardware=_TWO_READERS)
-READERS_OF_A_COUNTER = READERS.but(workloads=("tally", "delegated", "delegated"))
-AUDITED_READERS = READERS.but(audit=True, hardware=Hardware(readers=2, reader_delay=0.001, disk=0.01))
-READERS_OF_FOLLOWERS = HEALTHY.but(hardware=_TWO_READERS)
-LAGGING_WITH_READERS = LAGGING.but(hardware=_TWO_READERS)
-READER_CRASHES = scenario(
-    "queue queue",
-    2.0,
-    CrashReader(1.0, 1, "wake"),
-    CrashReader(1.5, 1, "wake"),
-    members=1,
-    hardware=Hardware(readers=1, reader_delay=0.001),
-)
-READER_HANGS = scenario(
-    "register", 1.0, HangReader(0.8, 1, REPLACED_WITHIN, is_final=True), members=1, hardware=_TWO_READERS
-)
-
 # -- chain subtrees
 
 
@@ -344,17 +320,6 @@ def chain(duration: float, *faults: Fault) -> Scenario:
 
 CHAIN = scenario("register " * 6, 2.0, has_chain=True, think=0.02, network=SLOW_NETWORK, client_delay=0.0002)
 CHAIN_LOSES_MEMBER = chain(2.0, cut(1.0, 2, 9.0))
-CHAIN_LOSES_READERS = CHAIN_LOSES_MEMBER.but(hardware=Hardware(readers=1, reader_delay=0.001))
-CHAIN_INSTALLS_AT_READERS = scenario(
-    "register " * 6 + "pair",
-    4.0,
-    *[Isolate(at, 2, 0.3, deaf=True, mute=False, holds=False) for at in times(1.0, 1.0, 3)],
-    has_chain=True,
-    think=0.02,
-    **LONG_SESSIONS,
-    **SNAPSHOTS,
-).but(hardware=Hardware(segment_bytes=2048, readers=1, reader_delay=0.001))
-CHAIN_AT_READERS = chain(1.5).but(members=1, hardware=_TWO_READERS)
 CHAIN_GRANTS_LATE = chain(
     3.0, *[Isolate(at, 2, 0.7, deaf=True, mute=False, holds=True) for at in times(1.0, 1.0, 2)]
 ).but(network=SLOW_NETWORK, think=0.02)

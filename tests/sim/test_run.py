@@ -24,7 +24,6 @@ from tests.sim.faults.kinds import (
     Kill,
     KillAll,
     LoseWrites,
-    ReaderFault,
     Upgrade,
 )
 from tests.sim.faults.moves import (
@@ -41,7 +40,7 @@ from tests.sim.faults.moves import (
     Wipe,
 )
 from tests.sim.generator.moves import MAKERS as MOVES
-from tests.sim.generator.swarm import MAKERS, READER_MAKERS, draw, with_workloads
+from tests.sim.generator.swarm import MAKERS, draw, with_workloads
 from tests.sim.run import Simulation, run_seed
 from tests.sim.scenarios import BUSY_SESSIONS, LONG_SESSIONS, SNAPSHOTS, TRIES, UPGRADE, Scenario, scenario, times
 from tests.sim.shrink import rule_of, shrink
@@ -74,14 +73,14 @@ def test_restored_cluster_may_fail_its_clients_during_its_first_election() -> No
 def test_swarm_draws_all_kinds_of_seeds() -> None:
     profiles, faults = zip(*(draw(seed, 8.0, Random(seed)) for seed in range(300)), strict=True)
 
-    calm = sum(all(isinstance(fault, ReaderFault) for fault in drawn) for drawn in faults)
+    calm = sum(not drawn for drawn in faults)
     assert 0.03 < calm / 300 < 0.25
     assert {profile.members for profile in profiles} == {1, 3, 5}
     assert {type(fault) for drawn in faults for fault in drawn} >= {
         type(fault) for fault in [*EVERYTHING_FAILS, BreakLink(0.0, 1, 2)]
     }
     assert len({type(fault) for drawn in faults for fault in drawn}) == len(
-        [*MAKERS, *READER_MAKERS, Upgrade, LoseWrites, CrashAfterPolicy, *MOVES]
+        [*MAKERS, Upgrade, LoseWrites, CrashAfterPolicy, *MOVES]
     )
 
 

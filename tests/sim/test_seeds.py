@@ -8,7 +8,7 @@ from tests.sim.generator.swarm import RECIPES
 from tests.sim.run import RunResult, run_seed
 
 SEEDS = range(11, 27)
-"""Each kind of seed is among these: plain, CRDT, chain, with a lost cluster, and with readers."""
+"""Each kind of seed is among these: plain, CRDT, chain, with a lost cluster, and with pipelines."""
 
 MANY_SEEDS = range(100, 200)
 
@@ -67,5 +67,5 @@ def test_seeds_reach_all_rare_situations() -> None:
         "client left a silent server", "read-only server left",
         "volume rolled back", "link stays cut", "crash after a partition", "crash after a policy",
         "append passed on", "relay failed", "dirty read", "chain read without a lease", "read lease expired",
-        "read lease refused for lag", "clean read at a reader",
+        "read lease refused for lag",
     }  # fmt: skip

@@ -64,11 +64,9 @@ LONG_CHAIN_VALUES = with_bulk(with_limits(replace(chain(4.0).profile, workloads=
 CHAIN_SITUATIONS = {
     "append passed on": scenarios.CHAIN,
     "dirty read": scenarios.CHAIN,
-    "clean read at a reader": scenarios.CHAIN_AT_READERS,
     "chain read without a lease": scenarios.CHAIN_LOSES_MEMBER,
     "read lease expired": scenarios.CHAIN_LOSES_MEMBER,
     "read lease refused for lag": chain(2.5, SlowDisk(1.0, 2, 1.0, 0.6)),
-    "reader replaced: its main process installed a snapshot": scenarios.CHAIN_INSTALLS_AT_READERS,
     "relay failed": chain(2.0, CutFollowers(1.0, 0.0, holds=True, is_final=True)),
     "link stays cut": Scenario(LONG_CHAIN_VALUES, [CutFollowers(1.0, 0.0, holds=False, is_final=True)]),
     "volume rolled back": chain(2.5, RollBack(1.0, 1, 0.6, 0.3)),

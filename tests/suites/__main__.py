@@ -2,7 +2,6 @@
 
     uv run python -m tests.suites                    both
     uv run python -m tests.suites kazoo -k lock      kazoo's tests that match the expression, as in pytest
-    uv run python -m tests.suites kazoo --readers 2  kazoo's tests, with their clients at reader processes
     uv run python -m tests.suites --zookeeper        both against three of Debian's ZooKeeper
 
 Failed tests are repeated once; those that then pass are flaky. Exits with 1 if a test fails or is skipped that passes
@@ -10,7 +9,6 @@ with ZooKeeper.
 """
 
 import argparse
-import os
 import sys
 import time
 
@@ -26,11 +24,7 @@ def main() -> int:
     parser.add_argument("suite", nargs="?", choices=SUITES, help="[both]")
     parser.add_argument("-k", metavar="EXPRESSION", default="", help="which tests, as pytest understands it [all]")
     parser.add_argument("--zookeeper", action="store_true", help="against ZooKeeper")
-    parser.add_argument("--readers", type=int, default=0, metavar="N", help="reader processes of each server [0]")
     options = parser.parse_args()
-    if options.readers and (options.suite != "kazoo" or options.zookeeper):
-        parser.error("--readers needs the suite kazoo, and coord's servers")
-    os.environ["COORD_READERS"] = str(options.readers)
     if options.zookeeper and not has_zookeeper():
         parser.error("ZooKeeper is not installed: apt-get install zookeeper")
     rows, notes, missing = [HEAD], [], False

@@ -1,12 +1,10 @@
 """A pytest plugin that makes kazoo's tests start coord servers.
 
 kazoo's test harness starts, stops and resets its servers through one class. This plugin replaces it with a class that
-has the same methods. The variable COORD_READERS sets the number of reader processes of each server.
+has the same methods.
 """
 
 import json
-import os
-import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -16,10 +14,7 @@ from kazoo.testing import common, harness
 from OpenSSL import crypto
 
 from coord.local.blocking import Cluster, open_cluster
-from coord_client.sync import connect
-from tests.e2e.clusters import TEST_TIMEOUT
 
-READERS = int(os.environ.get("COORD_READERS", "0"))
 SUPER_DIGEST = "-Dzookeeper.DigestAuthenticationProvider.superDigest="
 SASL_USERS = {"super": "super_secret", "jaasuser": "jaas_password"}  # the same users as the harness writes for Java
 
@@ -60,7 +55,7 @@ class CoordCluster(common.ZookeeperCluster):  # type: ignore[misc]
         self, *, size: int, java_system_properties: Sequence[str], jaas_config: str | None, **_others: object
     ) -> None:
         self._servers = [Server(member) for member in range(1, size + 1)]
-        self._options = ["--reconfig", "--read-only-mode", "--readers", str(READERS)]
+        self._options = ["--reconfig", "--read-only-mode"]
         self._super_digests = [
             each.removeprefix(SUPER_DIGEST) for each in java_system_properties if each.startswith(SUPER_DIGEST)
         ]
@@ -89,23 +84,6 @@ class CoordCluster(common.ZookeeperCluster):  # type: ignore[misc]
         cluster = self._scope.enter_context(open_cluster(directory, len(self._servers), options))
         for server in self._servers:
             server.cluster, server.running = cluster, True
-            if READERS:
-                self._occupy_main_process(server.address)
-
-    def _occupy_main_process(self, address: str) -> None:
-        """Connect an idle client, and wait until the server passes the next client to a reader.
-
-        The main process keeps its first client, and most tests have only one. Without the idle client, these tests
-        would never reach a reader.
-        """
-        idle = self._scope.enter_context(connect(address, session_timeout=40, connect_timeout=TEST_TIMEOUT))
-        end = time.monotonic() + TEST_TIMEOUT
-        while time.monotonic() < end:
-            with connect(address):
-                if any(reader.connections for reader in idle.status().readers):
-                    return
-            time.sleep(0.05)  # the readers are still starting
-        raise AssertionError(f"{address} passes no client to a reader")
 
     def terminate(self) -> None:
         self._scope.close()

@@ -48,7 +48,6 @@ def machine_of(world: World) -> Machine:
 
 
 @each_session
-@pytest.mark.also_at_readers
 def test_client_attaches_with_zookeepers_password_and_writes(session: int) -> None:
     world, password = imported(session, size=3), zookeeper_password_of(session)
 

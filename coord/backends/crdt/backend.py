@@ -108,7 +108,7 @@ class _StoreView(View):
 
 
 class CrdtBackend(Backend, Subsystem):
-    """Serves the writes to CRDT znodes in the main process of a server. As a subsystem, it learns when the disk has
+    """Serves the writes to CRDT znodes. As a subsystem, it learns when the disk has
     confirmed them."""
 
     has_own_data = True

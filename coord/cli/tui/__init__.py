@@ -8,7 +8,7 @@
     history     turns consecutive samples into rates and lock hand-overs, and returns the model
     model       the data to show, as plain dataclasses
     screen      the user's choices (sorting, filter, selection), and the effect of each key
-    view        (model, screen, size) → frame. Its parts: members, readers, subtrees, listing, details, question;
+    view        (model, screen, size) → frame. Its parts: members, subtrees, listing, details, question;
                 lower layers: frame, layout, styles
     keys        decodes the terminal's bytes into keys
     terminal    the real terminal: reads keys, writes frames, and restores the terminal at the end

@@ -14,7 +14,7 @@ from coord.cli.common.diagnosis import diagnose
 from coord.cli.tui.events import Events, hand_overs
 from coord.cli.tui.holdings import Holding, holdings_of
 from coord.cli.tui.model import ClusterView, MemberView, Sample, ServerAnswer
-from coord_protocol.status import ReaderState, Role, ServerStatus
+from coord_protocol.status import Role, ServerStatus
 
 KEPT: Final = 240  # samples; more than the width of any terminal
 
@@ -37,8 +37,6 @@ class Rates:
 
     last: ServerStatus | None = None
     requests: deque[float | None] = field(default_factory=lambda: deque(maxlen=KEPT))
-    readers: dict[int, float] = field(default_factory=dict)
-    """Newest requests per second of each reader process, by the reader's number."""
 
     def add(self, status: ServerStatus | None) -> Activity | None:
         """Record the server's newest status, and return the server's activity since the previous status.
@@ -47,33 +45,12 @@ class Rates:
         """
         last, self.last = self.last, status
         if last is None or status is None or status.uptime_s <= last.uptime_s:
-            self.readers.clear()
             self.requests.append(None)
             return None
-        self._add_readers(last, status)
-        rate = (_own_requests(status) - _own_requests(last)) / (status.uptime_s - last.uptime_s)
-        rate += sum(self.readers.values())
+        rate = (status.requests.received - last.requests.received) / (status.uptime_s - last.uptime_s)
         self.requests.append(rate)
         writes = status.latency.samples - last.latency.samples
         return Activity(rate, writes, status.latency.total_ms - last.latency.total_ms)
-
-    def _add_readers(self, last: ServerStatus, status: ServerStatus) -> None:
-        """Update the request rate of each reader process.
-
-        A status contains each reader's last report, whose age varies. So the rate is based on the times of the reports;
-        with the times of the statuses, a constant rate would jump.
-        """
-        for before, reader in zip(last.readers, status.readers, strict=False):
-            seconds = reader.reported_s - before.reported_s
-            if seconds > 0:
-                self.readers[reader.number] = (reader.requests - before.requests) / seconds
-            elif reader.state is not ReaderState.SERVING:
-                self.readers[reader.number] = 0.0
-
-
-def _own_requests(status: ServerStatus) -> int:
-    """Return the number of requests that the server's main process has received, without its readers' requests."""
-    return status.requests.received - sum(reader.requests for reader in status.readers)
 
 
 def _why_incomplete(sample: Sample) -> str:
@@ -183,7 +160,6 @@ class SampleHistory:
             lag=committed - status.applied_index,
             round_trip_ms=round_trips.get(status.member),
             requests=tuple(self._rates[answer.address].requests),
-            reader_requests=dict(self._rates[answer.address].readers),
         )
 
 

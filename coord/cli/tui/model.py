@@ -109,9 +109,6 @@ class MemberView:
     requests: Series = ()
     """Requests per second."""
 
-    reader_requests: Mapping[int, float] = field(default_factory=dict)
-    """Newest requests per second of each reader, by its number."""
-
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:

@@ -1,6 +1,6 @@
 """The whole screen, as a pure function of the model, the user's choices and the size.
 
-From top to bottom: cluster, members, readers, subtrees with a policy, list of holdings (or the details of one holding),
+From top to bottom: cluster, members, subtrees with a policy, list of holdings (or the details of one holding),
 events, keys. No information is shown by colour alone, and no styles differ only in red and green.
 """
 
@@ -20,7 +20,6 @@ from coord.cli.tui.listing import listing
 from coord.cli.tui.members import members
 from coord.cli.tui.model import ClusterEvent, ClusterView, Series
 from coord.cli.tui.question import question
-from coord.cli.tui.readers import readers
 from coord.cli.tui.screen import CONFIRMATION, Screen, rows_of
 from coord.cli.tui.styles import LABEL, LEADS, TITLE, TROUBLE
 from coord.cli.tui.subtrees import subtrees
@@ -54,7 +53,7 @@ def view(model: ClusterView, screen: Screen, size: ScreenSize) -> Frame:
     if height is None or height >= MIN_FULL_HEIGHT:
         statuses = [member.status for member in model.members if member.status is not None]
         top += [*_totals(model, width), *members(model, width, height), *_outage(model, width)]
-        top += [*readers(model, width, height), *subtrees(statuses, width, height)]
+        top += [*subtrees(statuses, width, height)]
     else:
         top += _outage(model, width)
     if height is not None:

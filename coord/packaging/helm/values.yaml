@@ -54,9 +54,6 @@ storage:
   size: 8Gi
   className: ""
 
-# Additional processes for clients in each pod. Request a core, and memory for a copy of the tree, for each.
-readers: 0
-
 # To keep a node that is short of memory from evicting a member, request as much memory as the member uses.
 # A value for limits.memory replaces the derived limit, and must not be lower.
 resources:

@@ -133,14 +133,6 @@ groups:
           description: Its disk was full or too slow.
           runbook_url: coord/docs/guides/troubleshooting.md#the-audit-log-has-a-gap
 
-      - alert: CoordReaderRestarts
-        expr: increase(coord_reader_restarts_total[15m]) > 3
-        labels: {severity: warning}
-        annotations:
-          summary: "Reader {{ $labels.reader }} of {{ $labels.instance }} keeps restarting"
-          description: The log names the reason. Check memory and processor time, or set fewer readers.
-          runbook_url: coord/docs/guides/troubleshooting.md#a-reader-process-restarts
-
       - alert: CoordCertificateExpiresSoon
         expr: coord_certificate_expiry_timestamp_seconds - time() < 14 * 86400 >= 0
         labels: {severity: warning}

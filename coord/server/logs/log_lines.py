@@ -31,15 +31,11 @@ LINE_TIMEOUT: Final = 0.02  # seconds that a caller waits until its line is writ
 FLUSH_TIMEOUT: Final = 1.0  # seconds that an ending process waits for stderr
 
 
-def log_to_stderr(member: int | None, level: str, log_format: str, reader: int | None = None) -> None:
-    """Configure the logging of this process with the settings `id` (None if unknown), `log_level` and `log_format`.
-
-    `reader` is the number of this reader process; None in the main process.
-    """
+def log_to_stderr(member: int | None, level: str, log_format: str) -> None:
+    """Configure the logging of this process with the settings `id` (None if unknown), `log_level` and `log_format`."""
     handler = LineWriter(sys.__stderr__.fileno()) if sys.__stderr__ else logging.NullHandler()
-    process = f"member {member} reader {reader}" if reader else f"member {member}"
-    text = OneLine(f"%(asctime)s {process} %(levelname)s %(name)s: %(message)s")
-    handler.setFormatter(JsonLine(member, reader) if log_format == "json" else text)
+    text = OneLine(f"%(asctime)s member {member} %(levelname)s %(name)s: %(message)s")
+    handler.setFormatter(JsonLine(member) if log_format == "json" else text)
     logging.basicConfig(level=level.upper(), handlers=[Folding(handler)])
     logging.captureWarnings(True)
 
@@ -152,10 +148,9 @@ class OneLine(logging.Formatter):
 class JsonLine(logging.Formatter):
     """A formatter for log collectors: one JSON object in ASCII, which includes the traceback."""
 
-    def __init__(self, member: int | None, reader: int | None = None) -> None:
+    def __init__(self, member: int | None) -> None:
         super().__init__()
         self._member = member
-        self._reader = reader
 
     def format(self, record: logging.LogRecord) -> str:
         fields = {
@@ -165,8 +160,6 @@ class JsonLine(logging.Formatter):
             "logger": record.name,
             "message": bounded(record.getMessage()),
         }
-        if self._reader is not None:
-            fields["reader"] = self._reader
         if hasattr(record, "folded"):
             fields["folded"] = record.folded
         if record.exc_info:

@@ -30,7 +30,7 @@ class Admission:
         self._limits = limits
         self._drop = drop
         self.count = 0
-        """Number of open connections. In a main process, it includes the connections that readers serve."""
+        """Number of open connections."""
         self._per_address: dict[str, int] = {}
         self._silent: dict[str, OrderedDict[ClientSocket, None]] = {}
         """Connections without a first request by address, oldest first."""

@@ -1,12 +1,10 @@
-"""All client connections of one process, from their first bytes until they are closed.
+"""All client connections of a server, from their first bytes until they are closed.
 
 The first bytes of a connection decide what happens to it:
 
   a TLS handshake      TLS starts, and the first decrypted bytes decide again
   a four-letter word   the word is answered, and the connection is closed
   a request            the replica learns of the connection (`Opened`), and receives all its bytes from then on
-
-In a server with readers, the main process may pass the socket to a reader instead (`HubProcess.hand_off`).
 """
 
 import logging
@@ -14,8 +12,6 @@ import math
 import socket
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
-from typing import Protocol
 
 from coord.admin.four_letter_words import WORDS
 from coord.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
@@ -48,64 +44,19 @@ MAX_CLOSED = 64
 """Number of connections that one turn closes because of `IDLE_TIMEOUT`."""
 
 
-class HubProcess(Protocol):
-    """The decisions about clients that depend on the kind of process in which the hub runs.
-
-    A server without readers has a `SingleProcess`. `coord.server.readers` has `MainProcess` and `ReaderProcess`.
-    """
-
-    def hand_off(self, client: ClientSocket, data: bytes, served_here: int) -> bool:
-        """Try to pass a new client to another process, with the `data` that was read from it. Return whether it was
-        passed. `served_here` is the number of clients that this hub serves.
-
-        The hub then closes its own copy of the socket. `Admission` still counts the client, until the implementation
-        calls `Admission.on_closed`.
-        """
-        ...
-
-    def answer_word(self, connection: ConnectionId, word: bytes, send: Callable[[bytes], None]) -> None:
-        """Call `send` with the answer to a four-letter word, now or later, unless the connection is closed first."""
-        ...
-
-    def on_opened(self, client: ClientSocket) -> None:
-        """Handle a client whose first request this hub has passed to the replica."""
-        ...
-
-    def on_dropped(self, client: ClientSocket) -> None:
-        """Handle a connection that the hub is about to close. The hub may call this method repeatedly, and also calls
-        it when `Admission` evicts a client that was handed off."""
-        ...
-
-
-class SingleProcess:
-    """The only process of a server without readers. Implements `HubProcess`."""
-
-    def __init__(self, answer: Callable[[bytes], bytes]) -> None:
-        """`answer` returns the answer to a four-letter word."""
-        self._answer = answer
-
-    def hand_off(self, client: ClientSocket, data: bytes, served_here: int) -> bool:
-        return False
-
-    def answer_word(self, connection: ConnectionId, word: bytes, send: Callable[[bytes], None]) -> None:
-        send(self._answer(word))
-
-    def on_opened(self, client: ClientSocket) -> None:
-        pass
-
-    def on_dropped(self, client: ClientSocket) -> None:
-        pass
-
-
 class ClientSockets:
-    """The client connections of one process. Implements `ClientOwner`."""
+    """The client connections of a server. Implements `ClientOwner`."""
 
     def __init__(
-        self, limits: Limits, process: HubProcess, certificates: Certificates | None, post: Callable[[Input], None]
+        self,
+        limits: Limits,
+        answer_word: Callable[[bytes], bytes],
+        certificates: Certificates | None,
+        post: Callable[[Input], None],
     ) -> None:
         """`post` adds an input to the replica's next batch. Clients may use TLS only if `certificates` are given."""
         self._limits = limits
-        self._process = process
+        self._answer_word = answer_word
         self._certificates = certificates
         self._post = post
         self.poll: Poll[list[Input]] = Poll()
@@ -119,11 +70,11 @@ class ClientSockets:
         """Number of connections that were closed because the client left too much unread, or because sending failed."""
 
     def __iter__(self) -> Iterator[ClientSocket]:
-        """Iterate over all connections of this process, including those without a complete first request."""
+        """Iterate over all connections, including those without a complete first request."""
         return iter(self._clients.values())
 
     def get(self, connection: ConnectionId) -> ClientSocket | None:
-        """Return the socket of a connection; None if the connection is closed or was handed off."""
+        """Return the socket of a connection; None if the connection is closed."""
         return self._clients.get(connection)
 
     def add(self, sock: socket.socket, id_: ConnectionId, address: str, tls_setting: str) -> ClientSocket:
@@ -149,7 +100,8 @@ class ClientSockets:
         if len(data) < 4:
             client.first_bytes = data
         elif data[:4].decode("latin-1") in WORDS:
-            self._answer_word(client, data[:4])
+            client.first_bytes = data[:4]  # a socket with an error is still read, and must not begin a session then
+            self._send_last(client, self._answer_word(data[:4]))
         elif length > MAX_FIRST_BYTES:
             log.warning("disconnected the client at %s: its first bytes are not a ZooKeeper request", client.address)
             self.drop(client)
@@ -161,19 +113,16 @@ class ClientSockets:
         return len(data) + work_since(begin)
 
     def _open(self, client: ClientSocket, data: bytes, batch: list[Input]) -> None:
-        """Pass a client to the replica, or to another process. `data` begins with its complete first request."""
+        """Pass a client to the replica. `data` begins with its complete first request."""
         client.first_bytes = b""
         self.admission.on_first_request(client)
-        if client.tls is None and self._hand_off(client, data):  # the state of TLS cannot be passed on
-            return
         client.is_known = True
         del self._expiring[client.id]
         batch.append(Opened(client.id, client.address, client.subject, client.is_operator))
         batch.append(Received(client.id, data))
-        self._process.on_opened(client)
 
     def _start_tls(self, client: ClientSocket, data: bytes) -> None:
-        """Start TLS with the bytes that the client has sent so far, here or in another process."""
+        """Start TLS with the bytes that the client has sent so far."""
         client.first_bytes = b""
         if not data.startswith(FIRST_BYTE):
             text = "disconnected the client at %s: it speaks plain text, and %s allows only TLS"
@@ -184,22 +133,8 @@ class ClientSockets:
             self.drop(client)
         else:
             self.admission.on_tls_started(client)
-            if not self._hand_off(client, data) and not client.start_tls(TlsConnection(self._certificates.value), data):
+            if not client.start_tls(TlsConnection(self._certificates.value), data):
                 self.drop(client)
-
-    def _hand_off(self, client: ClientSocket, data: bytes) -> bool:
-        """Offer a client to the other processes. Return whether one of them has taken it."""
-        is_taken = self._process.hand_off(client, data, len(self._clients) - len(self._expiring))
-        if is_taken:
-            self._remove(client)
-        return is_taken
-
-    def _answer_word(self, client: ClientSocket, word: bytes) -> None:
-        """Stop reading from the client, and request the answer to its word. The answer may come in a later turn."""
-        client.first_bytes = word  # a socket with an error is still read, and further bytes must not begin a session
-        client.is_paused = True
-        self.want_write(client, bool(client.output.size))
-        self._process.answer_word(client.id, word, partial(self._send_last, client))
 
     def _send_last(self, client: ClientSocket, data: bytes) -> None:
         """Send data, and then close the connection."""
@@ -268,11 +203,14 @@ class ClientSockets:
     # -- closing
 
     def drop(self, client: ClientSocket) -> None:
-        """Close a connection without notifying the replica. The connection may be closed or handed off already."""
-        self._process.on_dropped(client)
+        """Close a connection without notifying the replica. The connection may be closed already."""
         if client.id in self._clients:
             self.admission.on_closed(client)
-            self._remove(client)
+            del self._clients[client.id]
+            self._unread.discard(client)
+            self._expiring.pop(client.id, None)
+            self.poll.remove(client.socket)
+            client.close()
 
     def lose(self, client: ClientSocket) -> None:
         """Close a connection that has failed, count it, and notify the replica."""
@@ -324,11 +262,3 @@ class ClientSockets:
         self.poll.want(client.socket, False, True)
         self._expiring.pop(client.id, None)
         self._expiring[client.id] = monotonic() + IDLE_TIMEOUT
-
-    def _remove(self, client: ClientSocket) -> None:
-        """Close this process's descriptor of a connection, and forget the connection."""
-        del self._clients[client.id]
-        self._unread.discard(client)
-        self._expiring.pop(client.id, None)
-        self.poll.remove(client.socket)
-        client.close()

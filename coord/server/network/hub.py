@@ -1,4 +1,4 @@
-"""The hub serves all sockets of a process in one task. It waits for them together, and handles those that are ready.
+"""The hub serves all sockets of a server in one task. It waits for them together, and handles those that are ready.
 
 One task per connection would be slower: 9.5 k echoes/s with a trio stream and task each, 108 k/s with the hub (measured
 on one core with 64 connections). The hub can wait for a whole poller in trio (`coord.platform.poll`), so nurseries,
@@ -15,7 +15,7 @@ always sleeps in trio.
 
 import math
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import trio
 
@@ -27,7 +27,7 @@ from coord.replica.inputs import Input
 from coord.replica.messages import PeerMessage
 from coord.server.configuration.settings import Limits
 from coord.server.network.acceptor import Acceptor
-from coord.server.network.clients import ClientSockets, HubProcess
+from coord.server.network.clients import ClientSockets
 from coord.server.network.peers import PeerSockets
 from coord.server.network.poll import Poll
 from coord.server.security.certificates import Certificates
@@ -44,15 +44,17 @@ YIELD_INTERVAL = 0.020
 
 
 class SocketHub:
-    """All sockets of one process. Implements `coord.server.driver.Hub`."""
+    """All sockets of a server. Implements `coord.server.driver.Hub`."""
 
-    def __init__(self, limits: Limits, process: HubProcess, certificates: Certificates | None = None) -> None:
-        """Clients may use TLS only if `certificates` are given."""
+    def __init__(
+        self, limits: Limits, answer_word: Callable[[bytes], bytes], certificates: Certificates | None = None
+    ) -> None:
+        """`answer_word` returns the answer to a four-letter word. Clients may use TLS only with `certificates`."""
         self._posted: deque[Input] = deque()
         """Inputs for the next batch that were not read from a socket."""
         self.poll: Poll[list[Input]] = Poll()
         """The outer set of descriptors. It is read in every turn, also under back-pressure."""
-        self.clients = ClientSockets(limits, process, certificates, self._posted.append)
+        self.clients = ClientSockets(limits, answer_word, certificates, self._posted.append)
         self.acceptor = Acceptor(self.clients)
         self.peers = PeerSockets(self.poll, self.post)
         self._gate = _Gate(self.clients.poll)

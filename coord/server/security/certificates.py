@@ -57,8 +57,6 @@ class Reloadable(Generic[T]):
 
         The files are used only in a thread, so a disk that hangs delays neither a turn nor the end of the server.
         """
-        if not self._requested.is_set():  # a SIGHUP may have come before this task
-            self._requested = trio.Event()  # a forked reader inherits an event with a waiter of the main process
         while any(self._files):
             with trio.move_on_after(CHECK_INTERVAL):
                 await self._requested.wait()

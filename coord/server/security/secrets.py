@@ -25,7 +25,7 @@ REMINDER_INTERVAL: Final = DAY  # seconds between two log lines about the same p
 
 
 class Secrets:
-    """The current certificates and secrets of a server. A reader inherits them, and then watches the files itself."""
+    """The current certificates and secrets of a server."""
 
     def __init__(self, settings: Settings) -> None:
         """Read all files. Raises `ConfigError`, which names the unusable file."""
@@ -34,11 +34,10 @@ class Secrets:
         self._super_digest = _super_digest_of(settings)
         self.certificates = None if settings.tls.cert is None else load_certificates(settings.tls)
         self.credentials = credentials_of(settings)
-        self.for_clients: list[Reloadable[Any]] = [self._users, self._super_digest]
-        """The values that a reader needs."""
+        self._all: list[Reloadable[Any]] = [self._users, self._super_digest]
         if self.certificates is not None:
-            self.for_clients.append(self.certificates)
-        self._all = [*self.for_clients, self.credentials]
+            self._all.append(self.certificates)
+        self._all.append(self.credentials)
 
     def add_to(self, config: ReplicaConfig) -> ReplicaConfig:
         """Return `config` with access to the current passwords, and to the validity of the certificates."""
@@ -55,7 +54,7 @@ class Secrets:
             each.reload()
 
     async def watch(self) -> None:
-        """Take up changed files, and log warnings about certificates. Runs in the main process until cancelled."""
+        """Take up changed files, and log warnings about certificates. Runs until cancelled."""
         async with trio.open_nursery() as nursery:
             for each in self._all:
                 nursery.start_soon(each.watch_files)

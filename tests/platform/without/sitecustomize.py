@@ -76,7 +76,6 @@ FEATURES: Final[dict[str, Callable[[], None]]] = {
     "o-path": partial(_delete, os="O_PATH"),
     "peer-credentials": partial(_delete, socket="SO_PEERCRED"),
     "tcp-options": partial(_delete, socket="TCP_(?!NODELAY).*"),
-    "seqpacket": partial(_delete, socket="SOCK_SEQPACKET"),
     "send-queue": partial(_delete, termios="TIOCOUTQ"),
     "boot-time": partial(_delete, time="CLOCK_BOOTTIME"),
     "unused": partial(  # coord does not use these, and must not begin to

@@ -147,28 +147,3 @@ def member_gives_up_after_a_refusal(patch: pytest.MonkeyPatch) -> None:
             self._renew_at = inf
 
     patch.setattr(ChainMember, "_on_outcome", give_up)
-
-
-@bug(scenarios.CHAIN_LOSES_READERS, STABLE, SHOWN, is_slow=True)
-def reader_ignores_the_end_of_the_lease(patch: pytest.MonkeyPatch) -> None:
-    """A reader goes on reading alone when its main process has lost the lease."""
-    import_state = ChainBackend.import_state
-
-    def with_endless_lease(self: ChainBackend, state: bytes) -> None:
-        import_state(self, state)
-        if self.lease_until > 0:
-            self.lease_until = inf
-
-    patch.setattr(ChainBackend, "import_state", with_endless_lease)
-
-
-@bug(scenarios.CHAIN_AT_READERS, "every request is answered or its connection closed", is_slow=True)
-def reader_ignores_the_stable_index(patch: pytest.MonkeyPatch) -> None:
-    """A reader never opens its gates."""
-    import_state = ChainBackend.import_state
-
-    def without_stable_index(self: ChainBackend, state: bytes) -> None:
-        import_state(self, state)
-        self.stable_index = 0
-
-    patch.setattr(ChainBackend, "import_state", without_stable_index)

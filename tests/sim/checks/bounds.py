@@ -20,7 +20,7 @@ from typing import Final
 
 import msgspec
 
-from coord.assembly import MainProcessParts
+from coord.assembly import ServerParts
 from coord.audit import MAX_UNDECIDED_BYTES
 from coord.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
 from coord.crdt import delta
@@ -166,8 +166,8 @@ def space_for_values(values: dict[bytes, bytes]) -> int:
     return 2 * (SECTOR_BYTES + sum(ENTRY_OVERHEAD_BYTES + len(key) + len(value) for key, value in values.items()))
 
 
-def check_memory(process: MainProcessParts, servers: int) -> None:
-    """Check the data that each part of a main process holds. `servers`: number of servers that were ever members."""
+def check_memory(process: ServerParts, servers: int) -> None:
+    """Check the data that each part of a server holds. `servers`: number of servers that were ever members."""
     replica, config = process.replica, process.replica.config
     command = 2 * config.max_frame_bytes + MAX_BLOCK_BYTES  # a limit is checked before a block is added
     answers = len(replica.frontend.connections.table) * (MAX_UNSENT_BYTES + config.max_frame_bytes)

@@ -1,8 +1,7 @@
-"""Invariants of chain subtrees (`coord.backends.chain`), across all main processes and readers.
+"""Invariants of chain subtrees (`coord.backends.chain`), across all servers.
 
     leases   When a client is sent a chain change, each process with a valid read lease has applied that change.
-             The same holds when any process takes an index to be stable, and for the readers of a member that
-             reports an index.
+             The same holds when any process takes an index to be stable, and for a member that reports an index.
     reads    The answer to a chain read includes each chain change that any client was sent before the read arrived.
 
 The checks take the changes from the bytes on the clients' connections, and the policies from the policy znodes. So they
@@ -12,7 +11,7 @@ shows the state at its zxid.
 
 from typing import Final, NamedTuple
 
-from coord.assembly import MainProcessParts
+from coord.assembly import ServerParts
 from coord.frontend.inputs import ConnectionId
 from coord.raft.types import MemberId
 from coord.replica.messages import ChainReport
@@ -28,8 +27,7 @@ from coord_protocol.paths import parent_of
 from coord_protocol.policies import POLICY_PATH, Policy
 from coord_protocol.records import WatcherEvent
 from coord_protocol.requests import ExistsResponse, OpCode, SyncRequest
-from tests.sim.checks.views import ProcessView, processes_of
-from tests.sim.readers import supervisor_of
+from tests.sim.checks.views import ProcessView
 
 SHOWN: Final = "each lease holder has a chain change before a client sees it"
 STABLE: Final = "each lease holder has a stable index"
@@ -119,20 +117,20 @@ class ChainChecks:
         if since is not None and since < zxid:
             self._shown = zxid
             for server in self._servers.values():
-                _check_holders(server, zxid, SHOWN, f"server {process.member} shows {path} at")
+                _check_holder(server, zxid, SHOWN, f"server {process.member} shows {path} at")
 
     def on_turn(self, process: ProcessView) -> None:
-        """Check a main process or a reader after its turn. It may have a new lease, or a new stable index."""
+        """Check a process after its turn. It may have a new lease, or a new stable index."""
         if process.chain.stable_index > self._stable:
             self._stable = process.chain.stable_index
             for server in self._servers.values():
-                _check_holders(server, self._stable, STABLE, "a server knows as stable")
+                _check_holder(server, self._stable, STABLE, "a server knows as stable")
         elif process.machine.applied_index < self._stable:
-            _check_holders(process.server, self._stable, STABLE, "a server knows as stable")
+            _check_holder(process.server, self._stable, STABLE, "a server knows as stable")
 
     # Situations that the runs must reach.
 
-    def on_replica(self, server: Server, parts: MainProcessParts) -> None:
+    def on_replica(self, server: Server, parts: ServerParts) -> None:
         self._servers[server.member] = server
         chain, core, trace = parts.chain, parts.replica.core, server.environment.trace
         on_outcome, tick = chain._on_outcome, chain._relay.tick
@@ -163,7 +161,7 @@ class ChainChecks:
 
 def check_report(server: Server, report: ChainReport) -> None:
     """Check a report when it is sent: the member may be stopped before the end of this turn."""
-    _check_holders(server, report.index, REPORTED, f"member {server.member} reports")
+    _check_holder(server, report.index, REPORTED, f"member {server.member} reports")
 
 
 def has_lease(process: ProcessView) -> bool:
@@ -171,16 +169,13 @@ def has_lease(process: ProcessView) -> bool:
     return process.server.clock.now() < process.chain.lease_until
 
 
-def _check_holders(server: Server, index: int, rule: str, claim: str) -> None:
-    """Check that each process of a server with a valid lease would answer a read with the entries up to `index`."""
+def _check_holder(server: Server, index: int, rule: str, claim: str) -> None:
+    """Check that a server with a valid lease would answer a read with the entries up to `index`."""
     if server.process is None:
         return
-    main, *readers = processes_of(server)
-    if main.machine.applied_index < index and has_lease(main):
-        raise Violation(rule, f"{claim} {index}; member {server.member} is at {main.machine.applied_index}")
-    supervisor = supervisor_of(server)
-    if supervisor is not None and supervisor.published < index and any(map(has_lease, readers)):
-        raise Violation(rule, f"{claim} {index}; member {server.member} has published {supervisor.published}")
+    process = ProcessView.of(server, server.process.replica)
+    if process.machine.applied_index < index and has_lease(process):
+        raise Violation(rule, f"{claim} {index}; member {server.member} is at {process.machine.applied_index}")
 
 
 def _mark_read(process: ProcessView, path: str) -> None:
@@ -191,8 +186,6 @@ def _mark_read(process: ProcessView, path: str) -> None:
         trace.mark("chain read without a lease")
     elif znode is not None and znode.mzxid > process.chain.stable_index:
         trace.mark("dirty read")
-    elif process.is_reader:
-        trace.mark("clean read at a reader")
 
 
 def _chain_since(machine: Machine, path: str) -> int | None:

@@ -2,7 +2,7 @@
 
 Raft's invariants are in `tests.sim.checks.consensus`. This module checks the other invariants:
 
-- States at the same index have the same digest, in main processes and readers (see also `readers`).
+- States at the same index have the same digest.
 - Every ephemeral znode has a living owner.
 - A session accepts commands only from its newest connection.
 - No lease ends while its holder believes that it has it.
@@ -21,7 +21,7 @@ compared with the simulated disk: recovery from the *durable* data must find all
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
-from coord.assembly import MainProcessParts
+from coord.assembly import ServerParts
 from coord.frontend.inputs import ConnectionId, Replies
 from coord.raft import Persist, Raft
 from coord.raft.configuration import Configuration
@@ -69,7 +69,6 @@ from tests.sim.checks.growth import surplus
 from tests.sim.checks.lease_clock import LeaseClock
 from tests.sim.checks.merges import Merges
 from tests.sim.checks.quorums import Quorums
-from tests.sim.checks.readers import Barrier
 from tests.sim.checks.views import ProcessView
 from tests.sim.generator.swarm import Profile
 
@@ -78,8 +77,8 @@ DIGEST_EVERY = 32
 a batch."""
 
 PAUSE_PROBABILITY = 0.2
-"""Probability that an entry batch pauses after a command of a server with readers, so that its processes stop at
-different points. Simulated batches are too short to pause otherwise."""
+"""Probability that an entry batch pauses after a command in a run with `pauses_batches`.
+Simulated batches are too short to pause otherwise."""
 
 
 class Invariants:
@@ -89,6 +88,8 @@ class Invariants:
         timeline: Timeline,
         fastest: float,
         beginning: LogId = BEGINNING,
+        *,
+        pauses_batches: bool = False,
     ) -> None:
         """`beginning`: position at which the cluster's history begins, if the cluster was recovered from another one.
 
@@ -106,6 +107,7 @@ class Invariants:
         self.policies: Policies | None = None
         self.level = 0
         """Members, znodes, policies and feature level in the newest state."""
+        self._pauses_batches = pauses_batches
         self._book = book
         self._timeline = timeline
         self._lease_clock = LeaseClock(fastest)
@@ -139,7 +141,6 @@ class Invariants:
         self._levels: dict[MemberId, int] = {}
         """Highest feature level that each member's last started release supports."""
 
-        self._barriers: dict[MemberId, Barrier] = {}
         self._read_batches: dict[MemberId, int] = {}
         self._digests: dict[Index, bytes] = {}
         self._histories: list[ChangeHistory] = []
@@ -228,7 +229,7 @@ class Invariants:
         if member in self._rafts and incarnation <= (last := self._rafts[member].config.incarnation):
             raise Violation("each start has a higher incarnation", f"member {member}: {incarnation} after {last}")
 
-    def on_replica(self, server: Server, parts: MainProcessParts, meter: TurnMeter) -> None:
+    def on_replica(self, server: Server, parts: ServerParts, meter: TurnMeter) -> None:
         replica = parts.replica
         machine, raft = replica.machine, replica.raft
         self.consensus.started(raft)
@@ -238,8 +239,6 @@ class Invariants:
         self._configurations[server.member] = raft.configuration, raft.configuration
         self.merges.observe(parts)
         self._observe_forwards(server, replica)
-        if server.environment.hardware.readers:
-            self._barriers[server.member] = Barrier(server.member)
         steps, adopt, take_ready = machine.steps, machine.adopt, replica.take_ready
 
         def observed_take_ready() -> ReplicaReady:
@@ -285,27 +284,11 @@ class Invariants:
 
         replica._message_handlers[Forward] = observed_forward
 
-    def on_reader(self, server: Server, original: Machine, machine: Machine) -> None:
-        """Check a new reader's copy of the state, now and after its entry batches."""
-        self._histories.append(machine.history)
-        steps = machine.steps
-
-        def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
-            if batch != self.consensus.committed_at(batch.last):
-                raise Violation("a reader applies the committed log", f"a reader of server {server.member}: {batch}")
-            yield from steps(batch, origin, self._observed(server, machine, on_outcome))
-            self._on_applied(server, machine, batch)
-
-        machine.steps = observed_steps  # type: ignore[method-assign]
-        if machine.applied_index:
-            self.check_digest(server.member, original)
-            self.check_digest(server.member, machine)
-
     def _observed(self, server: Server, machine: Machine, on_outcome: OnOutcome) -> OnOutcome:
         def observed(zxid: int, outcome: Outcome) -> None:
             self.answered = max(self.answered, zxid)
             on_outcome(zxid, outcome)
-            if server.environment.hardware.readers and server.environment.rng.random() < PAUSE_PROBABILITY:
+            if self._pauses_batches and server.environment.rng.random() < PAUSE_PROBABILITY:
                 machine.watches.events_since_pause += (
                     MAX_EVENTS_PER_STEP + 1
                 )  # as after a change that many clients watch
@@ -419,8 +402,6 @@ class Invariants:
         self._quorums.check_read(member, message.term, asker, message.read_batch, self._configurations[member])
 
     def on_received(self, process: ProcessView, connection: ConnectionId, data: bytes) -> None:
-        if process.member in self._barriers:
-            self._barriers[process.member].on_requests(connection, data)
         self.chain.on_requests(process, connection, self.requests[connection].on_received(data, self._timeline.now))
 
     def on_sent(self, process: ProcessView, connection: ConnectionId, data: bytes) -> None:
@@ -434,13 +415,11 @@ class Invariants:
             receiver = process.connections.table.get(connection)
             if receiver is not None and receiver.caller.session and data:
                 self._book.answered_at[receiver.caller.session] = self._timeline.now
-            if process.member in self._barriers:
-                self._barriers[process.member].on_replies(connection, data)
 
     # -- the state
 
     def _on_applied(self, server: Server, machine: Machine, batch: EntryBatch) -> None:
-        """Check the state of a main process or of a reader, which may be the first to finish a batch."""
+        """Check the state of a server after an entry batch."""
         if batch.last > self.frontier:
             self.frontier = batch.last
             self._on_new_state(machine)

@@ -7,7 +7,7 @@
 The final values (`tests.sim.programs.tally`) show a broken rule only if further faults follow at once, which is rare.
 """
 
-from coord.assembly import MainProcessParts
+from coord.assembly import ServerParts
 from coord.crdt.delta import MAX_CLIENTS, Delta, DeltaId, MergedAdditions
 from coord.raft.types import MemberId
 from coord.replica.messages import Deltas
@@ -31,8 +31,8 @@ class Merges:
         """Client and number of each addition that the state has forgotten because of `MAX_CLIENTS`, although its client
         may send it again. Such an addition may count twice."""
 
-    def observe(self, parts: MainProcessParts) -> None:
-        """Check all future proposals and merges of a main process."""
+    def observe(self, parts: ServerParts) -> None:
+        """Check all future proposals and merges of a process."""
         exchange, merging, queue = parts.exchange, parts.replica.machine.merging, parts.replica.core.command_queue
         tick, merge = exchange.tick, merging.merge
 
@@ -60,7 +60,7 @@ class Merges:
         for id_, _ in message.positions:
             self._reporters.setdefault(id_, set()).add(sender)
 
-    def _check_copies(self, parts: MainProcessParts, command: bytes) -> None:
+    def _check_copies(self, parts: ServerParts, command: bytes) -> None:
         replica, store = parts.replica, parts.deltas
         for id_, unmerged in store.unmerged.items():
             if id_.writer == store.own.writer or not command.endswith(unmerged.delta.encode()):

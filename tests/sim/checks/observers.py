@@ -2,26 +2,23 @@
 
 from collections.abc import Sequence
 
-from coord.assembly import MainProcessParts
+from coord.assembly import ServerParts
 from coord.frontend.inputs import ConnectionId, Replies
 from coord.raft import Persist
 from coord.raft.types import MemberId
-from coord.readers.reader import Reader
 from coord.replica.snapshots.disk_work import SnapshotAnswer, SnapshotWork
 from coord.sim.observer import Messages
 from coord.sim.servers.server import Server
 from coord.sim.timing.clock import RandomStopwatch
 from coord.storage.store import Store
-from coord.tree.machine import Machine
 from tests.sim.checks.bounds import TurnMeter, check_message
 from tests.sim.checks.invariants import Invariants
 from tests.sim.checks.patience import Waits
-from tests.sim.checks.readers import check_sessions
 from tests.sim.checks.views import ProcessView
 
 
-class MainObserver:
-    """`ProcessObserver` of the main process of a server."""
+class CheckingObserver:
+    """`ProcessObserver` that runs the checks."""
 
     _process: ProcessView
     _meter: TurnMeter
@@ -33,8 +30,8 @@ class MainObserver:
         self._server = server
         invariants.on_start(server, store)
 
-    def on_replica(self, parts: MainProcessParts, stopwatch: RandomStopwatch) -> None:
-        self._process = ProcessView.of_replica(self._server, parts.replica)
+    def on_replica(self, parts: ServerParts, stopwatch: RandomStopwatch) -> None:
+        self._process = ProcessView.of(self._server, parts.replica)
         self._meter = TurnMeter(parts.replica.config, stopwatch)
         self._waits = Waits(parts.replica.config, parts.replica.frontend)
         self._invariants.on_replica(self._server, parts, self._meter)
@@ -77,28 +74,3 @@ class MainObserver:
 
     def on_snapshot_answer(self, answer: SnapshotAnswer) -> None:
         self._invariants.on_snapshot_answer(self._server, answer)
-
-
-class ReaderObserver:
-    """`TurnObserver` of a reader, which was forked from the state `original` of the main process."""
-
-    def __init__(self, invariants: Invariants, server: Server, original: Machine, reader: Reader) -> None:
-        self._invariants = invariants
-        self._reader = reader
-        self._process = ProcessView.of_reader(server, reader)
-        self._waits = Waits(reader.host.config, reader.frontend)
-        invariants.on_reader(server, original, reader.machine)
-
-    def on_turn_end(self) -> None:
-        check_sessions(self._process.member, self._reader)
-        self._waits.on_turn_end()
-        self._invariants.chain.on_turn(self._process)
-
-    def on_received(self, connection: ConnectionId, data: bytes) -> None:
-        self._invariants.on_received(self._process, connection, data)
-
-    def on_replies(self, replies: Replies) -> None:
-        self._invariants.on_replies(self._process, replies)
-
-    def on_sent(self, connection: ConnectionId, data: bytes) -> None:
-        self._invariants.on_sent(self._process, connection, data)

@@ -24,7 +24,7 @@ class Waits:
         on_leader = frontend.on_leader
 
         def observed_on_leader(*, is_known: bool) -> None:
-            if is_known:  # a reader that lags may hear of a leader and of its end in the same turn
+            if is_known:  # a server may hear of a leader and of its end in the same turn
                 self._leaderless_since = inf
             on_leader(is_known=is_known)
 
@@ -57,7 +57,7 @@ class Waits:
 
 
 def _is_waiting(connection: Connection) -> bool:
-    """Return whether the log must confirm the handshake or a message. A proxy's reader is responsible for it."""
-    if connection.phase is not Phase.OPEN or connection.outbox.sink is not None:
+    """Return whether the log must confirm the handshake or a message."""
+    if connection.phase is not Phase.OPEN:
         return connection.phase is Phase.ATTACHING
     return connection.liveness.touched_at > connection.liveness.covered_at

@@ -19,7 +19,6 @@ from tests.sim.faults.kinds import (
     ChangeRate,
     CrashAfterHeal,
     CrashAfterPolicy,
-    CrashReader,
     CutClient,
     CutFollowers,
     DamageSnapshot,
@@ -29,15 +28,12 @@ from tests.sim.faults.kinds import (
     FillDisk,
     FlipByte,
     Freeze,
-    HangReader,
     Isolate,
     Kill,
     KillAll,
-    LagReader,
     LinkFault,
     LoseWrites,
     PauseClient,
-    ReaderFault,
     Retire,
     RollBack,
     SetWall,
@@ -59,7 +55,6 @@ from tests.sim.faults.moves import (
     Wipe,
 )
 from tests.sim.faults.operator import Operator
-from tests.sim.readers import readers_of
 
 RETRY_INTERVAL = 0.1
 """Seconds after which a fault tries again that was not possible yet."""
@@ -228,8 +223,7 @@ class FaultInjector:
             return
         self._cluster.environment.log(f"fault: {fault}")
         self._trace.mark(type(fault).__name__)
-        if not isinstance(fault, CrashReader):  # it excuses no lost session
-            self._cluster.disturbed(getattr(fault, "lasts", 0.0))
+        self._cluster.disturbed(getattr(fault, "lasts", 0.0))
         match fault:
             case Kill():
                 self._kill(fault)
@@ -280,8 +274,6 @@ class FaultInjector:
             case PauseClient():
                 self._cluster.simulated.hosts[fault.client].pause()
                 self._timeline.after(fault.lasts, self._cluster.simulated.hosts[fault.client].resume)
-            case CrashReader() | HangReader() | LagReader():
-                self._inject_into_reader(fault)
             case Wipe():
                 self._lose_disk(fault)
             case PutBack():
@@ -316,10 +308,6 @@ class FaultInjector:
                 self._links.raise_false_alarm(self._exists(fault.member), self._exists(fault.about))
             case _:
                 assert_never(fault)
-
-    def _inject_into_reader(self, fault: ReaderFault) -> None:
-        if readers := readers_of(self._server(fault.member)):
-            max(readers, key=lambda reader: len(reader.wires)).inject(fault)
 
     def _kill(self, fault: Kill) -> None:
         server = self._server(fault.member)
@@ -471,5 +459,4 @@ def _upgrade(server: Server) -> None:
 def _change_rate(server: Server, rate: float) -> None:
     server.clock.change_rate(rate)
     if server.process is not None:
-        for process in (server.process, *readers_of(server)):
-            process.reschedule()
+        server.process.reschedule()

@@ -20,9 +20,6 @@ TURN_POINTS = (
 )  # fmt: skip
 """Points of a turn at which a process can be killed. Points at which the disk can lose most are listed more often."""
 
-READER_POINTS = ("wake", "send", "send half", "reply", "reply half")
-"""Points of a turn at which a reader can be killed."""
-
 
 @dataclass(frozen=True, slots=True)
 class Kill:
@@ -281,43 +278,10 @@ class PauseClient:
     lasts: float
 
 
-@dataclass(frozen=True, slots=True)
-class CrashReader:
-    """Kill a reader process. Like the other faults of readers, it hits the server's reader with the most clients."""
-
-    at: float
-    member: int
-    point: str
-    """One of `READER_POINTS`. The reader is killed when a turn reaches it."""
-
-
-@dataclass(frozen=True, slots=True)
-class HangReader:
-    """Stop a reader process, as with SIGSTOP."""
-
-    at: float
-    member: int
-    lasts: float
-    is_final: bool
-    """The reader never continues, not even after healing. The main process must replace it within `lasts`."""
-
-
-@dataclass(frozen=True, slots=True)
-class LagReader:
-    """Delay the link between a main process and its reader by `seconds` in each direction."""
-
-    at: float
-    member: int
-    lasts: float
-    seconds: float
-
-
-ReaderFault: TypeAlias = CrashReader | HangReader | LagReader
-
 LinkFault: TypeAlias = Isolate | Split | CutFollowers | BreakLink | FlipByte | FalseAlarm
 
 Fault: TypeAlias = (
     Kill | KillAll | Retire | Freeze | SlowDisk | FailSync | FillDisk | LoseWrites | DamageSnapshot | Upgrade |
     ChangeRate | SetWall | CutClient | BreakClient | PauseClient | CrashAfterHeal | CrashAfterPolicy | RollBack |
-    LinkFault | Move | ReaderFault
+    LinkFault | Move
 )  # fmt: skip

@@ -9,21 +9,17 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
 
-from coord.readers.feed import MAX_WAIT
 from coord.sim.network.links import NetworkProfile
 from coord.sim.profile import LEASE_DRIFT, ClusterProfile, Hardware
 from coord.storage.records import SECTOR_BYTES
-from tests.sim.checks.readers import REPLACED_WITHIN
 from tests.sim.faults.kinds import (
     LEADER,
-    READER_POINTS,
     TURN_POINTS,
     BreakClient,
     BreakLink,
     ChangeRate,
     CrashAfterHeal,
     CrashAfterPolicy,
-    CrashReader,
     CutClient,
     CutFollowers,
     DamageSnapshot,
@@ -33,11 +29,9 @@ from tests.sim.faults.kinds import (
     FillDisk,
     FlipByte,
     Freeze,
-    HangReader,
     Isolate,
     Kill,
     KillAll,
-    LagReader,
     LoseWrites,
     PauseClient,
     Retire,
@@ -95,11 +89,11 @@ MIXED_UPGRADED = range(740, 770)
 
 MIXED_WORKLOADS = ("texts", "tally", "stale_reads") * 2 + ("register",) * 3
 
-READERS = range(22, 30)
-"""Remainders of the seeds, divided by 40, whose servers have reader processes. They cross all other kinds."""
+WITH_PIPELINES = range(22, 30)
+"""Remainders of the seeds, divided by 40, that have the workload `pipelines`. They cross all other kinds."""
 
 AUDIT_SHARE = 0.3
-"""Share of these seeds with an audit log, for which readers delegate all writes."""
+"""Share of these seeds with an audit log."""
 
 SCALES = (1, 16, 128, 128, 128)
 """Divisors of the server's byte limits (`tests.sim.generator.limits`). With 128, a request still has room for the
@@ -174,12 +168,8 @@ class Profile(ClusterProfile):
     @property
     def is_gentle(self) -> bool:
         """Whether machines and network are fast enough to serve the clients at all times, except during faults."""
-        # Long values may overload a reader. Its server then lags by up to `MAX_WAIT`, which is too long for the short
-        # sessions of most runs. A real server warns of such settings (`coord.server.configuration.plausibility`).
-        waits_for_readers = self.hardware.readers and "bulk" in self.workloads
         return (
             self.keeps_drift
-            and not (waits_for_readers and self.session_timeout[0] < 3 * MAX_WAIT)
             and self.network.is_stream
             and not self.network.spike
             and self.network.slowest <= GENTLE_DELAY
@@ -199,9 +189,9 @@ class Profile(ClusterProfile):
 
 def draw(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:
     """Draw the parameters and faults of a run. The same seed and duration give the same run."""
-    profile, faults = _draw_without_readers(seed, duration, rng)
+    profile, faults = _draw_by_kind(seed, duration, rng)
     profile, faults = _add_recipe_limits(_add_limits(profile, rng)), _add_subtree_faults(profile, faults, rng)
-    return _add_readers(profile, faults) if has_readers(seed) else (profile, faults)
+    return (_add_pipelines(profile, rng) if seed % 40 in WITH_PIPELINES else profile), faults
 
 
 def with_workloads(profile: Profile, faults: list[Fault], names: Sequence[str]) -> tuple[Profile, list[Fault]]:
@@ -296,26 +286,11 @@ def _extreme_rates(rng: Random, profile: Profile) -> list[Fault]:
     return [ChangeRate(0.0, member, rng.choice(profile.rates)) for member in range(1, profile.members + 1)]
 
 
-def has_readers(seed: int) -> bool:
-    return seed % 40 in READERS
+def _add_pipelines(profile: Profile, rng: Random) -> Profile:
+    return replace(profile, audit=rng.random() < AUDIT_SHARE, workloads=(*profile.workloads, "pipelines", "pipelines"))
 
 
-def _add_readers(profile: Profile, faults: list[Fault]) -> tuple[Profile, list[Fault]]:
-    rng = Random(f"readers {profile.seed}")  # a separate generator, so that the rest of the run is drawn as usual
-    readers, delay = rng.choice((1, 1, 2, 3)), rng.choice((0.0001, 0.001, 0.005))
-    profile = replace(
-        profile,
-        hardware=replace(profile.hardware, readers=readers, reader_delay=delay),
-        audit=rng.random() < AUDIT_SHARE,
-        workloads=(*profile.workloads, "delegated", "delegated"),
-    )
-    makers = [maker for maker in READER_MAKERS if rng.random() < 0.5]
-    for _ in range(round(len(makers) * profile.duration * rng.uniform(0.1, 0.6))):
-        faults.append(rng.choice(makers)(_Draw(rng, profile, rng.uniform(0.5, profile.duration))))
-    return profile, sorted(faults, key=lambda fault: fault.at)
-
-
-def _draw_without_readers(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:
+def _draw_by_kind(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:
     if seed % 1000 in MIXED:
         return _draw_mixed(seed, duration, rng)
     profile, faults = _draw(seed, seed % 4, duration, rng)
@@ -511,12 +486,6 @@ def _break_client(draw: _Draw) -> Fault:
     return BreakClient(draw.at, draw.client(), tells_client, tells_server)
 
 
-def _hang_reader(draw: _Draw) -> Fault:
-    is_final = draw.rng.random() < 0.25
-    lasts = REPLACED_WITHIN / draw.profile.rates[0] if is_final else draw.lasts()
-    return HangReader(draw.at, draw.any_member(), lasts, is_final)
-
-
 def _cut_followers(draw: _Draw) -> Fault:
     return CutFollowers(draw.at, draw.rng.uniform(1.0, 6.0), draw.rng.random() < 0.5, draw.rng.random() < 0.5)
 
@@ -561,11 +530,6 @@ MAKERS: dict[str, Maker] = {
 }
 """Functions that draw a fault, by kind."""
 
-READER_MAKERS: tuple[Maker, ...] = (
-    lambda draw: CrashReader(draw.at, draw.any_member(), draw.rng.choice(READER_POINTS)),
-    _hang_reader,
-    lambda draw: LagReader(draw.at, draw.any_member(), draw.lasts(), 10 ** draw.rng.uniform(-2, 0)),
-)
 
 NEED_TWO = frozenset(
     {"isolate", "split", "break link", "false alarm", "flip byte", "cut followers", "crash after heal", "roll back"}

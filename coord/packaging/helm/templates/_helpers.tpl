@@ -18,8 +18,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- /* MiB that a pod needs if clients reach all limits. The README of the packaging explains the terms. */}}
 {{- define "coord.neededMiB" -}}
 {{- with .Values.limits }}
-{{- $process := add (mul 5 .stateMiB) .watchesMiB .watchHistoryMiB .waitingRequestsMiB .unreadAnswersMiB 1024 }}
-{{- mul $process (add1 $.Values.readers) }}
+{{- add (mul 5 .stateMiB) .watchesMiB .watchHistoryMiB .waitingRequestsMiB .unreadAnswersMiB 1024 }}
 {{- end }}
 {{- end }}
 
@@ -59,7 +58,6 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
   "COORD_SUPER_DIGEST" "superuserSecret"
   "COORD_SUPER_DIGEST_FILE" "superuserSecret"
   "COORD_CLOSED_ROOT" "closedRoot"
-  "COORD_READERS" "readers"
   "COORD_LIMITS_MAX_STATE_BYTES" "limits.stateMiB"
   "COORD_LIMITS_MAX_WATCH_BYTES" "limits.watchesMiB"
   "COORD_LIMITS_WATCH_HISTORY_BYTES" "limits.watchHistoryMiB"

@@ -104,8 +104,6 @@ spec:
                 fieldRef: {fieldPath: metadata.name}
             - name: COORD_SERVERS
               value: $(POD_NAME).{{ $domain }}:2181
-            - name: COORD_READERS
-              value: {{ .Values.readers | quote }}
             {{- range .Values.env }}
             - {{ toJson . }}
             {{- end }}

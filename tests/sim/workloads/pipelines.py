@@ -1,7 +1,7 @@
-"""Workload for servers with readers: pipelines of requests that a reader delegates, forwards or answers itself.
+"""Workload with pipelines of mixed requests: writes, reads, watches and requests that wait for a quorum round.
 
 It watches the CRDT counter and the chain's registers of other workloads, if the run has them. The counter's events
-reach a reader outside of the log, and the chain's events wait behind gates.
+are fired outside of the log, and the chain's events wait behind gates.
 
 `SessionChecker` checks the order of all replies and events.
 """
@@ -20,7 +20,7 @@ from tests.sim.workloads.world import CHAIN_ROOT, World, ensure, exists, read, s
 PATH = "/d"
 
 
-async def delegated(client: CheckedSession, world: World) -> None:
+async def pipelines(client: CheckedSession, world: World) -> None:
     rng = world.rng
     requests: list[Callable[[], SimulatedRequest]] = [
         lambda: set_data(client, PATH, rng.randbytes(4)),
