@@ -120,6 +120,7 @@ def translate(
         [*result.directories, *directories],
         [*result.ignored, *filter(WITHOUT_EFFECT.fullmatch, variables)],
         [*warnings, *volumes.check(Path(given.get("data", settings["data"])))],
+        result.secret_files,
     )
 
 

@@ -15,6 +15,7 @@ from coord.local.ports import free_ports
 from coord.server.configuration.environment import VARIABLES
 from coord.server.configuration.keys import FORMS, KEYS
 from coord.server.configuration.loading import load_settings
+from coord.server.configuration.zookeeper.translation import Translation, translate_file
 from coord.tree.acl import digest_of
 from tests.cli.commands import TEST_TIMEOUT, Shell
 from tests.servers import serving
@@ -64,10 +65,30 @@ def test_each_readable_file_with_a_secret_is_named(
     for each in config, file:
         each.chmod(mode)
 
-    warn_of_readable_secrets(load_settings(config, {}), config)
+    warn_of_readable_secrets(load_settings(config, {}), config, Translation())
 
     named = [message.partition(" holds a secret")[0] for message in caplog.messages]
     assert named == ([str(config if key in SECRETS else file)] if mode == 0o644 else [])
+
+
+@pytest.mark.parametrize("holder", ["jaas.conf", "java.env", "zoo.cfg"])
+def test_only_the_file_of_zookeeper_that_holds_the_secret_is_named(
+    holder: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    digest = "DigestAuthenticationProvider.superDigest=super:AAAA"
+    for name, text, secret in (
+        ("jaas.conf", "Server { Module required keyTab=none %s; };", "user_bob=password"),
+        ("java.env", f"JVMFLAGS='-Djava.security.auth.login.config={tmp_path}/jaas.conf %s'", f"-Dzookeeper.{digest}"),
+        ("zoo.cfg", f"dataDir={tmp_path}\nclientPort=2181\n%s", digest),
+    ):
+        (tmp_path / name).write_text(text % (secret if name == holder else ""))
+        (tmp_path / name).chmod(0o644)
+    translation = translate_file({}, tmp_path / "zoo.cfg", {})
+
+    warn_of_readable_secrets(load_settings(None, {}, translation.settings), None, translation)
+
+    (warning,) = caplog.messages
+    assert str(tmp_path / holder) in warning
 
 
 @pytest.mark.e2e

@@ -128,7 +128,7 @@ def run_server(
             log.info("ignores settings that only tune ZooKeeper or Java: %s", ", ".join(translation.ignored))
         for warning in translation.warnings:
             log.warning("%s", warning)
-        warn_of_readable_secrets(settings, config)
+        warn_of_readable_secrets(settings, toml, translation)
         warn_of_misspelled(os.environ)
         for implausible in implausible_settings(settings):
             log.warning("%s; %s", implausible.text, implausible.remedy)
@@ -155,13 +155,16 @@ def reporting_errors(log_format: str | None) -> Iterator[None]:
         raise SystemExit(ExitCode.NO) from None
 
 
-def warn_of_readable_secrets(settings: Settings, config: Path | None) -> None:
+def warn_of_readable_secrets(settings: Settings, toml: Path | None, translation: Translation) -> None:
     """Log a warning for each file with a secret that all users of the machine can read."""
-    has_digest = settings.super_digest and not (settings.super_digest_file or os.environ.get("COORD_SUPER_DIGEST"))
-    has_peer_secret = settings.peer_secret and not os.environ.get("COORD_PEER_SECRET")
-    has_passwords = settings.sasl_passwords and not os.environ.get("COORD_SASL_PASSWORDS")
+    in_toml = {name for name, key in KEYS.items() if key.meaning.is_secret and getattr(settings, name)}
+    in_toml -= settings_in(os.environ).keys()
+    in_toml -= {name for name in in_toml if getattr(settings, name) == translation.settings.get(name)}
+    if settings.super_digest_file is not None:
+        in_toml.discard("super_digest")
     for path in (
-        config if has_digest or has_peer_secret or has_passwords else None,
+        toml if in_toml else None,
+        *translation.secret_files,
         *(settings.super_digest_file, settings.sasl_users, settings.kerberos.keytab, settings.tls.key),
         *(settings.peer_secret_file, settings.peer_tls.key),
     ):

@@ -18,10 +18,15 @@ _SECTION: Final = re.compile(rf"([\w.-]+)\s*\{{((?:{_STRING}|[^\"'}}])*)\}}")
 _OPTION: Final = re.compile(rf"([^\s=;]+)\s*=\s*({_STRING}|[^\s;]+)")
 
 
+def jaas_file(entry: Entry) -> Path:
+    """Return the file that the entry `java.security.auth.login.config` names."""
+    return Path(entry.text.removeprefix("=").removeprefix("file:"))
+
+
 def read_jaas(entry: Entry, section: str) -> dict[str, Any]:
     """Return the settings for one section of the file that `entry` names. Raises `ConfigError`, which never contains a
     password."""
-    file = Path(entry.text.removeprefix("=").removeprefix("file:"))
+    file = jaas_file(entry)
     text = _COMMENT.sub(lambda found: found[1] or " ", read_text(file, entry.name))
     body = dict(_SECTION.findall(text)).get(section, "")
     options = {name: _unquoted(value) for name, value in _OPTION.findall(body)}

@@ -25,7 +25,7 @@ from coord.server.configuration.zookeeper.entries import (
     read_properties,
     read_text,
 )
-from coord.server.configuration.zookeeper.jaas import read_jaas
+from coord.server.configuration.zookeeper.jaas import jaas_file, read_jaas
 from coord.server.configuration.zookeeper.rules import TRANSLATED, Refused, rule_for
 from coord.storage.identity import IDENTITY_NAME
 from coord.tree.configuration import SERVER_ADDRESSES
@@ -68,6 +68,9 @@ class Translation:
 
     warnings: list[str] = field(default_factory=list)
     """Lines for the log, where the server acts differently than the operator may expect."""
+
+    secret_files: list[Path] = field(default_factory=list)
+    """Files of ZooKeeper's configuration that contain a secret."""
 
 
 class _Server(NamedTuple):
@@ -120,7 +123,17 @@ def translate_entries(entries: Entries, environment: Mapping[str, str], given: M
     for name, (setting, convert) in SIMPLE.items():
         if setting not in given and (entry := _find(entries, name)) and (value := convert(entry)) is not None:
             settings[setting] = value
-    return Translation(settings, directories, ignored)
+    return Translation(settings, directories, ignored, secret_files=_secret_files(entries, settings))
+
+
+def _secret_files(entries: Entries, settings: Mapping[str, Any]) -> list[Path]:
+    files = []
+    if "sasl_passwords" in settings:
+        files.append(jaas_file(entries[key_of("java.security.auth.login.config")]))
+    digest = _find(entries, "DigestAuthenticationProvider.superDigest")
+    if digest and Path(digest.source).is_file():  # the source may also be a variable
+        files.append(Path(digest.source))
+    return files
 
 
 def data_directory(data: Path) -> Path:
