@@ -24,17 +24,10 @@ from tests.sim.checks.durability import Durable
 from tests.sim.checks.invariants import Invariants
 from tests.sim.checks.observers import CheckingObserver
 from tests.sim.faults.kinds import LEADER
-from tests.sim.generator.limits import value_of
 from tests.sim.generator.swarm import Profile
 
 PREVIOUS_FEATURE_LEVEL = LATEST_FEATURE_LEVEL - 1
 """Feature level of the previous release."""
-
-RECOVERS_WITHIN = 10
-"""Election timeouts after the last disturbance during which the cluster may fail its clients."""
-
-GENTLE_COPY_TURNS = 50
-"""Number of turns for which a member may copy its tree, and still answer the pings of the shortest sessions in time."""
 
 
 class Backup(NamedTuple):
@@ -75,11 +68,6 @@ class CheckedCluster:
         self.servers = self.simulated.servers
         self.wanted_voters: tuple[MemberId, ...] = ()
         """Voters after the operator's present request; empty without one."""
-        self.is_changing_members = False
-        """Whether the operator is executing a move. Clients of removed members lose their connections then."""
-        self.disturbed_until = timeline.now
-        """End of the last fault injected so far, in true time. The cluster's start counts as a fault, because the first
-        election delays commands like any other election."""
         self._last_member = MemberId(profile.members)
         for member, server in self.servers.items():
             server.image = disks.get(member, server.image)
@@ -218,24 +206,6 @@ class CheckedCluster:
             leader = self.simulated.leader()
             return members[0] if leader is None else leader.member
         return MemberId(number) if number in members else members[number % len(members)]
-
-    def disturbed(self, lasts: float) -> None:
-        """Record that clients may be without service for the next `lasts` seconds, and for a while after that."""
-        self.disturbed_until = max(self.disturbed_until, self.timeline.now + lasts)
-
-    def is_undisturbed_for(self, seconds: float) -> bool:
-        """Return whether the cluster must have served all clients in the last `seconds`."""
-        disturbed_until = max(self.disturbed_until, self.invariants.overloaded_until)
-        since = disturbed_until + RECOVERS_WITHIN * self.profile.election_timeout
-        is_served_in_time = self.profile.is_gentle and not self._copies_slowly()
-        return is_served_in_time and not self.is_changing_members and self.timeline.now > since + seconds
-
-    def _copies_slowly(self) -> bool:
-        """Return whether a member needs many turns to copy its tree for a snapshot or a comparison, because the run has
-        a small limit. The member applies no entry during that copy."""
-        processes = [server.process for server in self.servers.values() if server.process is not None]
-        znodes = max((len(process.replica.machine.znodes) for process in processes), default=0)
-        return znodes > GENTLE_COPY_TURNS * value_of(self.profile.limits, "tree.snapshots.MAX_COPIED_ZNODES")
 
 
 def _accepts_crdt_writes(parts: ServerParts) -> bool:

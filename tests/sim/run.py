@@ -255,6 +255,9 @@ class Simulation:
             self.cluster.simulated.start()
             self.injector.schedule(self.faults)
             self.timeline.after(MEASURE_EVERY, self._measure)
+            if self.profile.is_undisturbed:
+                await self._wait_for_leader()
+                self.world.must_keep_clients = True
             for number, name in enumerate(self.profile.workloads, 1):
                 self._begin(number, name, WORKLOADS.get(name))
             if self._has_moves:
@@ -346,20 +349,24 @@ class Simulation:
         return any(isinstance(fault, Move) for fault in self.faults)
 
     def _switch_off_clients(self) -> None:
+        self.world.must_keep_clients = False
         for host in self.cluster.simulated.hosts.values():
             host.is_off = True
 
-    async def _heal(self) -> None:
-        self.injector.heal()
-        self.healed_at = self.timeline.now
-        if self.injector.final_cut:
-            await self._serve_without_link()
+    async def _wait_for_leader(self) -> None:
         await self._wait(
             "a leader is elected",
             LEADER_WITHIN * self.profile.election_timeout,
             lambda: self.cluster.simulated.leader() is not None,
             lambda: "no leader",
         )
+
+    async def _heal(self) -> None:
+        self.injector.heal()
+        self.healed_at = self.timeline.now
+        if self.injector.final_cut:
+            await self._serve_without_link()
+        await self._wait_for_leader()
         self.world.is_stopping = True
         await self._finish()
         await self._wait(

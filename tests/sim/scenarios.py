@@ -6,6 +6,7 @@ its faults, or makes them last, so that most schedules reach the situation that 
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from random import Random
 from typing import Any, TypeAlias
 
 from coord.sim.network.links import NetworkProfile
@@ -28,7 +29,7 @@ from tests.sim.faults.kinds import (
     Upgrade,
 )
 from tests.sim.faults.moves import Add, Mistype, Remove, ReplaceAll, Return, Wipe
-from tests.sim.generator.swarm import Profile
+from tests.sim.generator.swarm import Profile, draw_undisturbed
 from tests.sim.run import RunResult, run
 
 TRIES = 100
@@ -115,7 +116,7 @@ QUEUE = scenario("queue", 1.0, members=1)
 EPHEMERALS = scenario("ephemeral ephemeral", 1.5, members=1)
 PIPELINES = scenario("pipelines pipelines", 1.0, members=1, think=0.04)
 IDLE_SESSIONS = scenario("register register", 3.0, members=1, think=1.0)
-BUSY_SESSIONS = scenario("watch watch", 5.0, members=1, think=0.2, **FAST_ELECTIONS)
+UNDISTURBED = Scenario(draw_undisturbed(0, 4.0, Random(0)), []).but(members=1, workloads=("watch",) * 2, think=0.2)
 LONG_LOG = scenario("pair pair", 3.0, members=1, think=0.01, **SNAPSHOTS).but(
     hardware=Hardware(turn=0.005, segment_bytes=2048)  # a server that cannot compact its log never sleeps
 )

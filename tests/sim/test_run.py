@@ -8,8 +8,6 @@ from random import Random
 import pytest
 from click.testing import CliRunner
 
-from coord.sim.timing.clock import Timeline
-from coord.sim.trace import Trace
 from tests.sim import seeds
 from tests.sim.__main__ import main
 from tests.sim.bugs import BUGS
@@ -41,8 +39,8 @@ from tests.sim.faults.moves import (
 )
 from tests.sim.generator.moves import MAKERS as MOVES
 from tests.sim.generator.swarm import MAKERS, draw, with_workloads
-from tests.sim.run import Simulation, run_seed
-from tests.sim.scenarios import BUSY_SESSIONS, LONG_SESSIONS, SNAPSHOTS, TRIES, UPGRADE, Scenario, scenario, times
+from tests.sim.run import run_seed
+from tests.sim.scenarios import LONG_SESSIONS, SNAPSHOTS, TRIES, UPGRADE, Scenario, scenario, times
 from tests.sim.shrink import rule_of, shrink
 
 EVERYTHING_FAILS: list[Fault] = [
@@ -53,21 +51,6 @@ EVERYTHING_FAILS: list[Fault] = [
     FillDisk(5.0, 1, 1.0),
     KillAll(6.5, 0.5),
 ]
-
-
-def test_cluster_that_replicates_one_batch_per_round_trip_may_fail_its_clients() -> None:
-    one_append = replace(BUSY_SESSIONS.profile, appends_in_flight=1)
-    assert one_append.is_gentle
-
-    assert not replace(one_append, limits={"raft.types.MAX_BATCHES": 1}).is_gentle
-
-
-def test_restored_cluster_may_fail_its_clients_during_its_first_election() -> None:
-    """A restored cluster starts late on the timeline. The time before its start is not a time without faults."""
-    restored = Simulation(BUSY_SESSIONS.profile, [], Random(0), Trace(), Timeline(100.0))
-    assert restored.profile.is_gentle
-
-    assert not restored.cluster.is_undisturbed_for(1.0)
 
 
 def test_swarm_draws_all_kinds_of_seeds() -> None:
@@ -191,7 +174,7 @@ def test_command_prints_many_seeds_as_json() -> None:
 
 
 def test_command_summarizes_many_seeds() -> None:
-    code, output = invoke("--seeds", "2", "--time", "1", "--recipes")
+    code, output = invoke("--seed", "0", "--seeds", "2", "--time", "1", "--recipes")
 
     assert code == 0
     assert re.search(r"^seeds \d+ to \d+: all well; \d+ s simulated in .* × real time$", output, re.M)

@@ -1,8 +1,5 @@
 """Tests that the simulator finds known bugs. `python -m tests.sim.bugs` also searches for the slow ones."""
 
-import sys
-from pathlib import Path
-
 import pytest
 
 from coord.tree.watches import Watches
@@ -10,7 +7,6 @@ from tests.sim.bugs import BUGS
 from tests.sim.bugs.registry import Patch
 from tests.sim.bugs.search import SearchFailed, search
 from tests.sim.checks.invariants import Invariants
-from tests.sim.generator.limits import HARNESS
 
 EXAMPLE = BUGS["one_shot_watch_stays"]
 
@@ -18,14 +14,6 @@ EXAMPLE = BUGS["one_shot_watch_stays"]
 @pytest.mark.parametrize("name", [name for name, bug in BUGS.items() if not bug.is_slow])
 def test_simulator_finds_bug(name: str) -> None:
     search(BUGS[name])
-
-
-def test_bugs_name_rules_of_the_simulator() -> None:
-    modules = [module for name, module in sys.modules.items() if name.startswith(("coord.sim", *HARNESS))]
-    source = "".join(Path(str(module.__file__)).read_text(encoding="utf-8") for module in modules)
-    rules = {rule for bug in BUGS.values() for rule in bug.rules if isinstance(rule, str)}
-
-    assert {rule for rule in rules if f'"{rule}"' not in source} == set()
 
 
 def test_another_rule_is_no_finding() -> None:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from tests.sim.generator.swarm import RECIPES
+from tests.sim.generator.swarm import RECIPES, UNDISTURBED
 from tests.sim.run import RunResult, run_seed
 
 SEEDS = range(11, 27)
@@ -19,6 +19,14 @@ pytestmark = pytest.mark.timeout(900)  # each seed takes a second or two on an i
 def test_seed_breaks_no_rule(seed: int) -> None:
     result = run_seed(seed, 4.0)
 
+    assert_all_well([result])
+
+
+@pytest.mark.parametrize("seed", range(UNDISTURBED + 20, 100, 20))
+def test_undisturbed_cluster_keeps_its_clients(seed: int) -> None:
+    result = run_seed(seed, 5.0)
+
+    assert result.profile.is_undisturbed
     assert_all_well([result])
 
 

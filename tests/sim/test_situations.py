@@ -50,15 +50,6 @@ def test_member_is_removed_before_a_leader_notices_its_loss_and_returns() -> Non
     scenario("queue", 4.0, *loss, *changes, **FAST_ELECTIONS).reach("writes lost")
 
 
-@pytest.mark.ci
-def test_leader_without_room_for_forwarded_blocks_may_fail_its_clients() -> None:
-    """The member sends a dropped block again after a second, which is too late for these sessions."""
-    limits = {"replica.command_sender.MAX_UNCHECKED_BYTES": 1, "tree.admission.STEP_BYTES": 1}
-    busy = scenario("queue pair " * 4, 6.0, limits=limits, think=0.05, session_timeout=(0.7, 0.8), **FAST_ELECTIONS)
-
-    busy.reach("forwarded block dropped")
-
-
 LONG_CHAIN_VALUES = with_bulk(with_limits(replace(chain(4.0).profile, workloads=()), scaled(128)))
 
 CHAIN_SITUATIONS = {

@@ -95,7 +95,7 @@ def keep_alive_renews_nothing(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(commands, "keep_alive", lambda alive: keep_alive([]))
 
 
-@bug(scenarios.BUSY_SESSIONS, "an undisturbed cluster keeps its clients")
+@bug(scenarios.UNDISTURBED, "an undisturbed cluster keeps its clients")
 def signs_of_life_are_forgotten(patch: pytest.MonkeyPatch) -> None:
     """Requests do not extend the session, so those of busy clients expire."""
     patch.setattr(KeepAlives, "propose", lambda self: self.touched.clear())

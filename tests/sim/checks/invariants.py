@@ -28,7 +28,7 @@ from coord.raft.configuration import Configuration
 from coord.raft.messages import Message, ReadIndex, ReadIndexReply
 from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
 from coord.replica.inputs import ReplicaReady
-from coord.replica.messages import ChainReport, Deltas, Forward, PeerMessage
+from coord.replica.messages import ChainReport, Deltas, PeerMessage
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import (
     BeginSnapshot,
@@ -116,8 +116,6 @@ class Invariants:
         self.answered = 0
         """Highest zxid of an applied command that a server could answer. It exceeds `frontier` while a batch pauses."""
         self.checked_digests = 0
-        self.overloaded_until = 0.0
-        """Time until which members may wait to resend commands that a leader has dropped for lack of room."""
         self._durable: dict[MemberId, Durable] = {}
         self._entry_bytes: Counter[MemberId] = Counter()
         """Space for all entries that each member has written to its log."""
@@ -238,7 +236,6 @@ class Invariants:
         self.chain.on_replica(server, parts)
         self._configurations[server.member] = raft.configuration, raft.configuration
         self.merges.observe(parts)
-        self._observe_forwards(server, replica)
         steps, adopt, take_ready = machine.steps, machine.adopt, replica.take_ready
 
         def observed_take_ready() -> ReplicaReady:
@@ -270,19 +267,6 @@ class Invariants:
         machine.adopt = observed_adopt  # type: ignore[method-assign]
         if machine.applied_index:
             self.check_digest(server.member, machine)
-
-    def _observe_forwards(self, server: Server, replica: Replica) -> None:
-        """Notice the blocks that exceed `MAX_UNCHECKED_BYTES`. With a small limit, that happens without any fault."""
-        on_forward, unchecked = replica._message_handlers[Forward], replica.core.sender._unchecked
-
-        def observed_forward(sender: MemberId, message: Forward) -> None:
-            waiting = len(unchecked)
-            on_forward(sender, message)
-            if waiting and len(unchecked) == waiting:
-                server.environment.trace.mark("forwarded block dropped")
-                self.overloaded_until = self._timeline.now + replica.config.resend_after
-
-        replica._message_handlers[Forward] = observed_forward
 
     def _observed(self, server: Server, machine: Machine, on_outcome: OnOutcome) -> OnOutcome:
         def observed(zxid: int, outcome: Outcome) -> None:

@@ -105,7 +105,6 @@ class FaultInjector:
 
     def heal_final_cut(self) -> None:
         self._cluster.environment.log("the last link heals")
-        self._cluster.disturbed(0.0)
         while self.final_cut:
             self._links.heal(*self.final_cut.pop())
 
@@ -134,7 +133,6 @@ class FaultInjector:
         has_grown = was_alone and self._cluster.configuration.members != (server.member,)
         if self.is_healed or has_grown or not self._cluster.may_lose(server.member):
             return
-        self._cluster.disturbed(lasts)
         self._cluster.change_disk(server, server.initial_members, is_lost=True, backup=backup)
         self._trace.mark("old copy put back")
         self._timeline.after(lasts, server.start)
@@ -186,7 +184,6 @@ class FaultInjector:
         if not self._cluster.may_lose(server.member) or not self._is_known_without(raft):
             self._timeline.after(RETRY_INTERVAL, self._roll_back, fault, process, backup, membership)
             return
-        self._cluster.disturbed(fault.down)
         for other in self._servers.values():
             other.kill(loses_power=True)
             self._timeline.after(self._rng.uniform(0.0, fault.down), other.start)
@@ -223,7 +220,6 @@ class FaultInjector:
             return
         self._cluster.environment.log(f"fault: {fault}")
         self._trace.mark(type(fault).__name__)
-        self._cluster.disturbed(getattr(fault, "lasts", 0.0))
         match fault:
             case Kill():
                 self._kill(fault)
@@ -422,7 +418,6 @@ class FaultInjector:
         """Cut the power of a server. The frames that it has sent and that have not arrived are lost."""
         if self.is_healed:
             return
-        self._cluster.disturbed(down)
         self._trace.mark(situation)
         server.kill(loses_power=True)
         for other in self._servers:

@@ -44,10 +44,7 @@ class Operator:
             due = next((entry for entry in self._orders if entry[0] <= self._cluster.timeline.now), None)
             if due is not None:
                 self._orders.remove(due)
-                self._cluster.is_changing_members = True
                 await self._execute(client, due[1])
-                self._cluster.is_changing_members = False
-                self._cluster.disturbed(0.0)
 
     async def _execute(self, client: CheckedSession, order: Order) -> None:
         cluster = self._cluster

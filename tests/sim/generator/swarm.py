@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
 
+from coord.server.configuration.settings import Settings
 from coord.sim.network.links import NetworkProfile
 from coord.sim.profile import LEASE_DRIFT, ClusterProfile, Hardware
 from coord.storage.records import SECTOR_BYTES
@@ -64,10 +65,6 @@ MOVING_SHARE = 0.5
 UNHINDERED_SHARE = 0.2
 """Share of the seeds with membership changes that have no other faults."""
 
-GENTLE_DELAY = 0.01
-GENTLE_WINDOW = 4096
-GENTLE_WINDOW_BATCHES = 4
-"""Limits in seconds, bytes and entry batches; see `Profile.is_gentle`."""
 
 NEVER = 1 << 40
 """Number of bytes that no run of the simulator writes."""
@@ -78,6 +75,9 @@ CHAIN = 2
 
 LOST = 11
 """Remainder of the seeds, divided by 12, in which the cluster is lost and a new one is made of its disks."""
+
+UNDISTURBED = 16
+"""Remainder of the seeds, divided by 20, that `draw_undisturbed` draws."""
 
 MIXED = range(700, 800)
 """Remainders of the seeds, divided by 1000, whose clients use CRDT and chain subtrees and `reads=any` together.
@@ -165,17 +165,8 @@ class Profile(ClusterProfile):
     limits: Limits = field(default_factory=dict)
     """Other limits of the servers and of the recipes, as far as they differ from production."""
 
-    @property
-    def is_gentle(self) -> bool:
-        """Whether machines and network are fast enough to serve the clients at all times, except during faults."""
-        return (
-            self.keeps_drift
-            and self.network.is_stream
-            and not self.network.spike
-            and self.network.slowest <= GENTLE_DELAY
-            and min(self.appends_in_flight * self.append_bytes, self.inflight_bytes) >= GENTLE_WINDOW
-            and self.appends_in_flight * value_of(self.limits, "raft.types.MAX_BATCHES") >= GENTLE_WINDOW_BATCHES
-        )
+    is_undisturbed: bool = False
+    """Whether the run fails if a client loses a connection; see `draw_undisturbed`."""
 
     @property
     def is_mixed(self) -> bool:
@@ -189,6 +180,8 @@ class Profile(ClusterProfile):
 
 def draw(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:
     """Draw the parameters and faults of a run. The same seed and duration give the same run."""
+    if seed % 20 == UNDISTURBED:
+        return draw_undisturbed(seed, duration, rng), []
     profile, faults = _draw_by_kind(seed, duration, rng)
     profile, faults = _add_recipe_limits(_add_limits(profile, rng)), _add_subtree_faults(profile, faults, rng)
     return (_add_pipelines(profile, rng) if seed % 40 in WITH_PIPELINES else profile), faults
@@ -317,6 +310,34 @@ def _for_subtrees(faults: list[Fault], rng: Random, profile: Profile) -> list[Fa
     if profile.members > 1:
         faults = sorted([*faults, *_draw_minority(rng, profile)], key=lambda fault: fault.at)
     return faults
+
+
+def draw_undisturbed(seed: int, duration: float, rng: Random) -> Profile:
+    """Draw a run in which no client may lose a connection, and thus no session may expire.
+
+    The run has no faults, a good network, and the limits and timeouts of production. Its clients have the shortest
+    session timeout that production allows. Other runs cannot demand this rule, because small limits alone can overload
+    a server. The programs of the recipes are left out, because they break their own connections.
+    """
+    timing = Settings().timing
+    names = rng.sample(("queue", "pair", "watch", "ephemeral", "probe", "policies", "elements"), 3)
+    return Profile(
+        seed=seed,
+        members=rng.choice((1, 3, 3, 5)),
+        duration=duration,
+        is_undisturbed=True,
+        network=NetworkProfile(delay=0.001),
+        hardware=Hardware(disk=rng.choice((0.0002, 0.001, 0.01))),
+        heartbeat=timing.heartbeat,
+        election_timeout=timing.election,
+        tick=timing.tick,
+        session_timeout=(timing.min_session, timing.min_session),
+        workloads=("register", *names) * 2,
+        think=rng.choice((0.06, 0.4, 3.0)),  # the slowest clients keep their sessions only through pings
+        keys=rng.choice((1, 4)),
+        has_chain=rng.random() < 0.3,
+        snapshot_log_bytes=rng.choice((5000, NEVER)),  # a short run would not reach the size of production
+    )
 
 
 def draw_for_recipes(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:

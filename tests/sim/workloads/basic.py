@@ -31,8 +31,12 @@ from coord_protocol.requests import (
     SetDataRequest,
     SetDataResponse,
 )
-from tests.sim.workloads.session import MANY_CALLS, CheckedSession, SimulatedRequest
+from tests.sim.workloads.session import CheckedSession, SimulatedRequest
 from tests.sim.workloads.world import World, children, create, ensure, exists, read, sync
+
+AUDIT_READS = 50
+"""Number of reads that the auditor sends at once. More reads would delay its pings too much, because a simulated server
+may serve only one request in a turn (`coord.sim.timing.clock.RandomStopwatch`)."""
 
 # -- queue
 
@@ -238,8 +242,8 @@ async def _read_queue(client: CheckedSession, world: World) -> dict[str, str] | 
         return None
     paths = [f"/q/{name}" for name in GetChildren2Response.decode(listing.answer).children]
     found: dict[str, str] = {}
-    for start in range(0, len(paths), MANY_CALLS):  # more requests at once would delay the pings too much
-        calls = {path: read(client, world, path) for path in paths[start : start + MANY_CALLS]}
+    for start in range(0, len(paths), AUDIT_READS):
+        calls = {path: read(client, world, path) for path in paths[start : start + AUDIT_READS]}
         for call in calls.values():
             await call
         if not all(call.is_ok for call in calls.values()):

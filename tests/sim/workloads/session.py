@@ -44,9 +44,6 @@ from tests.sim.consistency.session_checker import SessionChecker
 if TYPE_CHECKING:
     from tests.sim.workloads.world import World
 
-MANY_CALLS = 50
-"""Number of requests before a ping that excuse a late answer to it. A simulated server may serve only one request in a
-turn (`coord.sim.timing.clock.RandomStopwatch`)."""
 
 OnAnswer = Callable[["SimulatedRequest"], None]
 """Called as soon as an answer is read, before any later message."""
@@ -112,7 +109,6 @@ class CheckedSession:
         self._trace = world.cluster.trace
         self._closed_ids: set[int] = set()
         """Sessions that a workload has asked to close."""
-        self._calls_since_pong = 0
 
     @property
     def session_id(self) -> int:
@@ -164,7 +160,6 @@ class CheckedSession:
             case Request():
                 if event.zxid:  # 0 if the pong has passed replies that wait for the chain
                     self.checker.on_reply(event.zxid)
-                self._calls_since_pong += 1
                 if event.opcode == OpCode.SET_WATCHES2:
                     self._trace.mark("watches set again")
                 if isinstance(event, SimulatedRequest) and event.on_answer is not None:
@@ -174,7 +169,6 @@ class CheckedSession:
                 self.notified.unpark_all()
             case Pong():
                 self.checker.on_reply(event.zxid)
-                self._calls_since_pong = 0
                 if connection.confirmed_at == self.session.lifetime.confirmed_at:
                     raise Violation("one pong per ping", f"{self.who} got a pong unasked")
             case Connected() if not self.session_id:
@@ -185,18 +179,13 @@ class CheckedSession:
                 raise Violation("re-attach gives the same session", f"{self.who} got session {event.session_id}")
             case Expired():  # the lease book checks separately that the expiry is legal
                 self._trace.mark("session expired")
-                self._check_excused("was told that its session has expired")
 
     def on_disconnected(self, connection: Connection, lost: list[Request]) -> None:
         if connection.fault is ServerFault.SILENCE:
             self._trace.mark("client left a silent server")
-            if self._calls_since_pong + len(lost) < MANY_CALLS:
-                self._check_excused(f"left its server: {connection.closed_because}")
         self.checker.on_disconnect()
         if self.session_id in self._closed_ids:
             self.session.expire()
-
-    def _check_excused(self, what: str) -> None:
-        """Check that faults explain why the cluster has failed a client that kept its session alive."""
-        if not self._host.is_off and self._world.cluster.is_undisturbed_for(2 * self.session.timeout):
-            self._host.scheduler.fail(Violation("an undisturbed cluster keeps its clients", f"{self.who} {what}"))
+        elif self._world.must_keep_clients:
+            what = f"{self.who} lost its connection: {connection.closed_because}"
+            self._host.scheduler.fail(Violation("an undisturbed cluster keeps its clients", what))

@@ -90,6 +90,9 @@ class World:
     steps: int = 0
     """Number of operations on recipes that have succeeded."""
 
+    must_keep_clients: bool = False
+    """Whether the run fails if a `CheckedSession` loses a connection without having closed its session."""
+
     is_stopping: bool = False
     """Tells workloads to end at the next opportunity."""
 
