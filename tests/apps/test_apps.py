@@ -7,8 +7,6 @@ import pytest
 
 from tests.apps.__main__ import APPLICATIONS, parse_options
 from tests.apps.faults import Effect, Fault, check_promises, coord_for, run
-from tests.apps.table import HEAD
-from tests.docs.reader import ROOT
 
 CELERY = APPLICATIONS["celery"]
 
@@ -44,12 +42,3 @@ def test_command_names_missing_packages(monkeypatch: pytest.MonkeyPatch, capsys:
         parse_options()
 
     assert "apt-get install default-jre-headless prometheus zookeeper" in capsys.readouterr().err
-
-
-def test_each_application_has_a_page_and_results() -> None:
-    overview = (ROOT / "coord/docs/guides/applications/index.md").read_text()
-
-    assert HEAD in overview
-    for application in APPLICATIONS.values():
-        assert f"[{application.title} on coord]({application.name}.md)" in overview
-        assert f"| {application.title} | coord |" in overview

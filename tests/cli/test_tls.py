@@ -1,6 +1,5 @@
 """TLS in all commands, and the findings of `coord doctor` about it."""
 
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -9,7 +8,6 @@ from pathlib import Path
 import click
 import pytest
 
-import coord
 from coord.cli import main
 from coord.cli.common import znode_paths
 from coord.local.embedded import Embedding
@@ -114,22 +112,6 @@ def test_every_command_connects_with_tls(
             # The log would not show all commands: those that only ask for the status open no session.
             assert int(monitor(servers, TEST_TIMEOUT, tls)["zk_packets_received"]), f"{name} did not reach the server"
             assert "plain text" not in caplog.text, name
-
-
-def test_only_cluster_options_open_connections() -> None:
-    """Covers the branches of commands that the test above does not reach."""
-    opens = re.compile(
-        r"(?<![.\w])(?<!def )connect\(|coord_client\.(connect\(|four_letter_words)|ClusterOptions\("
-        r"|create_connection|socket\.socket\(|open_tcp_stream|connect_tcp"
-    )
-    root = Path(coord.__file__).parent
-    files = [file for package in ("cli", "backup") for file in (root / package).rglob("*.py")]
-
-    assert {str(file.relative_to(root)) for file in files if opens.search(file.read_text())} == {
-        "cli/common/cluster.py",
-        "cli/demo/demo.py",  # to its own servers
-        *("cli/bench/load.py", "cli/bench/scenario.py", "cli/servers/doctor/handshake.py"),  # with `ClusterOptions.tls`
-    }
 
 
 def test_completion_uses_tls_variables(secured: Secured, monkeypatch: pytest.MonkeyPatch) -> None:

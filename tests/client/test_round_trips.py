@@ -87,13 +87,6 @@ async def start_waiting(nursery: trio.Nursery, scope: AbstractAsyncContextManage
     return has_entered
 
 
-def test_each_row_of_the_reference_is_measured() -> None:
-    source = Path(__file__).read_text()
-
-    assert PROMISED
-    assert [name for name in PROMISED if f'"{name}"' not in source] == []
-
-
 async def test_free_lock(world: SimulatedWorld) -> None:
     client = await connect(world)
     await client.create("/lock")

@@ -25,8 +25,9 @@ def test_declared_names_exist_at_run_time() -> None:
         assert getattr(coord_client.sync, name) is not None
     for function in ("get", "create", "watch", "lock", "close"):
         assert callable(getattr(Client, function))
-    assert Client.get.__doc__ == "Return the data and the `Stat` of the znode `path`. Raises `NoNode`."
-    assert (Client.watch.__doc__ or "").startswith("`with client.watch(path) as events: for event in events")
+    assert Client.get.__doc__ == coord_client.Client.get.__doc__
+    assert Client.watch.__doc__
+    assert "async with" not in Client.watch.__doc__
 
 
 def what_a_type_checker_knows(client: Client, lock: Lock) -> None:

@@ -1,4 +1,4 @@
-"""Rules that a kind of subtree breaks on purpose. `test_coverage.py` compares them with the documentation."""
+"""Rules that a kind of subtree breaks on purpose. `coord/docs/guarantees/subtrees.md` explains them."""
 
 from enum import Enum
 
@@ -6,7 +6,7 @@ from tests.conformance.kinds import Kind
 
 
 class Exemption(Enum):
-    """The first two cells of a row in the table: the subject, and the settings of the policies that are exempt."""
+    """The subject of a rule, and the settings of the policies that are exempt."""
 
     DATA = "Data of a znode", "kind=crdt"
     VERSION = "Write with a version", "kind=crdt"

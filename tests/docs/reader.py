@@ -48,6 +48,12 @@ def line_of(found: re.Match[str]) -> int:
     return found.string.count("\n", 0, found.start()) + 1
 
 
+def anchors(text: str) -> set[str]:
+    """Anchors of the headings, as GitHub makes them."""
+    headings = re.findall(r"^#+ (.*)$", BLOCK.sub("", text), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
+
+
 def installations(page: str) -> list[str]:
     """The page's `pip install` commands."""
     text = "".join(example.text for example in examples_in(page) if example.language == "sh")

@@ -1,4 +1,4 @@
-"""Links, files, modules and commands that the pages name exist."""
+"""Links, files, modules, tests and commands that the pages name exist."""
 
 import re
 import shlex
@@ -11,17 +11,11 @@ import pytest
 
 from coord.cli import LazyGroup, main
 from coord.cli.common.parameters import TakesNegativeValue
-from tests.docs.reader import BLOCK, MARKDOWN, ROOT
+from tests.docs.reader import BLOCK, MARKDOWN, ROOT, anchors
 
 FILES = [f"/{file.relative_to(ROOT)}" for file in ROOT.glob("[!.]*/**/*.py")]
 
 each_page = pytest.mark.parametrize("page", MARKDOWN, ids=lambda page: str(page.relative_to(ROOT)))
-
-
-def anchors(text: str) -> set[str]:
-    """Anchors of the headings, as GitHub makes them."""
-    headings = re.findall(r"^#+ (.*)$", BLOCK.sub("", text), re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
 
 
 def commands(text: str) -> Iterator[list[str]]:
@@ -67,6 +61,16 @@ def test_files_and_modules_exist(page: Path) -> None:
 
     assert [file for file in files if not any(each.endswith(f"/{file}") for each in FILES)] == []
     assert [module for module in map("".join, modules) if not find_spec(module)] == []
+
+
+@each_page
+def test_folders_and_tests_exist(page: Path) -> None:
+    text = page.read_text()
+    folders = re.findall(r"`((?:tests|coord|client)(?:/[a-z]\w*)+)/?`", text)
+    tests = re.findall(r"(tests/[\w/]+\.py)::(\w+)", text)
+
+    assert [folder for folder in folders if not (ROOT / folder).exists()] == []
+    assert [name for file, name in tests if f"def {name}(" not in (ROOT / file).read_text()] == []
 
 
 @each_page

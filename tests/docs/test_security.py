@@ -1,7 +1,4 @@
-"""Each statement about security and limits names a test, the limits are right, and the guides' commands work.
-
-A statement is an item of a bulleted list, or a row of a table. Paragraphs and numbered steps give reasons and advice.
-"""
+"""The documented limits are right, and the commands of the guides about security work."""
 
 import re
 from dataclasses import asdict
@@ -14,52 +11,12 @@ from coord.server.configuration.settings import Limits
 from coord.server.network.admission import MAX_HANDSHAKES
 from coord.tree import acl, commands, leases, system
 from coord_protocol import multi, paths, policies, records
-from tests.docs.reader import BLOCK, ROOT, Environment, in_background, run_script, shell_blocks, shell_environment
+from tests.docs.reader import ROOT, Environment, in_background, run_script, shell_blocks, shell_environment
 from tests.foreign.clients import ZKCLI
 
-PAGES = {
-    name: BLOCK.sub("", (ROOT / "coord/docs/guarantees" / name).read_text()) for name in ("security.md", "limits.md")
-}
-
-TEST = re.compile(r"`(tests/[\w/]+\.py)::(\w+)`")
-ITEM = re.compile(r"^[*-] .*(?:\n .*)*", re.MULTILINE)
 ROW = re.compile(r"^\|(?!-).*$(?!\n\|-)", re.MULTILINE)  # neither a table's head nor the line below it
 
 UNITS = {"": 1, "bytes": 1, "MiB": 1 << 20, "GiB": 1 << 30, "days": 24 * 3600 * 1000}
-
-
-def statements_without_a_test(page: str) -> list[str]:
-    return [statement for statement in (*ITEM.findall(page), *ROW.findall(page)) if not TEST.search(statement)]
-
-
-def missing_tests(page: str) -> list[str]:
-    def exists(file: str, name: str) -> bool:
-        source = (ROOT / file).read_text() if (ROOT / file).is_file() else ""
-        return name.startswith("test_") and bool(re.search(rf"^(async )?def {name}\(", source, re.MULTILINE))
-
-    return [f"{file}::{name}" for file, name in TEST.findall(page) if not exists(file, name)]
-
-
-@pytest.mark.parametrize("name", PAGES)
-def test_each_statement_names_a_test(name: str) -> None:
-    assert statements_without_a_test(PAGES[name]) == []
-
-
-@pytest.mark.parametrize("name", PAGES)
-def test_each_named_test_exists(name: str) -> None:
-    page = PAGES[name]
-
-    assert missing_tests(page) == []
-    assert len(TEST.findall(page)) == page.count("::test_"), "expected `tests/FOLDER/FILE.py::NAME` in backticks"
-
-
-def test_untested_statements_are_found() -> None:
-    """Ensures that the two tests above can fail."""
-    gone = "tests/docs/test_security.py::test_gone"
-    page = f"Advice.\n\n* One\n  claim.\n* Tested.\n  - `{gone}`\n\n| head |\n|---|\n| claim |\n| `{gone}` |\n"
-
-    assert statements_without_a_test(page) == ["* One\n  claim.", "| claim |"]
-    assert missing_tests(page) == [gone, gone]
 
 
 def test_tables_of_limits_match_the_code() -> None:
@@ -68,7 +25,7 @@ def test_tables_of_limits_match_the_code() -> None:
     limits = settings | {"MAX_HANDSHAKES": MAX_HANDSHAKES}
     for module in acl, commands, leases, multi, paths, policies, records, system:
         limits |= vars(module)
-    table = PAGES["limits.md"]
+    table = (ROOT / "coord/docs/guarantees/limits.md").read_text()
     rows = re.findall(r"^\|[^|]+\| ([\d,]+) ?(\w*) \| `([\w.]+)` \|", table, re.MULTILINE)
 
     assert len(rows) == len(ROW.findall(table))

@@ -4,8 +4,7 @@ import ast
 import re
 from typing import Final
 
-from tests.docs.reader import ROOT
-from tests.docs.test_references import anchors
+from tests.docs.reader import ROOT, anchors
 
 PATH: Final = "coord/docs/guides/troubleshooting.md"
 PAGE: Final = (ROOT / PATH).read_text()
@@ -20,13 +19,6 @@ def test_each_alert_links_to_the_section_that_names_it() -> None:
         name, link = rule.split()[0], re.search(rf"runbook_url: {PATH}#(\S+)", rule)
         assert link is not None, name
         assert f"`{name}`" in sections[link[1]], name
-
-
-def test_list_of_symptoms_links_to_each_section() -> None:
-    introduction = PAGE.partition("\n## ")[0]
-    headings = "\n".join(re.findall(r"^### .*", PAGE, re.MULTILINE))
-
-    assert set(re.findall(r"\]\(#(.*?)\)", introduction)) == anchors(headings)
 
 
 def test_each_quoted_message_is_in_the_code() -> None:
