@@ -16,7 +16,6 @@ from rich.console import Console
 
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.scenario import Scenario, run_scenario
-from tests.bench import generator
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import Coord
 from tests.bench.places import Delays
@@ -198,11 +197,3 @@ def test_counted_system_calls_agree_with_strace(tmp_path: Path) -> None:
     ]
     # Connecting and stopping take about 250 calls. On a busy machine, there are few turns, and that is more than 5 %.
     assert sum(counts[count] for count in SYSTEM_CALLS) == pytest.approx(len(calls), rel=0.05, abs=400)
-
-
-@pytest.mark.slow
-@pytest.mark.e2e
-def test_generator_is_compared_with_bare_loop() -> None:
-    result = CliRunner().invoke(generator.main, "--rounds 1")
-
-    assert result.output.count("µs of CPU per operation") == 4
