@@ -17,7 +17,7 @@ from enum import StrEnum
 from time import perf_counter
 from typing import Any, Protocol, TypeVar
 
-from coord.frontend.durations import Durations
+from coord.durations import Durations
 from coord.frontend.visibility import Viewer
 from coord.tree.watches import WatchCount
 from coord.version import __version__

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from coord.config import ReplicaConfig
+from coord.durations import Durations
 from coord.frontend.budget import Budget
 from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
-from coord.frontend.durations import Durations
 from coord.frontend.inputs import NewKerberosExchange
 from coord.frontend.read_index import ReadIndexWaiters
 from coord.raft import Raft, Stored

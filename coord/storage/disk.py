@@ -22,7 +22,7 @@ from queue import Empty, SimpleQueue
 from threading import Lock, Thread
 from typing import NamedTuple, TypeVar
 
-from coord.frontend.durations import Durations
+from coord.durations import Durations
 from coord.raft.ready import Persist
 from coord.raft.types import LogId
 from coord.replica.inputs import DiskRoom, Persisted

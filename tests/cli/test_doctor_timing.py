@@ -12,7 +12,7 @@ import trio
 from coord.cli.servers.doctor.findings import Finding, Verdict
 from coord.cli.servers.doctor.servers import Probe, check_servers
 from coord.cli.servers.doctor.timing import check_timing
-from coord.frontend.durations import Durations
+from coord.durations import Durations
 from coord.local.cluster import running
 from coord.raft.ready import TransferAborted
 from coord.replica.inputs import HandOver

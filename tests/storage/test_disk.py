@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.frontend.durations import Durations
+from coord.durations import Durations
 from coord.raft.ready import Persist
 from coord.raft.types import BEGINNING, Index, Integrity, LogId, Term
 from coord.replica.inputs import DiskRoom, Persisted

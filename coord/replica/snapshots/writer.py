@@ -19,7 +19,7 @@ from math import inf
 from typing import NamedTuple
 
 from coord.config import ReplicaConfig
-from coord.frontend.durations import Durations
+from coord.durations import Durations
 from coord.raft import Raft
 from coord.raft.log import COMMITTED
 from coord.raft.types import BEGINNING, Index, LogId, MemberId
