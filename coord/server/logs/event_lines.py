@@ -5,25 +5,33 @@ import traceback
 
 from coord.frontend.events import ClientsSentAway, FrameTooLong, LimitReached, LoginFailed, ReplyTooLong, RequestFailed
 from coord.raft.ready import (
+    BecameFollower,
+    BecameLeader,
     DiskStalled,
     ElectionStarted,
     IntegrityChanged,
     PeerRecovers,
+    QuorumLost,
     TransferAborted,
     TransferStarted,
     Truncated,
     Voted,
 )
-from coord.raft.types import Integrity
+from coord.raft.types import Integrity, Term
 from coord.replica.events import (
+    ClusterKnown,
     ContentRefused,
     DiskFull,
     Event,
     FeatureLevelRaised,
     HigherPriorityFound,
+    MembersKnown,
     SnapshotInstalled,
     SnapshotTaken,
 )
+from coord.replica.inputs import DiskRoom
+from coord.server.configuration.settings import Settings
+from coord.server.logs.membership_log import MembershipLog
 from coord.tree.alerts import Alert, RunningOut, SoftQuotaPassed, WritesRefused
 from coord.tree.feature_levels import FEATURE_LEVELS
 
@@ -35,8 +43,45 @@ DATA_LOSS_WARNING = (
 )
 
 
-def log_event(event: Event) -> None:
-    """Write the log line for an event. Events without a line are ignored."""
+class EventLines:
+    """Writes the log lines for the events of one replica."""
+
+    def __init__(self, settings: Settings, directory: str) -> None:
+        """`directory` is the name of the data directory."""
+        self._directory = directory
+        self._membership_log = MembershipLog(settings)
+        self._leader_term: Term | None = None
+        """Term in which this member is the leader, according to the events so far; None if it is not the leader."""
+
+    def write(self, event: Event) -> None:
+        """Write the lines for an event, if it has any. Raises the `ConfigError` of `MembershipLog`."""
+        match event:
+            case MembersKnown(membership):
+                self._membership_log.on_membership(membership)
+            case DiskRoom(has_room=True):
+                log.info("the disk of %s has room again", self._directory)
+            case DiskRoom():
+                log.warning("the disk of %s is nearly full: make room", self._directory)
+            case BecameLeader(term):
+                self._leader_term = term
+                log.info("became leader at term %d", term)
+            case BecameFollower(term, leader):
+                if self._leader_term is not None:
+                    log.info("lost leadership at term %d: saw term %d", self._leader_term, term)
+                    self._leader_term = None
+                if leader is None:
+                    log.info("no leader known at term %d", term)
+                else:
+                    log.info("following member %d at term %d", leader, term)
+            case QuorumLost(term):
+                self._leader_term = None
+                log.warning("quorum lost at term %d: stopped leading, no majority answered in time", term)
+            case _:
+                _log_client_event(event)
+                _log_cluster_event(event)
+
+
+def _log_client_event(event: Event) -> None:
     match event:
         case FrameTooLong(address, length, limit):
             log.warning(
@@ -66,6 +111,12 @@ def log_event(event: Event) -> None:
             )
         case SoftQuotaPassed() | WritesRefused() | RunningOut():
             _log_alert(event)
+
+
+def _log_cluster_event(event: Event) -> None:
+    match event:
+        case ClusterKnown(cluster_id):
+            log.info("this is cluster %016x", cluster_id)
         case FeatureLevelRaised(level):
             log.info("all members know level %d, which is in force now: %s", level, FEATURE_LEVELS[level].text)
         case SnapshotTaken(index, size):
