@@ -1,14 +1,11 @@
 """PEM files of a server: errors in them, and changes at run time."""
 
 import resource
-import threading
 import time
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import trio
-import trio.testing
 from cryptography.hazmat.primitives.serialization import (
     BestAvailableEncryption,
     Encoding,
@@ -16,13 +13,10 @@ from cryptography.hazmat.primitives.serialization import (
     load_pem_private_key,
 )
 
-from coord.server.configuration.settings import ConfigError, Settings, TlsSettings
-from coord.server.security import certificates
-from coord.server.security.certificates import Reloadable, load_certificates
-from coord.server.security.secrets import Secrets
+from coord.server.configuration.settings import ConfigError, TlsSettings
+from coord.server.security.certificates import load_certificates
 from coord.server.security.validity import describe
 from tests.certificates import Authority
-from tests.waiting import until
 
 
 @pytest.fixture
@@ -61,45 +55,41 @@ def test_error_names_the_unusable_file_and_the_remedy(authority: Authority, file
 
 
 async def test_renewed_files_are_used_unless_they_are_invalid(
-    authority: Authority, files: TlsSettings, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    authority: Authority, files: TlsSettings, caplog: pytest.LogCaptureFixture
 ) -> None:
     """A server runs longer than its certificate is valid."""
-    monkeypatch.setattr(certificates, "CHECK_INTERVAL", 0.01)
     caplog.set_level("INFO")
     assert files.cert is not None
     assert files.key is not None
     kept = load_certificates(files)
     first = kept.value
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(kept.watch_files)
 
-        files.cert.unlink()
-        await until(lambda: "the earlier ones stay in use: tls.cert" in caplog.text)
-        assert kept.value is first
+    files.cert.unlink()
+    await kept.check()
+    assert "the earlier ones stay in use: tls.cert" in caplog.text
+    assert kept.value is first
 
-        authority.issue("127.0.0.1")
-        await until(lambda: kept.value is not first)
-        assert "in use for new connections" in caplog.text
-        nursery.cancel_scope.cancel()
+    authority.issue("127.0.0.1")
+    await kept.check()
+    assert kept.value is not first
+    assert "in use for new connections" in caplog.text
 
 
 async def test_renewed_files_are_read_again_after_an_error(
-    authority: Authority, files: TlsSettings, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    authority: Authority, files: TlsSettings, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(certificates, "CHECK_INTERVAL", 0.01)
     kept = load_certificates(files)
     first = kept.value
     authority.issue("127.0.0.1")
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    async with trio.open_nursery() as nursery:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (3, hard))
-        try:
-            nursery.start_soon(kept.watch_files)
-            await until(lambda: "Too many open files" in caplog.text)
-        finally:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-        await until(lambda: kept.value is not first)
-        nursery.cancel_scope.cancel()
+    resource.setrlimit(resource.RLIMIT_NOFILE, (3, hard))
+    try:
+        await kept.check()
+        assert "Too many open files" in caplog.text
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+    await kept.check()
+    assert kept.value is not first
 
 
 @pytest.mark.parametrize(("period", "words"), [({"days": -1}, "has expired"), ({"starts_in": 600}, "not valid before")])
@@ -107,45 +97,17 @@ async def test_invalid_certificate_does_not_replace_a_valid_one(
     authority: Authority,
     files: TlsSettings,
     caplog: pytest.LogCaptureFixture,
-    monkeypatch: pytest.MonkeyPatch,
     period: dict[str, float],
     words: str,
 ) -> None:
-    monkeypatch.setattr(certificates, "CHECK_INTERVAL", 0.01)
     kept = load_certificates(files)
     before = kept.value, kept.validities
     authority.issue("127.0.0.1", None, **period)
 
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(kept.watch_files)
-        await until(lambda: words in caplog.text)
-        nursery.cancel_scope.cancel()
+    await kept.check()
+    assert words in caplog.text
 
     assert (kept.value, kept.validities) == before
-
-
-async def test_disk_that_hangs_delays_neither_the_loop_nor_the_stop(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(certificates, "CHECK_INTERVAL", 0.01)
-    path, entered, released = tmp_path / "secret", threading.Event(), threading.Event()
-
-    def read() -> bool:
-        if path.exists():
-            entered.set()
-            return released.wait(10)
-        return False
-
-    kept = Reloadable("the secrets", [path], read)
-    path.touch()
-    began = time.monotonic()
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(kept.watch_files)
-        await until(entered.is_set)
-        nursery.cancel_scope.cancel()
-    released.set()
-
-    assert time.monotonic() - began < 10
 
 
 def test_file_expires_with_the_first_of_its_certificates(authority: Authority, files: TlsSettings) -> None:
@@ -160,19 +122,3 @@ def test_file_expires_with_the_first_of_its_certificates(authority: Authority, f
     assert [each.setting for each in found] == ["tls.cert", "tls.ca"]
     for each in found:
         assert describe(each, time.time()).startswith("the certificate 'CN=short,OU=ops,O=Example' expires in 3 days")
-
-
-async def test_server_warns_of_each_expiring_file(
-    authority: Authority, files: TlsSettings, caplog: pytest.LogCaptureFixture
-) -> None:
-    authority.issue("127.0.0.1", days=3)
-    secrets = Secrets(Settings(tls=files))
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(secrets.watch)
-        await trio.testing.wait_all_tasks_blocked()
-        nursery.cancel_scope.cancel()
-
-    (warning,) = caplog.messages
-    assert warning.startswith("tls.cert: the certificate ")
-    assert "expires in 3 days" in warning

@@ -4,39 +4,32 @@ import re
 from pathlib import Path
 
 import pytest
-import trio
 
 from coord.server.configuration.settings import ConfigError, PeerTls, Settings
-from coord.server.security import certificates
 from coord.server.security.peer_credentials import credentials_of, warn_if_open
 from coord.transport.authentication import key_of
 from coord_protocol.address import Address
 from tests.certificates import Authority
-from tests.waiting import until
 
 OLD, NEW = "the secret of yesterday", "the secret of tomorrow"
 
 
-async def test_secret_is_replaced_without_a_restart(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_secret_is_replaced_without_a_restart(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """The first line is used, all lines are accepted. An invalid file changes nothing."""
-    monkeypatch.setattr(certificates, "CHECK_INTERVAL", 0.01)
     path = tmp_path / "secrets"
     path.write_text(f"{OLD}\n")
     credentials = credentials_of(Settings(peer_secret_file=path, peer_secret="that of the environment"))
     assert credentials.value.keys == [key_of(OLD.encode())]
     assert credentials.value.is_required
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(credentials.watch_files)
 
-        path.write_text("short\n")
-        await until(lambda: "the earlier ones stay in use: peer_secret_file" in caplog.text)
-        assert credentials.value.keys == [key_of(OLD.encode())]
+    path.write_text("short\n")
+    await credentials.check()
+    assert "the earlier ones stay in use: peer_secret_file" in caplog.text
+    assert credentials.value.keys == [key_of(OLD.encode())]
 
-        path.write_text(f"{NEW}\n\n  {OLD}\n")
-        await until(lambda: credentials.value.keys == [key_of(NEW.encode()), key_of(OLD.encode())])
-        nursery.cancel_scope.cancel()
+    path.write_text(f"{NEW}\n\n  {OLD}\n")
+    await credentials.check()
+    assert credentials.value.keys == [key_of(NEW.encode()), key_of(OLD.encode())]
 
 
 def test_error_names_the_unusable_credential(tmp_path: Path) -> None:

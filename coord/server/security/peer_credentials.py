@@ -7,7 +7,8 @@ from functools import partial
 from typing import Final
 
 from coord.server.configuration.settings import ConfigError, Settings
-from coord.server.security.certificates import Reloadable, context_of
+from coord.server.security.certificates import context_of
+from coord.server.security.reloadable import Reloadable
 from coord.server.security.tls import TlsConnection
 from coord.server.security.validity import read_validities
 from coord.transport.authentication import key_of

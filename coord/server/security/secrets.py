@@ -1,26 +1,28 @@
-"""All certificates and secrets of a server. Each is read again when its files change (`certificates.Reloadable`).
+"""All certificates and secrets of a server. One loop, `Secrets.watch`, reads them again when their files change.
 
 The keytab is not among them, because the Kerberos library reads it for each login.
 """
 
 import logging
+import math
 import time
-from dataclasses import replace
+from collections.abc import AsyncIterator, Mapping
 from functools import partial
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 import trio
 
-from coord.config import ReplicaConfig
 from coord.server.configuration.settings import Settings, read_super_digest
-from coord.server.security.certificates import CHECK_INTERVAL, Reloadable, load_certificates
+from coord.server.security.certificates import load_certificates
 from coord.server.security.peer_credentials import credentials_of
+from coord.server.security.reloadable import Reloadable
 from coord.server.security.users import read_users
 from coord.server.security.validity import DAY, describe, is_valid, needs_attention, remedy_for
 from coord_protocol.status import CertificateStatus
 
 log = logging.getLogger("coord.server")
 
+CHECK_INTERVAL: Final = 2.0  # seconds between two checks of the files
 REMINDER_INTERVAL: Final = DAY  # seconds between two log lines about the same problem of a certificate
 
 
@@ -34,50 +36,48 @@ class Secrets:
         self._super_digest = _super_digest_of(settings)
         self.certificates = None if settings.tls.cert is None else load_certificates(settings.tls)
         self.credentials = credentials_of(settings)
-        self._all: list[Reloadable[Any]] = [self._users, self._super_digest]
-        if self.certificates is not None:
-            self._all.append(self.certificates)
-        self._all.append(self.credentials)
+        self._all: list[Reloadable[Any]] = [
+            each for each in (self._users, self._super_digest, self.certificates, self.credentials) if each is not None
+        ]
+        self._remind_at: dict[tuple[CertificateStatus, bool], float] = {}
+        """Time of the next log line for each certificate with a problem. The key also says whether it is valid."""
 
-    def add_to(self, config: ReplicaConfig) -> ReplicaConfig:
-        """Return `config` with access to the current passwords, and to the validity of the certificates."""
-        return replace(
-            config,
-            super_digest=lambda: self._super_digest.value,
-            sasl_users=lambda: self._users.value,
-            certificates=self._validities,
-        )
+    def super_digest(self) -> str:
+        """Return the current digest of the superuser's password; "" if there is no superuser."""
+        return self._super_digest.value
 
-    def reload(self) -> None:
-        """Make `watch` read all files again, at once."""
-        for each in self._all:
-            each.reload()
+    def sasl_users(self) -> Mapping[str, str]:
+        """Return the current passwords of the SASL users by name."""
+        return self._users.value
 
-    async def watch(self) -> None:
-        """Take up changed files, and log warnings about certificates. Runs until cancelled."""
-        async with trio.open_nursery() as nursery:
-            for each in self._all:
-                nursery.start_soon(each.watch_files)
-            if self._validities():
-                nursery.start_soon(self._warn_of_expiry)
-
-    def _validities(self) -> tuple[CertificateStatus, ...]:
+    def validities(self) -> tuple[CertificateStatus, ...]:
+        """Return the validity of the certificates that are in use."""
         return tuple(validity for each in self._all for validity in each.validities)
 
-    async def _warn_of_expiry(self) -> NoReturn:
-        reported: set[tuple[CertificateStatus, bool]] = set()
-        reminder_at = trio.current_time() + REMINDER_INTERVAL
-        while True:
-            if trio.current_time() >= reminder_at:
-                reported, reminder_at = set(), trio.current_time() + REMINDER_INTERVAL
-            now = time.time()
-            problems = [(each, is_valid(each, now)) for each in self._validities() if needs_attention(each, now)]
-            for validity, is_usable in problems:
-                if (validity, is_usable) not in reported:
-                    level = logging.WARNING if is_usable else logging.ERROR
-                    log.log(level, "%s: %s; %s", validity.setting, describe(validity, now), remedy_for(validity, now))
-            reported = set(problems)
-            await trio.sleep(CHECK_INTERVAL)
+    async def watch(self, hangups: AsyncIterator[int] | None = None) -> None:
+        """Check all files periodically, and log warnings about certificates. Runs until cancelled.
+
+        Each SIGHUP from `hangups` starts the next check at once, and that check also reads unchanged files.
+        """
+        async with trio.open_nursery() as nursery:
+            while True:
+                self._warn_of_expiry()
+                with trio.move_on_after(CHECK_INTERVAL) as pause:
+                    await (trio.sleep_forever() if hangups is None else anext(hangups))
+                    log.info("SIGHUP: reloading certificates and secrets; other settings need a restart")
+                # Each check has its own task, so that a file that hangs does not delay the other files.
+                for each in self._all:
+                    nursery.start_soon(partial(each.check, is_forced=not pause.cancelled_caught))
+
+    def _warn_of_expiry(self) -> None:
+        now = time.time()
+        problems = [(each, is_valid(each, now)) for each in self.validities() if needs_attention(each, now)]
+        self._remind_at = {problem: self._remind_at.get(problem, -math.inf) for problem in problems}
+        for validity, is_usable in problems:
+            if trio.current_time() >= self._remind_at[validity, is_usable]:
+                self._remind_at[validity, is_usable] = trio.current_time() + REMINDER_INTERVAL
+                level = logging.WARNING if is_usable else logging.ERROR
+                log.log(level, "%s: %s; %s", validity.setting, describe(validity, now), remedy_for(validity, now))
 
 
 def _super_digest_of(settings: Settings) -> Reloadable[str]:
