@@ -35,9 +35,10 @@ from typing import Final
 import anyio
 import trio
 
+from coord.config import Limits, TimingSettings
 from coord.local.loop_thread import LoopThread
 from coord.local.ports import LOOPBACK
-from coord.server.configuration.settings import Limits, Settings, TimingSettings, check
+from coord.server.configuration.settings import Settings, check
 from coord.server.server import serve
 from coord.storage.memory import MemoryFiles
 from coord_protocol.address import Address

@@ -41,11 +41,6 @@ class Config:
     """Seconds until a pre-vote is repeated, multiplied by a random factor from 1 to 2. It can be short, because a
     pre-vote does not disturb the cluster."""
 
-    max_clock_drift: float = 0.1
-    """Highest relative difference between the clocks of members: while the fastest clock advances by 1 s, the slowest
-    advances by at least 1 s × (1 - max_clock_drift). A quartz clock is off by less than 0.0002. Only the read leases of
-    chain subtrees rely on this limit. Raft itself is correct with any clocks."""
-
     max_append_bytes: int = 1 << 20
     """Size limit in bytes for the entry batches of one Append. A larger entry batch is sent in an Append of its own. 1
     MiB takes a few milliseconds on a 1 Gbit/s link."""
@@ -73,7 +68,6 @@ class Config:
         assert self.heartbeat_interval > 0
         assert 2 * self.heartbeat_interval <= self.election_timeout, "one lost heartbeat must not start an election"
         assert self.pre_vote_interval > 0
-        assert 0 <= self.max_clock_drift < 1
         assert 0 < self.max_append_bytes <= MAX_BATCH_BYTES
         assert self.max_inflight_appends > 0
         assert self.max_inflight_bytes > 0

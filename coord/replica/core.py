@@ -69,7 +69,7 @@ class Core:
         self.clock = clock = TurnClock(now)
         self.started_at = now
         self.budget = Budget(surroundings.stopwatch, config.turn_budget)
-        self.machine = machine = Machine(Watches(), config.feature_level, config.watch_history_bytes)
+        self.machine = machine = Machine(Watches(), config.feature_level, config.limits.watch_history_bytes)
         if stored.snapshot != BEGINNING:
             loader = Loader(config.feature_level)
             for piece in state:

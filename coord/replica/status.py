@@ -47,12 +47,12 @@ def role_of(raft: Raft) -> Role:
 
 def _timing(config: ReplicaConfig) -> TimingStatus:
     return TimingStatus(
-        heartbeat=config.raft.heartbeat_interval,
-        election=config.raft.election_timeout,
-        min_session=config.min_session_timeout,
-        max_session=config.max_session_timeout,
-        tick=config.tick,
-        max_clock_drift=config.raft.max_clock_drift,
+        heartbeat=config.timing.heartbeat,
+        election=config.timing.election,
+        min_session=config.timing.min_session,
+        max_session=config.timing.max_session,
+        tick=config.timing.tick,
+        max_clock_drift=config.timing.max_clock_drift,
     )
 
 

@@ -187,7 +187,7 @@ def moves_shortest_session(world: SlowWorld) -> bool:
         return False
     session: ConnectResponse = old.welcome()
     new.send(frame(ConnectRequest(0, 0, 1, session.session_id, session.password, False).encode()))
-    world.run(leader.config.min_session_timeout / 3)
+    world.run(leader.config.timing.min_session / 3)
     return bool(new.frames) and new.welcome().session_id == session.session_id
 
 

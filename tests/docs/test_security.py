@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from coord.config import Limits
 from coord.local.ports import free_ports
-from coord.server.configuration.settings import Limits
 from coord.server.network.admission import MAX_HANDSHAKES
 from coord.tree import acl, commands, leases, system
 from coord_protocol import multi, paths, policies, records

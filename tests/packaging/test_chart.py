@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from coord.server.configuration.settings import Limits
+from coord.config import Limits
 from coord.tree.acl import digest_of
 from coord.tree.leases import MAX_SESSIONS_BYTES
 from coord.version import __version__

@@ -24,13 +24,7 @@ class SlowWorld(World):
         self.round_trip, self.sync = round_trip, sync
 
     def _start(self, member: MemberId, voters: tuple[MemberId, ...], level: int) -> None:
-        real = self._real
-        self._template = replace(
-            self._template,
-            raft=real.raft,
-            min_session_timeout=real.min_session_timeout,
-            max_session_timeout=real.max_session_timeout,
-        )
+        self._template = replace(self._template, raft=self._real.raft, timing=self._real.timing)
         super()._start(member, voters, level)
 
     def give(self, member: MemberId, item: Input) -> None:

@@ -188,8 +188,8 @@ def test_member_with_a_longer_election_timeout_gets_the_leadership() -> None:
 
     class WorldWithOtherTiming(World):
         def _start(self, member: MemberId, voters: tuple[MemberId, ...], level: int) -> None:
-            raft = replace(self._template.raft, election_timeout=4.0 if member == THREE else 0.5)
-            self._template = replace(self._template, raft=raft)
+            timing = replace(self._template.timing, election=4.0 if member == THREE else 0.5)
+            self._template = replace(self._template, raft=timing.apply_to(self._template.raft), timing=timing)
             super()._start(member, voters, level)
 
     world = WorldWithOtherTiming(3, priorities={3: 2})

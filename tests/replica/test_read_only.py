@@ -97,7 +97,7 @@ def test_others_are_disconnected_at_once(read_only_mode: bool, accepts: bool | N
     client = world.client(alone(world))
 
     client.greet(read_only=accepts)
-    world.pass_time(world.replicas[client.member].config.tick)
+    world.pass_time(world.replicas[client.member].config.timing.tick)
 
     assert client.is_closed
     assert not client.frames

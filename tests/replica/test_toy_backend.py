@@ -165,7 +165,7 @@ def test_unanswered_requests_of_a_connection_are_limited() -> None:
 def test_request_above_the_frame_limit_does_not_reach_the_backend() -> None:
     world, toy, client = start()
 
-    send_set(client, bytes(world.leader.config.max_frame_bytes), "/toy/a")
+    send_set(client, bytes(world.leader.config.limits.max_frame_bytes), "/toy/a")
     world.settle()
 
     assert client.is_closed

@@ -3,14 +3,14 @@ frames."""
 
 from collections import defaultdict
 from collections.abc import Callable, Container, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import fields, replace
 from functools import partial
 from itertools import count
 from types import MappingProxyType
 from typing import Any, TypeVar
 
 from coord.assembly import NewBackend, ServerParts, build_server
-from coord.config import ReplicaConfig
+from coord.config import Limits, ReplicaConfig, SnapshotSettings, TimingSettings
 from coord.frontend.connection import Connection
 from coord.frontend.events import RequestFailed
 from coord.frontend.inputs import Closed, ConnectionId, Drained, NewKerberosExchange, Opened, Received, Replies
@@ -22,9 +22,7 @@ from coord.replica.events import Event
 from coord.replica.inputs import FromPeer, Input, Persisted
 from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
-from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
-from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
 from coord_protocol.jute import Record
 from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode
@@ -143,15 +141,13 @@ class World:
         levels: Mapping[int, int] = MappingProxyType({}),
         priorities: Mapping[int, int] = MappingProxyType({}),
         stopwatch: Callable[[], float] = lambda: 0.0,
-        max_watch_bytes: int = MAX_WATCH_BYTES,
-        watch_history_bytes: int = WATCH_HISTORY_BYTES,
         mounts: Mapping[str, NewBackend] = MappingProxyType({}),
         kerberos: NewKerberosExchange | None = None,
         **settings: Any,
     ) -> None:
         """`levels`: highest level that a member knows, if it differs from that of this release. `stopwatch`: clock for
         the time budgets of all members. `publishing`: members that publish their client addresses. `settings`: further
-        fields of `ReplicaConfig`."""
+        fields of `ReplicaConfig` or `Limits`."""
         self.priorities = dict(priorities)
         """Priority with which a member starts, if it is not the default."""
         self._publishing = publishing
@@ -176,23 +172,19 @@ class World:
         self.parts: dict[MemberId, ServerParts] = {}
         self.disks: dict[MemberId, SnapshotDisk] = {}
         self._inbox: dict[MemberId, list[Input]] = defaultdict(list)
+        timing = TimingSettings(
+            heartbeat=heartbeat, election=10 * heartbeat, tick=tick, member_change_timeout=MEMBER_CHANGE_TIMEOUT
+        )
+        limits = {limit.name: settings.pop(limit.name) for limit in fields(Limits) if limit.name in settings}
         self._template = ReplicaConfig(
-            Config(
-                member=MemberId(1),
-                voters=(),
-                incarnation=1,
-                heartbeat_interval=heartbeat,
-                election_timeout=10 * heartbeat,
-            ),
-            tick=tick,
+            timing.apply_to(Config(member=MemberId(1), voters=(), incarnation=1)),
+            timing,
+            Limits(**limits),
+            SnapshotSettings(snapshot_log_bytes),
             max_outstanding_bytes=max_outstanding_bytes,
-            max_watch_bytes=max_watch_bytes,
-            watch_history_bytes=watch_history_bytes,
             super_digest=lambda: super_digest,
             sasl_users=lambda: sasl_users,
-            member_change_timeout=MEMBER_CHANGE_TIMEOUT,
             reconfig=reconfig,
-            snapshot_log_bytes=snapshot_log_bytes,
             retained_log_bytes=0,
             snapshot_piece_znodes=3,
             snapshot_piece_bytes=100,

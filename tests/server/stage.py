@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager, contextmanager
 from time import monotonic, sleep
 from typing import Any
 
+from coord.config import Limits
 from coord.replica.inputs import Input
-from coord.server.configuration.settings import Limits
 from coord.server.network.hub import SocketHub
 from coord.server.security.certificates import Certificates
 

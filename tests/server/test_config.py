@@ -69,7 +69,7 @@ def test_file_sets_all_keys(tmp_path: Path) -> None:
         MemberInfo(MemberId(2), "db2.example:2281"),
     )
     assert (replica.raft.incarnation, replica.raft.heartbeat_interval) == (3, 0.1)
-    assert replica.raft.max_clock_drift == 0.02
+    assert replica.timing.max_clock_drift == 0.02
 
 
 def test_flags_override_the_file(tmp_path: Path) -> None:

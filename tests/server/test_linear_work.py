@@ -14,11 +14,11 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from coord.config import Limits
 from coord.frontend.connections import Connections
 from coord.frontend.flow import output
 from coord.frontend.handlers.listings import MAX_ENCODED, Listings
 from coord.frontend.inputs import ConnectionId
-from coord.server.configuration.settings import Limits
 from coord.server.network.admission import Admission
 from coord.server.network.clients import ClientSockets
 from coord.server.network.hub import SocketHub

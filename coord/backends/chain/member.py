@@ -42,7 +42,9 @@ class ChainMember(Subsystem):
         self._outbox = core.outbox
         self.backend = backend
         self._relay = Relay(raft, core.machine, core.outbox, core.surroundings.on_event)
-        longest = (MAX_DURATION_MS / 1000 - 1) * (1 - raft.config.max_clock_drift)  # see `_request_lease`
+        self._slowest_rate = 1 - core.config.timing.max_clock_drift
+        """Seconds by which the slowest clock of any member advances at least, while the fastest advances by 1 s."""
+        longest = (MAX_DURATION_MS / 1000 - 1) * self._slowest_rate  # see `_request_lease`
         self._duration = min(LEASE_DURATION * raft.config.election_timeout, longest)
         self.is_idle = True
         """True in a cluster without chain subtrees, unless work is left from a policy that was cleared."""
@@ -146,7 +148,7 @@ class ChainMember(Subsystem):
         assert self._command_queue.applied >= self._request_number, "one request is under way at a time"
         self._renew_at = now + self._duration / RENEWALS
         # The leader's clock may run faster than this member's clock, and the lease clock counts whole milliseconds.
-        duration_ms = ceil(1000 * self._duration / (1 - self._raft.config.max_clock_drift)) + 1
+        duration_ms = ceil(1000 * self._duration / self._slowest_rate) + 1
         request = LeaseRequest(self._raft.member, self._own_index(), self._request_ms, duration_ms)
         on_outcome = partial(self._on_outcome, now)
         self._request_number = self._command_queue.add_all([commands.renew_read_lease(request)], on_outcome)

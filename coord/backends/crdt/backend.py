@@ -277,7 +277,7 @@ class CrdtBackend(Backend, Subsystem):
 
     def _check_siblings(self, texts: list[bytes]) -> None:
         """Refuse a write that leaves too many texts in a register, or more data than one reply may have."""
-        max_bytes = self._config.max_frame_bytes - _REPLY_BYTES
+        max_bytes = self._config.limits.max_frame_bytes - _REPLY_BYTES
         if len(texts) > MAX_SIBLINGS or (len(texts) > 1 and sum(map(len, texts)) > max_bytes):
             raise Unsupported(
                 f"a CRDT register holds up to {MAX_SIBLINGS} concurrent texts with {max_bytes} bytes in total: read the"

@@ -19,7 +19,7 @@ class Departures(ChangeGuard):
     def __init__(self, core: Core) -> None:
         self._raft = core.raft
         self._machine = core.machine
-        self._change_timeout = core.config.member_change_timeout
+        self._change_timeout = core.config.timing.member_change_timeout
         self._waiting: dict[tuple[int, int], float] = {}
         """Time since which a change waits only for hand-overs, by the term and the log index of the change. Only the
         newest change is kept."""

@@ -13,11 +13,12 @@ import trio
 
 from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
 from coord.cli.common.parameters import Duration
+from coord.config import Seconds
 from coord.server.configuration.environment import parse_setting, settings_in, warn_of_misspelled
 from coord.server.configuration.keys import FORMS, KEYS
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.plausibility import implausible_settings
-from coord.server.configuration.settings import ConfigError, Seconds, Settings
+from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.configuration.stored import stored_member
 from coord.server.configuration.zookeeper.translation import Translation, is_zoo_cfg, translate_file
 from coord.server.configuration.zookeeper_data import require_import

@@ -102,7 +102,7 @@ class Handshakes:
         connection.phase = Phase.ATTACHING
         connection.pause(Pause.ATTACHING)
         connection.knows_read_only = request.read_only is not None
-        low, high = self._config.min_session_timeout, self._config.max_session_timeout
+        low, high = self._config.timing.min_session, self._config.timing.max_session
         connection.liveness.timeout_ms = round(min(max(request.timeout_ms / 1000, low), high) * 1000)
         return request
 
@@ -175,7 +175,7 @@ class Handshakes:
             leases = self._machine.leases
             if request.session_id in leases.imported:
                 # A shorter timeout would not be safe: a client that misses the reply relies on ZooKeeper's timeout.
-                shortest_ms = round(self._config.min_session_timeout * 1000)
+                shortest_ms = round(self._config.timing.min_session * 1000)
                 connection.liveness.timeout_ms = max(leases.table[request.session_id].ttl_ms, shortest_ms)
             timeout_ms, address = connection.liveness.timeout_ms, connection.caller.address
             self._propose(connection, commands.attach_session(request.session_id, timeout_ms, address))
@@ -258,7 +258,9 @@ class Handshakes:
             password=password,
             read_only=connection.phase is Phase.READ_ONLY if connection.knows_read_only else None,
         )
-        limit = LENGTH.pack(self._config.max_frame_bytes) if has_extensions and connection.knows_read_only else b""
+        limit = (
+            LENGTH.pack(self._config.limits.max_frame_bytes) if has_extensions and connection.knows_read_only else b""
+        )
         self._output.enqueue(connection, frame(response.encode() + limit))
 
 

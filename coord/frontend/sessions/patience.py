@@ -48,7 +48,7 @@ class Patience:
         gates: Gates,
         on_event: Callable[[ClientEvent], None],
     ) -> None:
-        self._tick = config.tick
+        self._tick = config.timing.tick
         self._election = ELECTION_TIMEOUTS * config.raft.election_timeout
         self._outage_delay = OUTAGE_ELECTION_TIMEOUTS * config.raft.election_timeout
         self._clock = clock

@@ -84,7 +84,7 @@ class MembershipChanges:
     """Membership changes during one leadership."""
 
     def __init__(self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter) -> None:
-        self._change_timeout = config.member_change_timeout
+        self._change_timeout = config.timing.member_change_timeout
         self._link_problem = config.link_problem
         self._pause = config.raft.heartbeat_interval
         self._raft = raft

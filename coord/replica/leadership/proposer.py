@@ -51,8 +51,8 @@ class Proposer:
         self._machine = machine
         self._changes = MembershipChanges(config, raft, machine, snapshots)
         self._upgrades = Upgrades(raft, machine)
-        self._state_limit = StateLimit(machine, config.max_state_bytes)
-        self._expiry = Expiry(machine, now, config.prune_interval)
+        self._state_limit = StateLimit(machine, config.limits.max_state_bytes)
+        self._expiry = Expiry(machine, now, config.timing.prune)
         self._clock = machine.clock_ms / 1000
         """Lease clock in seconds."""
         self._advanced_at = now

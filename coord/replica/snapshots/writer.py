@@ -6,7 +6,7 @@ most one piece per turn, after the clients of that turn were answered and with a
 a millisecond per turn, however large the state is. When the snapshot is durable under its final name, the log on disk
 is deleted up to the older of the two kept snapshots, and the log in memory is shortened.
 
-A snapshot begins when `snapshot_log_bytes` of the log were applied since the previous snapshot. If the previous
+A snapshot begins when `snapshots.log_bytes` of the log were applied since the previous snapshot. If the previous
 snapshot is larger than that, its size is the limit. So snapshots never cost more than the log itself. `request` begins
 a snapshot at once.
 
@@ -117,7 +117,7 @@ class SnapshotWriter:
         """Count an applied entry batch of `size` bytes."""
         assert not self.is_freezing, "the state does not change while it is copied"
         self._log_bytes += size
-        if self._log_bytes >= self._config.snapshot_log_bytes:
+        if self._log_bytes >= self._config.snapshots.log_bytes:
             self.is_idle = False
 
     def stored(self, values: dict[bytes, bytes]) -> None:
@@ -187,19 +187,19 @@ class SnapshotWriter:
         if self._compaction.until:
             self._compaction.take_step()
         is_busy = self._frozen is not None or self._is_ending or self._waiting or self._compaction.until
-        self.is_idle = not is_busy and self._log_bytes < self._config.snapshot_log_bytes
+        self.is_idle = not is_busy and self._log_bytes < self._config.snapshots.log_bytes
         work, self._work = self._work, []
         return work
 
     def _is_due(self, now: float) -> bool:
         """Return whether to begin a snapshot now."""
-        if not self._waiting and self._log_bytes < self._config.snapshot_log_bytes:
+        if not self._waiting and self._log_bytes < self._config.snapshots.log_bytes:
             return False
         if self._is_ending or now < self._retry_at:
             return False
         if self._waiting:
             return True
-        due = max(self._config.snapshot_log_bytes, self.size)
+        due = max(self._config.snapshots.log_bytes, self.size)
         if self._log_bytes < due or self._machine.applied_index == self.newest.index:
             return False
         fetched_at = max(self.fetched_at.values(), default=-inf)

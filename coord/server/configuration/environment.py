@@ -7,10 +7,11 @@ import logging
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from coord.config import Seconds
 from coord.server.configuration.durations import parse_duration
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import EXPECTED_VALUES, parse_members
-from coord.server.configuration.settings import ConfigError, Seconds
+from coord.server.configuration.settings import ConfigError
 
 log = logging.getLogger("coord.server")
 

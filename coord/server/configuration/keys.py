@@ -6,7 +6,8 @@ from dataclasses import dataclass, fields, is_dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from coord.server.configuration.settings import Meaning, Seconds, Settings
+from coord.config import Meaning, Seconds
+from coord.server.configuration.settings import Settings
 from coord_protocol.address import Address
 
 FORMS: Final[Mapping[Any, str]] = {

@@ -14,8 +14,9 @@ from typing import Any
 import cattrs
 from cattrs.errors import ForbiddenExtraKeysError
 
+from coord.config import Seconds
 from coord.server.configuration.durations import EXPECTED_DURATION, parse_duration
-from coord.server.configuration.settings import ConfigError, Seconds, Settings, check, read_super_digest
+from coord.server.configuration.settings import ConfigError, Settings, check, read_super_digest
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
 

@@ -13,7 +13,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
-from coord.server.configuration.settings import Limits
+from coord.config import Limits
 from coord.server.network.sockets import ClientSocket
 
 MAX_HANDSHAKES: Final = 1000

@@ -14,10 +14,10 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 
 from coord.admin.four_letter_words import WORDS
+from coord.config import Limits
 from coord.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
 from coord.platform.clock import monotonic
 from coord.replica.inputs import Input
-from coord.server.configuration.settings import Limits
 from coord.server.network.admission import Admission
 from coord.server.network.poll import Poll
 from coord.server.network.sockets import CONNECTION_BYTES, ClientSocket, work_since

@@ -128,7 +128,7 @@ def check_disk(server: Server, config: ReplicaConfig, entry_bytes: int) -> None:
     files = [inode.cached for name, inode in server.image.names.items() if name.endswith(".wal")]
     other_bytes = sum(len(content) - content.count(0) for content in files) - entry_bytes
     segment = server.environment.hardware.segment_bytes + 2 * delta.MAX_BYTES
-    limit = 2 * (min(config.snapshot_log_bytes, SNAPSHOT_LOG_BYTES) + segment)
+    limit = 2 * (min(config.snapshots.log_bytes, SNAPSHOT_LOG_BYTES) + segment)
     if other_bytes > limit:
         values = Counter[bytes]()
         for record in _log_records(server.image):
@@ -169,15 +169,15 @@ def space_for_values(values: dict[bytes, bytes]) -> int:
 def check_memory(process: ServerParts, servers: int) -> None:
     """Check the data that each part of a server holds. `servers`: number of servers that were ever members."""
     replica, config = process.replica, process.replica.config
-    command = 2 * config.max_frame_bytes + MAX_BLOCK_BYTES  # a limit is checked before a block is added
-    answers = len(replica.frontend.connections.table) * (MAX_UNSENT_BYTES + config.max_frame_bytes)
-    deltas = len(process.deltas.unmerged) * (delta.MAX_BYTES + config.max_frame_bytes)
+    command = 2 * config.limits.max_frame_bytes + MAX_BLOCK_BYTES  # a limit is checked before a block is added
+    answers = len(replica.frontend.connections.table) * (MAX_UNSENT_BYTES + config.limits.max_frame_bytes)
+    deltas = len(process.deltas.unmerged) * (delta.MAX_BYTES + config.limits.max_frame_bytes)
     audit = MAX_UNDECIDED_BYTES + command if config.audit else 0
     queued = config.max_outstanding_bytes + command
     requests = [replica.frontend.connections.table, replica.core.command_queue]
     parts: dict[str, tuple[Sequence[object], int]] = {
-        "requests and answers": (requests, 2 * config.max_waiting_bytes + queued + answers),
-        "watches": ([replica.frontend.watches], config.max_watch_bytes),
+        "requests and answers": (requests, 2 * config.limits.max_waiting_bytes + queued + answers),
+        "watches": ([replica.frontend.watches], config.limits.max_watch_bytes),
         "deltas": ([process.deltas], 2 * deltas),
         "other data": ([process], servers * queued + MAX_CACHED_BYTES + audit),
     }

@@ -37,7 +37,7 @@ class Waits:
         for connection in filter(_is_waiting, connections.table.values()):
             key = connection.id, connection.liveness.covered_at
             since = self._since[key] = before.get(key, now)
-            if now > self._limit(connection, since) + 1.01 * self._config.tick:  # 0.01 for rounding
+            if now > self._limit(connection, since) + 1.01 * self._config.timing.tick:  # 0.01 for rounding
                 raise Violation(
                     RULE,
                     f"member {self._config.raft.member} keeps connection {connection.id} ({connection.phase.name})"

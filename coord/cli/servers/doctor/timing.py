@@ -24,8 +24,8 @@ from statistics import median_low
 from typing import Final, NamedTuple
 
 from coord.cli.servers.doctor.findings import Finding, Verdict, ok, unknown, warn
+from coord.config import TimingSettings
 from coord.server.configuration.plausibility import BUSY_STALL
-from coord.server.configuration.settings import TimingSettings
 from coord.transport.links import HANDSHAKE_SECONDS
 from coord_protocol.status import DurationStatistics, Part, ServerStatus, TimingStatus
 
