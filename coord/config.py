@@ -4,17 +4,15 @@
 descriptions for operators. `coord.server.configuration.settings` has the other settings.
 """
 
-from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Annotated, Any
 
 from coord.raft.config import Config as RaftConfig
-from coord.raft.types import MemberId
 from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
-from coord_protocol.status import CertificateStatus, OperatorSocketAddress, SettingWarning
+from coord_protocol.status import OperatorSocketAddress, SettingWarning
 
 MAX_FRAME_BYTES = 1_048_575  # ZooKeeper's jute.maxbuffer default (0xfffff), as clients expect
 
@@ -202,15 +200,8 @@ class ReplicaConfig:
 
     max_outstanding_bytes: int = MAX_OUTSTANDING_BYTES
 
-    super_digest: Callable[[], str] = lambda: ""
-    """Function that returns the current `NAME:base64(sha1("NAME:PASSWORD"))`, or "" if there is no such password. A
-    client that proves to know the password passes every ACL and is an operator (`Caller.is_operator`)."""
-
     closed_root: bool = False
     """Whether a new cluster begins with a closed root, if this member is its first leader (`Tree.close_root`)."""
-
-    sasl_users: Callable[[], Mapping[str, str]] = dict
-    """Function that returns the current passwords for SASL DIGEST-MD5, by user name. Empty: that mechanism is off."""
 
     sasl_superusers: frozenset[str] = frozenset()
     """SASL users that pass every ACL and are operators."""
@@ -233,15 +224,6 @@ class ReplicaConfig:
 
     setting_warnings: tuple[SettingWarning, ...] = ()
     """The server's implausible settings, for the status."""
-
-    is_linked: Callable[[MemberId], bool] = lambda member: False
-    """Returns whether this member has a link to another member."""
-
-    link_problem: Callable[[MemberId], str] = lambda member: ""
-    """Function that returns why there is no link to a member, or "". Only for messages: no decision depends on it."""
-
-    certificates: Callable[[], tuple[CertificateStatus, ...]] = tuple
-    """Function that returns the validity of the server's certificates. Only for the status."""
 
     compare_interval: float = 300.0
     """Seconds between two comparisons of the members' states (`coord.replica.integrity.state_comparison`)."""

@@ -2,6 +2,7 @@
 
     replica          the turn, which the driver runs
     core             the parts that every member has, whatever its features are
+    surroundings     the functions through which a member reaches the program that runs it
     command_sender   passes the commands of this member's clients to the leader
     applier          applies committed entries within the time budget of a turn
     subsystem        the interface for features that have timers, or messages of their own

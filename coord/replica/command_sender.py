@@ -5,7 +5,7 @@ members forward. `coord.frontend.command_queue` explains why a command that is s
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from math import inf
 from typing import NamedTuple
 
@@ -15,12 +15,13 @@ from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.sessions.passwords import SECRET_BYTES
 from coord.raft import EntryBatch, MalformedMessage, MemberId, Raft
-from coord.replica.events import ContentRefused, Event, PeerRefused
+from coord.replica.events import ContentRefused, PeerRefused
 from coord.replica.leadership.proposer import Proposer
 from coord.replica.messages import Forward
 from coord.replica.restart import AddedAgain
 from coord.replica.snapshots.writer import SnapshotWriter
 from coord.replica.subsystem import Schedule
+from coord.replica.surroundings import Surroundings
 from coord.tree import commands
 from coord.tree.admission import Inadmissible, admit
 from coord.tree.machine import Machine
@@ -56,8 +57,7 @@ class CommandSender:
         snapshots: SnapshotWriter,
         schedule: Schedule,
         budget: Budget,
-        entropy: Callable[[int], bytes],
-        on_event: Callable[[Event], None],
+        surroundings: Surroundings,
     ) -> None:
         self._config = config
         self._clock = clock
@@ -68,8 +68,7 @@ class CommandSender:
         self._schedule = schedule
         self._budget = budget
         """Time for the checks of forwarded blocks."""
-        self._entropy = entropy
-        self._on_event = on_event
+        self._surroundings = surroundings
         self.proposer: Proposer | None = None
         """The proposer while this member is the leader and can propose; otherwise None."""
         self._early_blocks: list[bytes] = []
@@ -155,7 +154,7 @@ class CommandSender:
                 if not self._take_steps(steps):
                     return
             except MalformedMessage as error:
-                self._on_event(PeerRefused(sender, str(error)))
+                self._surroundings.on_event(PeerRefused(sender, str(error)))
             self._unchecked.popleft()
             self._unchecked_bytes -= size
             if self._budget.is_spent:
@@ -171,7 +170,7 @@ class CommandSender:
         except Inadmissible as error:
             raise MalformedMessage(str(error)) from error
         if reason:
-            self._on_event(ContentRefused(sender, f"a command that this release does not know: {reason}"))
+            self._surroundings.on_event(ContentRefused(sender, f"a command that this release does not know: {reason}"))
         if self.proposer is not None:
             self.proposer.accept(block)
         elif len(self._early_blocks) < MAX_EARLY_BLOCKS:
@@ -222,10 +221,12 @@ class CommandSender:
     def _start_proposing(self) -> None:
         """Begin to propose. The empty entry of this leader's term is applied, and so are all entries before it."""
         assert self.proposer is None, "leadership starts once in a term"
-        proposer = self.proposer = Proposer(self._config, self._raft, self._machine, self._snapshots, self._clock.now)
+        proposer = self.proposer = Proposer(
+            self._config, self._raft, self._machine, self._snapshots, self._surroundings, self._clock.now
+        )
         if self._machine.cluster is None or not self._machine.cluster.secret:
-            cluster_id = int.from_bytes(self._entropy(8), "big") >> 1 | 1  # a positive int64
-            secret = self._entropy(SECRET_BYTES)
+            cluster_id = int.from_bytes(self._surroundings.entropy(8), "big") >> 1 | 1  # a positive int64
+            secret = self._surroundings.entropy(SECRET_BYTES)
             command = commands.init_cluster(cluster_id, secret, closed_root=self._config.closed_root)
             # With the term as its incarnation, each leader that finds no cluster is a new sender.
             proposer.accept(commands.block(CLUSTER_SENDER, self._raft.term, 1, [command]))

@@ -97,7 +97,7 @@ class StatusCollector:
             requests=RequestCounts(received=received, sent=sent, outstanding=len(core.command_queue.receivers)),
             latency=core.write_latency.statistics(),
             disk=core.log_writes.statistics(),
-            certificates=core.config.certificates(),
+            certificates=core.surroundings.certificates(),
             version=__version__,
             feature_level=FeatureLevelStatus(
                 in_force=levels.in_force,
@@ -145,8 +145,8 @@ class StatusCollector:
             peer=peer_address,
             part=Part.VOTER if member in configuration.voters else without_vote,
             feature_level=core.machine.feature_levels.announced.get(member),
-            is_linked=core.config.is_linked(member),
-            link_problem=core.config.link_problem(member),
+            is_linked=core.surroundings.is_linked(member),
+            link_problem=core.surroundings.link_problem(member),
         )
         if not isinstance(raft.role, Leader):
             return status

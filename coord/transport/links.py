@@ -132,6 +132,28 @@ class _Attempts:
     """Number of failed attempts in a row."""
 
 
+class LinkState:
+    """The state of a member's links. `Links` changes it, and the replica reads it."""
+
+    def __init__(self) -> None:
+        self.established: dict[MemberId, _Link] = {}
+        self.dialled: dict[MemberId, _Attempts] = {}
+        """Members that have a dialling task."""
+        self.addresses: dict[MemberId, str] = {}
+        """Addresses of the other members in the newest configuration."""
+
+    def is_linked(self, member: MemberId) -> bool:
+        """Return whether this member has a link to `member`."""
+        return member in self.established
+
+    def problem_with(self, member: MemberId) -> str:
+        """Return why the last attempt to dial `member` failed; "" if there is a link, or no attempt has failed."""
+        if member in self.established or member not in self.dialled:
+            return ""
+        problem = self.dialled[member].problems.get(self.addresses.get(member, ""), "")
+        return printable(problem)[:MAX_PROBLEM_LENGTH]
+
+
 class Links:
     """All links of one member, while `run` is active."""
 
@@ -139,6 +161,7 @@ class Links:
         self,
         handshake_state: Callable[[], HandshakeState],
         hub: LinkHub,
+        state: LinkState,
         join: str = "",
         credentials: Callable[[], Credentials] = Credentials,
         on_loss: Callable[[], None] = lambda: None,
@@ -160,9 +183,7 @@ class Links:
         self._me = handshake_state().member
         self._hub = hub
         self._join = join
-        self._links: dict[MemberId, _Link] = {}
-        self._dialled: dict[MemberId, _Attempts] = {}
-        """Members that have a dialling task."""
+        self._state = state
         self._changed = trio.Event()
         self._pending: dict[trio.CancelScope, str] = {}
         """Handshakes of accepted connections, the oldest first, with the host that dialled."""
@@ -180,25 +201,15 @@ class Links:
         """Update the links after a change of the newest configuration in the log."""
         self._changed.set()
 
-    def is_linked(self, member: MemberId) -> bool:
-        """Return whether this member has a link to `member`."""
-        return member in self._links
-
-    def problem_with(self, member: MemberId) -> str:
-        """Return why the last attempt to dial `member` failed; "" if there is a link, or no attempt has failed."""
-        if member in self._links or member not in self._dialled:
-            return ""
-        problem = self._dialled[member].problems.get(self._addresses().get(member, ""), "")
-        return printable(problem)[:MAX_PROBLEM_LENGTH]
-
     # -- changes of members
 
     async def _follow_membership(self, nursery: trio.Nursery) -> NoReturn:
         """After each change of members, start to dial new members, and schedule the end of links to former members."""
         while True:
             self._changed = trio.Event()
-            for peer in sorted(self._addresses().keys() - self._dialled.keys()):
-                self._dialled[peer] = _Attempts(f"member {peer}")
+            self._state.addresses = self._addresses()
+            for peer in sorted(self._state.addresses.keys() - self._state.dialled.keys()):
+                self._state.dialled[peer] = _Attempts(f"member {peer}")
                 nursery.start_soon(self._keep_dialling, peer)
             if self._strangers():
                 nursery.start_soon(self._close_links_to_strangers)
@@ -216,7 +227,11 @@ class Links:
     def _strangers(self) -> list[MemberId]:
         """Return the linked servers that are not members."""
         me = self._handshake_state()
-        return [member for member, link in self._links.items() if me.is_stranger(member, link.hello.configuration)]
+        return [
+            member
+            for member, link in self._state.established.items()
+            if me.is_stranger(member, link.hello.configuration)
+        ]
 
     async def _close_links_to_strangers(self) -> None:
         await trio.sleep(FAREWELL_SECONDS)
@@ -296,7 +311,7 @@ class Links:
         sender has lost that link instead, this member's end breaks at the next send or keep-alive probe. If the sender
         has restarted (it has a new incarnation), the existing link is certainly lost, and the dial is accepted.
         """
-        link = self._links.get(hello.sender)
+        link = self._state.established.get(hello.sender)
         if link is None or not link.is_dialled or hello.sender < self._me:
             return False
         return hello.incarnation == link.hello.incarnation
@@ -304,7 +319,7 @@ class Links:
     def _check_no_duplicate(self, hello: LinkHello) -> None:
         """Refuse a server with an empty or old data directory as long as another server with the same id is linked.
         Otherwise the two servers would keep replacing each other as that member."""
-        link = self._links.get(hello.sender)
+        link = self._state.established.get(hello.sender)
         if hello.is_recovering and link is not None and link.hello.incarnation != hello.incarnation:
             raise Refusal(
                 f"another server runs as member {hello.sender}: stop one of them; if it has just failed, wait a few"
@@ -315,24 +330,24 @@ class Links:
 
     async def _keep_dialling(self, peer: MemberId) -> None:
         """Keep a link to `peer` for as long as it is a member."""
-        attempts = self._dialled[peer]
+        attempts = self._state.dialled[peer]
         while (address := self._addresses().get(peer)) is not None:
-            if peer in self._links:
+            if peer in self._state.established:
                 attempts.problems.clear()
-                await self._links[peer].gone.wait()
+                await self._state.established[peer].gone.wait()
                 continue
             if peer < self._me:
                 await trio.sleep(HIGHER_ID_PAUSE)
-            if peer not in self._links:
+            if peer not in self._state.established:
                 choices = [address, self._initial_addresses.get(peer, address)]
                 await self._attempt(peer, choices[attempts.failures % 2], attempts)
-        del self._dialled[peer]
+        del self._state.dialled[peer]
 
     async def _keep_joining(self) -> None:
         """Dial the `join` address until this member's own log contains it as a member."""
         attempts = _Attempts("the cluster to join")
         while self._me not in self._handshake_state().membership.configuration.members:
-            if self._links:
+            if self._state.established:
                 await trio.sleep(MAX_PAUSE)
             else:
                 await self._attempt(ANY_MEMBER, self._join, attempts)
@@ -341,7 +356,7 @@ class Links:
         """Make one link and wait until it is lost, or log why the link failed. Then pause."""
         failures = await self._dial_each_ip(peer, address, attempts)
         problem = " | ".join(f"{where}{failure.problem}" for where, failure in failures.items())
-        is_linked = bool(self._links) if peer == ANY_MEMBER else peer in self._links
+        is_linked = bool(self._state.established) if peer == ANY_MEMBER else peer in self._state.established
         if problem and problem != attempts.problems.get(address) and not is_linked:
             level = max(failure.level for failure in failures.values())
             text = " | ".join(f"{where}{failure.detail or failure.problem}" for where, failure in failures.items())
@@ -386,7 +401,7 @@ class Links:
                 peer = await meet_acceptor(stream, me, self._credentials(), member)
                 await self._receive_consent(peer)
                 await self._send_verdict(peer, lambda hello: check_acceptor(hello, me, member))
-            if peer.hello.sender < self._me and peer.hello.sender in self._links:
+            if peer.hello.sender < self._me and peer.hello.sender in self._state.established:
                 return 0.0  # the other member has dialled meanwhile, and its link is kept
             since = trio.current_time()
             await self._hand_over(stream, peer, is_dialled=True)
@@ -416,14 +431,14 @@ class Links:
         hello, guard = peer.hello, peer.guard
         member, version = hello.sender, self._handshake_state().versions.common(hello.versions)
         gone = self._hub.adopt_peer(member, detach(stream), guard)
-        link = self._links[member] = _Link(hello, is_dialled, gone)
+        link = self._state.established[member] = _Link(hello, is_dialled, gone)
         how = "not authenticated" if guard is None else "by a secret" if isinstance(guard, Seal) else "under TLS"
         log.info("linked to member %d (its incarnation %d, protocol %d), %s", member, hello.incarnation, version, how)
         if self._strangers():
             self.members_changed()  # the configuration changed during the handshake
         await gone.wait()
-        if self._links.get(member) is link:
-            del self._links[member]
+        if self._state.established.get(member) is link:
+            del self._state.established[member]
         log.info("lost the link to member %d (its incarnation %d)", member, hello.incarnation)
 
 

@@ -146,9 +146,10 @@ def test_leader_keeps_the_leadership_while_there_is_a_problem(problem: str) -> N
 @pytest.mark.usefixtures("short_wait")
 def test_member_that_lacks_a_link_does_not_get_the_leadership() -> None:
     """The member at the other end of the link would have no leader."""
-    world = World(3, priorities={3: 2}, is_linked=lambda member: member != 1)
-    preferred = world.replicas[THREE].core
-    preferred.config = replace(preferred.config, is_linked=lambda member: member == 1)
+    world = World(3, priorities={3: 2})
+    leader, preferred = world.leader.core, world.replicas[THREE].core
+    leader.surroundings = replace(leader.surroundings, is_linked=lambda member: member != 1)
+    preferred.surroundings = replace(preferred.surroundings, is_linked=lambda member: member == 1)
 
     world.pass_time(2, STEP)
 

@@ -14,14 +14,15 @@ from coord.config import Limits, ReplicaConfig, SnapshotSettings, TimingSettings
 from coord.frontend.connection import Connection
 from coord.frontend.events import RequestFailed
 from coord.frontend.inputs import Closed, ConnectionId, Drained, NewKerberosExchange, Opened, Received, Replies
+from coord.frontend.logins import LoginSecrets
 from coord.raft.config import DEFAULT_PRIORITY, Config
 from coord.raft.stored import Stored
 from coord.raft.types import MemberId
-from coord.replica.core import Surroundings
 from coord.replica.events import Event
 from coord.replica.inputs import FromPeer, Input, Persisted
 from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
+from coord.replica.surroundings import Surroundings
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
 from coord_protocol.jute import Record
@@ -153,7 +154,7 @@ class World:
         self._publishing = publishing
         self._stopwatch = stopwatch
         self._mounts = mounts
-        self._kerberos = kerberos
+        self._logins = LoginSecrets(lambda: super_digest, lambda: sasl_users, kerberos)
         self.now = 100.0
         self.directories = 0
         """Number of data directories created so far."""
@@ -182,8 +183,6 @@ class World:
             Limits(**limits),
             SnapshotSettings(snapshot_log_bytes),
             max_outstanding_bytes=max_outstanding_bytes,
-            super_digest=lambda: super_digest,
-            sasl_users=lambda: sasl_users,
             reconfig=reconfig,
             retained_log_bytes=0,
             snapshot_piece_znodes=3,
@@ -225,9 +224,8 @@ class World:
         self.parts[member] = parts = build_server(
             config,
             stored,
-            self.directories,
             self.now,
-            Surroundings(jitter, bytes, self._stopwatch, self._on_event, kerberos=self._kerberos),
+            Surroundings(jitter, bytes, self._stopwatch, self._on_event, logins=self._logins),
             pieces,
             mounts=self._mounts,
         )

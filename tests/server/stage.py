@@ -8,7 +8,7 @@ from typing import Any
 
 from coord.config import Limits
 from coord.replica.inputs import Input
-from coord.server.network.hub import SocketHub
+from coord.server.network.hub import InputQueue, SocketHub
 from coord.server.security.certificates import Certificates
 
 FIRST_REQUEST = b"\0\0\0\0"
@@ -29,7 +29,8 @@ class Stage:
     """A listening hub, and the inputs that it returned."""
 
     def __init__(self, limits: Limits, certificates: Certificates | None) -> None:
-        self.hub = SocketHub(limits, answer_word, certificates)
+        self.inputs = InputQueue()
+        self.hub = SocketHub(limits, self.inputs, answer_word, certificates)
         self.listeners: list[socket.socket] = []
         self.address = self.listen()
         self.seen: list[Input] = []

@@ -10,11 +10,11 @@ from coord.assembly import build_server
 from coord.config import ReplicaConfig
 from coord.frontend.inputs import Received, Replies
 from coord.raft import Config, MemberId, Persist, Stored
-from coord.replica.core import Surroundings
 from coord.replica.inputs import FromPeer, Input, Persisted
 from coord.replica.messages import PeerMessage
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import SnapshotWork
+from coord.replica.surroundings import Surroundings
 from coord.server.driver import drive
 from coord_protocol.requests import OpCode, SetDataRequest
 from tests.replica.world import World
@@ -63,7 +63,7 @@ class Recorder:
 def single_member() -> Replica:
     """Return the only member of a new cluster."""
     config = ReplicaConfig(Config(member=ME, voters=(ME,), incarnation=1))
-    return build_server(config, Stored.nothing(), 1, 0.0, Surroundings(lambda: 0.5, bytes)).replica
+    return build_server(config, Stored.nothing(), 0.0, Surroundings(lambda: 0.5, bytes)).replica
 
 
 async def test_replies_are_sent_before_the_disk_is_flushed() -> None:

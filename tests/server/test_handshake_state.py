@@ -6,8 +6,8 @@ from typing import cast
 from coord.assembly import build_server
 from coord.raft import Stored
 from coord.raft.types import HardState, MemberId
-from coord.replica.core import Surroundings
 from coord.replica.stored_starts import StoredStarts
+from coord.replica.surroundings import Surroundings
 from coord.server.handshake_state import handshake_state_of
 from coord.storage import Store
 from tests.replica.world import World
@@ -24,7 +24,7 @@ def test_restarted_member_knows_the_latest_starts_from_its_log() -> None:
 
     stored = Stored(HardState(before.raft.term, before.raft.voted_for), list(before.raft.log.batches))
     starts = StoredStarts(stored.batches)
-    after = build_server(before.config, stored, 9, world.now, Surroundings(lambda: 0.5, bytes)).replica
+    after = build_server(before.config, stored, world.now, Surroundings(lambda: 0.5, bytes)).replica
 
     assert after.machine.applied_index == 0
     assert handshake_state_of(after, store, starts).known_of(MemberId(2)).incarnation == known

@@ -17,7 +17,7 @@ from coord.raft.types import MemberId, Term
 from coord.replica.inputs import FromPeer, Input, PeerLost, PeerUp, Persisted
 from coord.replica.messages import Forward
 from coord.server.network import hub
-from coord.server.network.hub import SocketHub
+from coord.server.network.hub import InputQueue
 from coord.transport.codec import encode_frame
 from tests.server.stage import FIRST_REQUEST, LONG_ANSWER, Stage, is_closed, stage
 
@@ -263,7 +263,7 @@ async def test_back_pressure_stops_reading_only_from_clients() -> None:
     async with stage() as one:
         with one.client() as sock:
             sock.sendall(FIRST_REQUEST)
-            one.hub.post(Persisted(7))
+            one.inputs.post(Persisted(7))
             assert await one.gather(take_clients=False) == [Persisted(7)]
             assert len(await one.gather()) == 2
 
@@ -289,7 +289,7 @@ async def test_input_from_another_thread_wakes_the_hub() -> None:
 
             async def later() -> None:
                 await trio.sleep(0.05)
-                await trio.to_thread.run_sync(one.hub.post, Persisted(1))
+                await trio.to_thread.run_sync(one.inputs.post, Persisted(1))
 
             nursery.start_soon(later)
             begin = monotonic()
@@ -300,7 +300,7 @@ async def test_input_from_another_thread_wakes_the_hub() -> None:
         assert monotonic() - begin < 5.0
 
 
-def post_later(to: SocketHub, item: Input) -> None:
+def post_later(to: InputQueue, item: Input) -> None:
     sleep(0.1)
     to.post(item)
 
@@ -309,10 +309,10 @@ async def test_input_from_another_thread_wakes_a_busy_hub(monkeypatch: pytest.Mo
     """A busy hub waits outside trio. A disk that answers from its thread must not be delayed until that wait ends."""
     monkeypatch.setattr(hub, "LINGER", 5.0)
     async with stage() as one:
-        one.hub.post(Persisted(1))
+        one.inputs.post(Persisted(1))
         assert await one.hub.gather(monotonic() + 5.0, True) == [Persisted(1)]
         with ThreadPoolExecutor(1) as pool:
-            pool.submit(post_later, one.hub, Persisted(2))
+            pool.submit(post_later, one.inputs, Persisted(2))
             begin = monotonic()
             assert await one.hub.gather(begin + 5.0, True) == [Persisted(2)]
         assert monotonic() - begin < 2.0

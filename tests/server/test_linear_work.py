@@ -21,7 +21,7 @@ from coord.frontend.handlers.listings import MAX_ENCODED, Listings
 from coord.frontend.inputs import ConnectionId
 from coord.server.network.admission import Admission
 from coord.server.network.clients import ClientSockets
-from coord.server.network.hub import SocketHub
+from coord.server.network.hub import InputQueue, SocketHub
 from coord.server.network.sockets import ClientSocket
 from coord.tree import commands, leases
 from coord.tree.snapshots import freeze
@@ -168,7 +168,7 @@ def test_collector_does_not_scan_the_copy_of_the_tree() -> None:
 
 
 def test_closed_connection_is_freed_without_the_collector() -> None:
-    with closing(SocketHub(Limits(), answer_word)) as hub:
+    with closing(SocketHub(Limits(), InputQueue(), answer_word)) as hub:
         client = ClientSocket(socket.socket(), ConnectionId(1), "10.0.0.1", hub.clients, 1)
         client_output = weakref.ref(client.output)
 

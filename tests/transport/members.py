@@ -16,7 +16,7 @@ from coord.transport.authentication import LinkGuard
 from coord.transport.codec import decode_frame, encode_frame
 from coord.transport.credentials import Credentials
 from coord.transport.handshake import SUPPORTED_VERSIONS, HandshakeState, KnownData, LinkHello, encode_verdict
-from coord.transport.links import Links
+from coord.transport.links import Links, LinkState
 from coord_protocol.address import Address
 from coord_protocol.frames import FrameSplitter
 from tests.transport.handshakes import ONE, THREE, TWO
@@ -159,8 +159,9 @@ class Member:
         self.losses += 1
 
     async def run(self, join: str = "") -> None:
-        links = Links(self.handshake_state, self, join, lambda: self.credentials, self._count_loss)
-        self._on_members_changed, self.problem_with = links.members_changed, links.problem_with
+        state = LinkState()
+        links = Links(self.handshake_state, self, state, join, lambda: self.credentials, self._count_loss)
+        self._on_members_changed, self.problem_with = links.members_changed, state.problem_with
         await links.run(self.listener)
 
 

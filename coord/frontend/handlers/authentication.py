@@ -17,7 +17,8 @@ from coord.frontend.clock import TurnClock
 from coord.frontend.connection import AT_A_COST, Connection, Pause, Phase, Served, Slot
 from coord.frontend.flow.backlog import Backlog
 from coord.frontend.handlers.control import ConnectionHandler
-from coord.frontend.inputs import NewKerberosExchange, TokenChecked
+from coord.frontend.inputs import TokenChecked
+from coord.frontend.logins import LoginSecrets
 from coord.frontend.reply import ReplyContext
 from coord.frontend.request import BODY
 from coord.tree import commands
@@ -50,7 +51,7 @@ class Authentication:
         context: ReplyContext,
         backlog: Backlog,
         entropy: Callable[[int], bytes],
-        kerberos: NewKerberosExchange | None,
+        secrets: LoginSecrets,
     ) -> None:
         self._config = config
         self._clock = clock
@@ -60,7 +61,7 @@ class Authentication:
         self._replies = context.replies
         self._backlog = backlog
         self._entropy = entropy
-        self._kerberos = kerberos
+        self._secrets = secrets
         self._report = context.connections.report_failed_login
         self.handlers: Mapping[int, ConnectionHandler] = {OpCode.AUTH: self._auth, OpCode.SASL: self._sasl}
 
@@ -111,7 +112,7 @@ class Authentication:
     def _identities_of_password(self, connection: Connection, credentials: bytes) -> list[Identity]:
         """Return the identities of `USER:PASSWORD`. The scheme `digest` accepts any name and password: it only proves
         that the client knows them."""
-        digest, super_digest = digest_of(credentials), self._config.super_digest()
+        digest, super_digest = digest_of(credentials), self._secrets.super_digest()
         if is_digest_of(super_digest, credentials):
             return [SUPER, ("digest", digest)]
         if super_digest and digest.partition(":")[0] == super_digest.partition(":")[0]:
@@ -135,8 +136,8 @@ class Authentication:
         """Serve one token of a SASL exchange. ZooKeeper's protocol does not name the mechanism: DIGEST-MD5 begins with
         an empty token, and Kerberos with a ticket."""
         token, login = GetSASLRequest.decode(frame, BODY).token or b"", connection.login
-        users = self._config.sasl_users()
-        if not users and self._kerberos is None:
+        users = self._secrets.sasl_users()
+        if not users and self._secrets.kerberos is None:
             self._report(
                 connection, "sasl", "neither sasl_users nor kerberos.keytab is set; the client stays anonymous"
             )
@@ -154,7 +155,7 @@ class Authentication:
     def _check_password(self, connection: Connection, xid: int, token: bytes) -> None:
         nonce, connection.login.nonce = connection.login.nonce, ""
         try:
-            user, proof = digest_md5.check(token, nonce, self._config.sasl_users())
+            user, proof = digest_md5.check(token, nonce, self._secrets.sasl_users())
         except digest_md5.InvalidProof as error:
             self._refuse_sasl(connection, xid, "DIGEST-MD5", str(error))
         else:
@@ -163,7 +164,7 @@ class Authentication:
     def _check_token(self, connection: Connection, xid: int, token: bytes) -> None:
         """Pass a token to Kerberos. The connection is paused until `on_token_checked` answers the request."""
         login = connection.login
-        if self._kerberos is None:
+        if self._secrets.kerberos is None:
             self._refuse_sasl(
                 connection, xid, "GSSAPI", "kerberos.keytab is not set; the server accepts only DIGEST-MD5"
             )
@@ -171,7 +172,7 @@ class Authentication:
         if len(token) > MAX_TOKEN_BYTES:
             self._refuse_sasl(connection, xid, "GSSAPI", f"the token has more than {MAX_TOKEN_BYTES} bytes")
             return
-        login.kerberos, login.xid = login.kerberos or self._kerberos(connection.id), xid
+        login.kerberos, login.xid = login.kerberos or self._secrets.kerberos(connection.id), xid
         if login.kerberos(token):
             connection.pause(Pause.CHECKING_TOKEN)
         else:  # not an error reply, after which the client would not try again

@@ -31,6 +31,7 @@ from coord.raft.leader import Leader
 from coord.raft.progress import Progress
 from coord.raft.quorum import is_majority
 from coord.replica.snapshots.writer import SnapshotWriter
+from coord.replica.surroundings import Surroundings
 from coord.tree import commands
 from coord.tree.configuration import NOTHING_ANNOUNCED
 from coord.tree.machine import Machine
@@ -83,9 +84,11 @@ class _Newcomer:
 class MembershipChanges:
     """Membership changes during one leadership."""
 
-    def __init__(self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter) -> None:
+    def __init__(
+        self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter, surroundings: Surroundings
+    ) -> None:
         self._change_timeout = config.timing.member_change_timeout
-        self._link_problem = config.link_problem
+        self._link_problem = surroundings.link_problem
         self._pause = config.raft.heartbeat_interval
         self._raft = raft
         self._machine = machine

@@ -153,7 +153,7 @@ class Priorities(Subsystem):
         )
 
     def _count_links(self) -> int:
-        return sum(self._core.config.is_linked(voter) for voter in self._raft.configuration.voters)
+        return sum(self._core.surroundings.is_linked(voter) for voter in self._raft.configuration.voters)
 
     def _send_reports(self, now: float) -> None:
         """Send the reports once per election timeout, and at once when this member's readiness changes."""

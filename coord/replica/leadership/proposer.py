@@ -28,6 +28,7 @@ from coord.replica.leadership.membership_changes import ChangeGuard, MembershipC
 from coord.replica.leadership.state_limit import StateLimit
 from coord.replica.leadership.upgrades import Upgrades
 from coord.replica.snapshots.writer import SnapshotWriter
+from coord.replica.surroundings import Surroundings
 from coord.tree import commands
 from coord.tree.machine import Machine
 
@@ -43,13 +44,19 @@ class Proposer:
     """The leader's queue of commands, and its lease clock. A proposer exists for one term."""
 
     def __init__(
-        self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter, now: float
+        self,
+        config: ReplicaConfig,
+        raft: Raft,
+        machine: Machine,
+        snapshots: SnapshotWriter,
+        surroundings: Surroundings,
+        now: float,
     ) -> None:
         self._max_step = config.max_clock_step
         self._raft = raft
         assert raft.is_leader, "only a leader proposes"
         self._machine = machine
-        self._changes = MembershipChanges(config, raft, machine, snapshots)
+        self._changes = MembershipChanges(config, raft, machine, snapshots, surroundings)
         self._upgrades = Upgrades(raft, machine)
         self._state_limit = StateLimit(machine, config.limits.max_state_bytes)
         self._expiry = Expiry(machine, now, config.timing.prune)

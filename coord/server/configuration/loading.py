@@ -1,6 +1,6 @@
 """Read the settings from a TOML file and from flags. Each key is also an environment variable (`environment.py`).
 
-The keys, their types and their meanings are in `settings.py`, which does not need cattrs.
+The keys, their types and their meanings are in `settings.py` and `coord.config`, which do not need cattrs.
 
 Invalid input raises `ConfigError`, which names the key, its value and the expected value. Without any input, the
 settings describe a one-member cluster on 127.0.0.1:2181.

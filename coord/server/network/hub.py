@@ -43,26 +43,52 @@ YIELD_INTERVAL = 0.020
 """Seconds after which a busy hub lets other trio tasks run, such as those for signals and for dialling members."""
 
 
+class InputQueue:
+    """Inputs for the next turn that are not read from a socket. The hub takes them."""
+
+    def __init__(self) -> None:
+        self.posted: deque[Input] = deque()
+        self.signal = Wakeup()
+        self.is_awaited = False
+        """Whether the hub waits for input, so that `post` must wake it."""
+
+    def post(self, item: Input) -> None:
+        """Add an input to the next turn's batch. Other tasks and threads may call this method."""
+        self.posted.append(item)
+        if self.is_awaited:
+            self.signal.set()
+
+    def close(self) -> None:
+        self.signal.close()
+
+    def on_readable(self, batch: list[Input]) -> int:
+        self.signal.clear()
+        return 0
+
+    def on_writable(self) -> int:
+        raise AssertionError("the wake-up signal is never registered for writing")
+
+
 class SocketHub:
     """All sockets of a server. Implements `coord.server.driver.Hub`."""
 
     def __init__(
-        self, limits: Limits, answer_word: Callable[[bytes], bytes], certificates: Certificates | None = None
+        self,
+        limits: Limits,
+        inputs: InputQueue,
+        answer_word: Callable[[bytes], bytes],
+        certificates: Certificates | None = None,
     ) -> None:
         """`answer_word` returns the answer to a four-letter word. Clients may use TLS only with `certificates`."""
-        self._posted: deque[Input] = deque()
-        """Inputs for the next batch that were not read from a socket."""
+        self._inputs = inputs
         self.poll: Poll[list[Input]] = Poll()
         """The outer set of descriptors. It is read in every turn, also under back-pressure."""
-        self.clients = ClientSockets(limits, answer_word, certificates, self._posted.append)
+        self.clients = ClientSockets(limits, answer_word, certificates, inputs.posted.append)
         self.acceptor = Acceptor(self.clients)
-        self.peers = PeerSockets(self.poll, self.post)
+        self.peers = PeerSockets(self.poll, inputs.post)
         self._gate = _Gate(self.clients.poll)
         self.poll.add(self.clients.poll.poller, self._gate)
-        self._wake = _Wake()
-        self.poll.add(self._wake.signal, self._wake)
-        self._is_waiting = False
-        """Whether the hub waits for input, so that `post` must wake it."""
+        self.poll.add(inputs.signal, inputs)
         self._busy_until = 0.0
         """Time until which the hub lingers: see `LINGER`."""
         self._yielded_at = 0.0
@@ -101,30 +127,24 @@ class SocketHub:
             self.clients.flush(connection for connection, _ in replies.chunks)
         self.clients.reply(replies)
 
-    def post(self, item: Input) -> None:
-        """Add an input to the next turn's batch. Other tasks and threads may call this method."""
-        self._posted.append(item)
-        if self._is_waiting:
-            self._wake.signal.set()
-
     def close(self) -> None:
-        """Close all connections. Unsent output is dropped."""
+        """Close all connections, and the queue of inputs. Unsent output is dropped."""
         self.clients.close()
         self.peers.close()
         self.poll.close()
-        self._wake.signal.close()
+        self._inputs.close()
 
     def _collect(self, batch: list[Input], wait: float) -> None:
         """Add the inputs to `batch` that are ready within `wait` seconds, without yielding to trio.
 
-        As in `_sleep`, `_is_waiting` is set before `_posted` is checked, so an input from another thread is not missed.
+        As in `_sleep`, `is_awaited` is set before `posted` is checked, so an input from another thread is not missed.
         """
-        posted = self._posted
-        self._is_waiting = wait > 0.0
+        posted = self._inputs.posted
+        self._inputs.is_awaited = wait > 0.0
         try:
             self.poll.dispatch(batch, 0.0 if posted else wait, math.inf)
         finally:
-            self._is_waiting = False
+            self._inputs.is_awaited = False
         while posted:
             batch.append(posted.popleft())
 
@@ -132,13 +152,13 @@ class SocketHub:
         """Wait in trio until a socket is ready, an input is posted, or the clock reads `until`."""
         if not self._gate.is_open:
             self.poll.remove(self.clients.poll.poller)
-        self._is_waiting = True
+        self._inputs.is_awaited = True
         try:
-            if not self._posted:
+            if not self._inputs.posted:
                 with trio.move_on_after(max(0.0, until - monotonic())):
                     await self.poll.wait()
         finally:
-            self._is_waiting = False
+            self._inputs.is_awaited = False
             self._yielded_at = monotonic()
             if not self._gate.is_open:
                 self.poll.add(self.clients.poll.poller, self._gate)
@@ -157,17 +177,3 @@ class _Gate:
 
     def on_writable(self) -> int:
         raise AssertionError("the gate is never registered for writing")
-
-
-class _Wake:
-    """Wakes the hub from another task or thread."""
-
-    def __init__(self) -> None:
-        self.signal = Wakeup()
-
-    def on_readable(self, batch: list[Input]) -> int:
-        self.signal.clear()
-        return 0
-
-    def on_writable(self) -> int:
-        raise AssertionError("the wake-up signal is never registered for writing")
