@@ -11,11 +11,12 @@ import pytest
 import trio
 
 import coord
+from coord.cli.common.cluster import ClusterOptions
 from coord.cli.servers.doctor import acls, machine
 from coord.cli.servers.doctor.configuration import check_configuration
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad
 from coord.cli.servers.doctor.machine import check_data, judge_syncs
-from coord.cli.servers.doctor.servers import Probe, check_servers
+from coord.cli.servers.doctor.servers import Probe, check_servers, probe_cluster
 from coord.local.cluster import running
 from coord.local.ports import free_ports
 from coord_client import Create
@@ -206,7 +207,6 @@ def test_healthy_cluster_has_no_findings() -> None:
     ("third", "check", "verdict"),
     [
         (probe(3, leader=2), "leader", Verdict.BAD),
-        (probe(3, cluster_id="d"), "cluster", Verdict.BAD),
         (probe(3, version="0.0.9"), "versions", Verdict.WARN),
         (probe(3, applied_index=10), "lag", Verdict.WARN),
         (probe(3, skew=-5.0), "clocks", Verdict.WARN),
@@ -233,6 +233,14 @@ def test_voter_that_outranks_the_leader_is_named(priorities: tuple[int | None, .
     assert [(each.verdict, each.message.partition(",")[0]) for each in findings if each.verdict > Verdict.OK] == [
         (Verdict.WARN, f"member {number} has a higher priority than the leader") for number in preferred
     ]
+
+
+def test_server_of_another_cluster_is_bad(coord_address: str) -> None:
+    with coord.embedded() as other:
+        probes = trio.run(probe_cluster, ClusterOptions(f"{coord_address},{other.address}"))
+
+    found = verdicts(list(check_servers(probes)))
+    assert (found[f"server {other.address}"], found["quorum"]) == (Verdict.BAD, Verdict.OK)
 
 
 def test_cluster_without_leader_is_bad() -> None:

@@ -107,7 +107,8 @@ async def test_learned_server_gets_credentials_only_if_it_is_of_the_same_cluster
         relay((ours if is_same_cluster else other).address) as learned,
         relay(ours.address, with_second_member(learned.address)) as named,
     ):
-        await ask_cluster(ClusterOptions(named.address, AUTH))
+        cluster = ClusterOptions(named.address, AUTH)
+        await ask_cluster(cluster.addresses, cluster.status_of)
 
     assert learned.received
     assert PASSWORD in named.received

@@ -89,14 +89,19 @@ def test_server_of_another_cluster_is_no_leader(coord_address: str) -> None:
     assert f"{other.address}: belongs to cluster" in ended.text
 
 
-def test_status_without_any_answer_exits_with_1() -> None:
+def test_status_without_any_answer_exits_with_3() -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
 
     result = CliRunner().invoke(status, ["--servers", address])
 
-    assert result.exit_code == 1
+    assert result.exit_code == 3
     assert "no answer" in result.output
     assert f"{address}: no server reached" in result.output
+
+
+@pytest.mark.parametrize("command", ["status", "member list", "member transfer", "top --once --interval=0.1"])
+def test_survey_with_a_refused_login_exits_with_4(coord_address: str, command: str) -> None:
+    assert Shell(coord_address).ask(*command.split(), "--auth=sasl:ann:wrong").code == 4
 
 
 def test_status_refuses_invalid_address() -> None:

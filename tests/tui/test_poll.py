@@ -8,10 +8,11 @@ import pytest
 import trio
 
 from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.survey import NO_ANSWER, NOT_COORD, OTHER_CLUSTER
 from coord.cli.tui import poll
 from coord.cli.tui.history import SampleHistory
 from coord.cli.tui.model import Sample, ServerAnswer
-from coord.cli.tui.poll import ANSWER_TIMEOUT, LATE, NO_ANSWER, NOT_COORD, ClusterPoller, following
+from coord.cli.tui.poll import ANSWER_TIMEOUT, LATE, ClusterPoller, following
 from coord.frontend import pages
 from coord.local.cluster import LocalCluster, running
 from coord_client import Create, connect
@@ -69,6 +70,14 @@ async def test_list_that_takes_too_long_is_shown_in_part(coord_address: str, mon
 
     assert "/lock" in [holding.path for holding in model.holdings]
     assert "coord session list" in model.why_incomplete
+
+
+async def test_server_of_another_cluster_is_not_used(coord_address: str, tmp_path: Path) -> None:
+    async with running(tmp_path, 1) as other, asking(f"{coord_address},{other.servers}") as cluster:
+        sample = await cluster.sample(())
+
+        assert [answer.why_silent for answer in sample.answers] == ["", OTHER_CLUSTER]
+        assert cluster.clients == [cluster.sources[0].client]
 
 
 async def test_server_with_two_names_is_queried_once(tmp_path: Path) -> None:
@@ -153,7 +162,7 @@ async def test_unreachable_server_is_reported_quickly() -> None:
             sample = await cluster.sample(())
 
     assert [answer.why_silent for answer in sample.answers] == [NO_ANSWER]
-    assert "127.0.0.1:1" in cluster.problems[0]
+    assert "127.0.0.1:1" in cluster.answers[0].problem
 
 
 @pytest.mark.needs("zookeeper")
@@ -162,4 +171,4 @@ async def test_plain_zookeeper_is_reported(zookeeper_address: str) -> None:
         sample = await cluster.sample(())
 
     assert [answer.why_silent for answer in sample.answers] == [NOT_COORD]
-    assert "plain ZooKeeper" in cluster.problems[0]
+    assert "plain ZooKeeper" in cluster.answers[0].problem

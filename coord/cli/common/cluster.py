@@ -13,7 +13,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from ssl import SSLContext
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
@@ -48,6 +48,7 @@ if TYPE_CHECKING:
 
 DEFAULT_TIMEOUT: Final = 5.0  # seconds; longer than an election takes, short enough for interactive use
 ELECTION_POLL: Final = 0.05  # seconds; one heartbeat
+STATUS_TIMEOUT: Final = 2.0  # seconds to connect to one server, again for an election, and again for its status
 DIAGNOSIS_TIMEOUT: Final = 1.0  # seconds to wait for a status that explains an error; it takes a few milliseconds
 
 T = TypeVar("T")
@@ -200,15 +201,17 @@ class ClusterOptions:
         elif self.logins and self.cluster_ids and status.cluster_id is not None:
             raise AuthFailed(detail=f"{self.servers} belongs to another cluster, so the SASL login is not used there")
 
-    async def status_of(self, address: Address, timeout: float, *, awaits_election: bool = False) -> "ServerStatus":
+    async def status_of(
+        self, address: Address, timeout: float = STATUS_TIMEOUT, *, awaits_election: bool = True
+    ) -> "ServerStatus":
         """Return the status of one server, with operator rights if ACLs hide a part of it. Raises `CoordError`.
 
         This opens no session, so the server needs no leader. `timeout` applies to connecting, and again to the answer.
-        `awaits_election`: call `await_election` first.
+        `awaits_election`: first wait up to `timeout` for the server to know a leader.
         """
         async with self.at(address).connect(status_only=True, connect_timeout=timeout) as client:
             if awaits_election:
-                await await_election(client, timeout)
+                await _await_election(client, timeout)
             with anyio.move_on_after(timeout):
                 return await read_unfiltered(client, Client.status, lambda status: status.is_filtered)
         raise OperationTimeout(f"{address}: no status in {timeout:g} s")
@@ -271,14 +274,15 @@ class ClusterOptions:
         from coord.cli.common.diagnosis import diagnose  # noqa: PLC0415
         from coord.cli.common.survey import ask_cluster, statuses_of  # noqa: PLC0415 - commands start sooner without
 
-        statuses = statuses_of(await ask_cluster(self, min(self.timeout, DIAGNOSIS_TIMEOUT), awaits_election=False))
+        read_status = partial(self.status_of, timeout=min(self.timeout, DIAGNOSIS_TIMEOUT), awaits_election=False)
+        statuses = statuses_of(await ask_cluster(self.addresses, read_status))
         diagnosis = diagnose(statuses)
         if not statuses or diagnosis.leader is not None:
             return ""
         return f"{self.servers}: {diagnosis.summary}; see `coord status`"
 
 
-async def await_election(client: Client, timeout: float) -> None:
+async def _await_election(client: Client, timeout: float) -> None:
     """Wait up to `timeout` seconds until the server knows a leader and its cluster, so that a start or an election is
     not reported as an outage."""
     with anyio.move_on_after(timeout):

@@ -72,6 +72,17 @@ def leader_of(statuses: Collection[ServerStatus]) -> int | None:
     return newest.leader
 
 
+def leader_status(statuses: Collection[ServerStatus]) -> ServerStatus | None:
+    """Return the leader's own status; None if the cluster has no leader, or if the leader has not answered."""
+    leader = leader_of(statuses)
+    return next((status for status in statuses if status.member == leader), None)
+
+
+def lag_of(status: ServerStatus, statuses: Iterable[ServerStatus]) -> int:
+    """Return the number of entries that any of `statuses` reports as committed, and that `status` has not applied."""
+    return max(each.commit_index for each in statuses) - status.applied_index
+
+
 def describe_preferred(statuses: Iterable[ServerStatus], leader: int | None) -> str:
     """Return a message that names the voter with the highest priority, or "" if no voter outranks `leader`."""
     priorities = {
@@ -113,7 +124,7 @@ def _describe(status: ServerStatus) -> str:
 
 
 class _Cluster:
-    """What the servers that answer know together."""
+    """The combined status of all reachable servers."""
 
     def __init__(self, statuses: Sequence[ServerStatus]) -> None:
         self.statuses = dict(sorted({status.member: status for status in statuses}.items()))

@@ -1,59 +1,91 @@
-"""Ask all members of a cluster for their status. This opens no session, so it also works without a quorum."""
+"""The survey of a cluster: find its members, ask each for its status, and classify the answers.
+
+    answers = await ask_cluster(cluster.addresses, cluster.status_of)
+
+`coord status`, `doctor` and `member` survey a cluster once. `coord top` keeps its connections, and repeats the single
+steps. `coord.cli.common.diagnosis` judges the statuses.
+"""
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from coord.cli.common.exit_codes import ExitCode, exit_code_of
 from coord_client.concurrency import for_each
-from coord_client.members import members_to_ask
+from coord_client.members import member_addresses, members_to_ask
 from coord_protocol.address import Address
-from coord_protocol.errors import AuthFailed, CoordError, OperationTimeout, SessionRequiresSasl
+from coord_protocol.errors import AuthFailed, CoordError, ExtensionUnavailable, OperationTimeout, SessionRequiresSasl
 from coord_protocol.status import ServerStatus
 
-if TYPE_CHECKING:
-    from coord.cli.common.cluster import ClusterOptions
-
-STATUS_TIMEOUT: Final = 2.0  # seconds to connect to one server, again for an election, and again for its status
+NO_ANSWER: Final = "no answer"
+LOGIN_NEEDED: Final = "login needed"
 OTHER_CLUSTER: Final = "other cluster"
+NOT_COORD: Final = "not coord"
+"""The server is a plain ZooKeeper, which has no status request."""
+
+OTHER_CLUSTER_REMEDY: Final = (
+    "correct --servers, or if it should be a member, start it with an empty data directory and --join"
+)
+
+StatusReader = Callable[[Address], Awaitable[ServerStatus]]
+"""A function that returns the status of the server at an address, or raises `CoordError`."""
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class StatusAnswer:
     """Status of the server at `address`, or the reason why its status is unknown."""
 
     address: Address
     status: ServerStatus | None = None
-    why_no_status: str = "no answer"
+    why_no_status: str = NO_ANSWER
     """Short text that a table shows in place of the role if `status` is None."""
 
     problem: str = ""
     """Full message about this server; "" if there is no problem."""
 
+    error: CoordError | None = None
+    """Error of the status request; None if the server has answered."""
 
-async def ask_cluster(
-    cluster: "ClusterOptions", timeout: float = STATUS_TIMEOUT, *, awaits_election: bool = True
-) -> list[StatusAnswer]:
-    """Ask the given servers, and the other members that they know. See `ClusterOptions.status_of` for the rest."""
 
-    async def ask(answer: StatusAnswer) -> None:
-        try:
-            answer.status = await cluster.status_of(answer.address, timeout, awaits_election=awaits_election)
-        except OperationTimeout as error:
-            answer.problem = str(error)
-        except CoordError as error:
-            answer.problem = f"{answer.address}: {error}"
-            if isinstance(error, AuthFailed | SessionRequiresSasl):
-                answer.why_no_status = "login needed"
+async def ask_cluster(addresses: Sequence[Address], read_status: StatusReader) -> list[StatusAnswer]:
+    """Ask the servers at `addresses`, and then the other members that they know. Return the answers in that order."""
+    named = await _ask_servers(addresses, read_status)
+    cluster_id = main_cluster_id(statuses_of(named))
+    named = [check_cluster(answer, cluster_id) for answer in named]
+    others = await _ask_servers(members_to_ask(statuses_of(named), addresses), read_status)
+    return [*named, *(check_cluster(answer, cluster_id) for answer in others)]
 
-    answers = [StatusAnswer(address) for address in dict.fromkeys(cluster.addresses)]
-    await for_each(answers, ask)
-    cluster_id = _main_cluster_id(statuses_of(answers))
-    _exclude_other_clusters(answers, cluster_id)
-    others = [StatusAnswer(address) for address in members_to_ask(statuses_of(answers), cluster.addresses)]
-    await for_each(others, ask)
-    _exclude_other_clusters(others, cluster_id)
-    return [*answers, *others]
+
+async def _ask_servers(addresses: Sequence[Address], read_status: StatusReader) -> list[StatusAnswer]:
+    answers = {address: StatusAnswer(address) for address in addresses}
+
+    async def ask(address: Address) -> None:
+        answers[address] = await ask_server(address, read_status)
+
+    await for_each(list(answers), ask)
+    return list(answers.values())
+
+
+async def ask_server(address: Address, read_status: StatusReader) -> StatusAnswer:
+    """Ask one server for its status."""
+    try:
+        return StatusAnswer(address, await read_status(address))
+    except CoordError as error:
+        return failed_answer(address, error)
+
+
+def failed_answer(address: Address, error: CoordError) -> StatusAnswer:
+    """Return the answer of a server whose status request has raised `error`."""
+    match error:
+        case AuthFailed() | SessionRequiresSasl():
+            why_no_status = LOGIN_NEEDED
+        case ExtensionUnavailable():
+            why_no_status = NOT_COORD
+        case _:
+            why_no_status = NO_ANSWER
+    problem = str(error) if isinstance(error, OperationTimeout) else f"{address}: {error}"  # timeouts name the address
+    return StatusAnswer(address, None, why_no_status, problem, error)
 
 
 def statuses_of(answers: Iterable[StatusAnswer]) -> list[ServerStatus]:
@@ -61,7 +93,7 @@ def statuses_of(answers: Iterable[StatusAnswer]) -> list[ServerStatus]:
     return [answer.status for answer in answers if answer.status is not None]
 
 
-def _main_cluster_id(statuses: Sequence[ServerStatus]) -> str | None:
+def main_cluster_id(statuses: Sequence[ServerStatus]) -> str | None:
     """Return the cluster id that most servers report, or None if no server reports one.
 
     In a tie, the cluster with more members wins, and then the cluster of the first server.
@@ -72,12 +104,33 @@ def _main_cluster_id(statuses: Sequence[ServerStatus]) -> str | None:
     return max(statuses, key=lambda status: (servers[status.cluster_id], len(status.members))).cluster_id
 
 
-def _exclude_other_clusters(answers: Iterable[StatusAnswer], cluster_id: str | None) -> None:
-    """Replace each status from another cluster by a problem: its terms, indexes and members cannot be compared."""
-    for answer in answers:
-        if cluster_id is not None and answer.status is not None and answer.status.cluster_id not in (None, cluster_id):
-            answer.problem = (
-                f"{answer.address}: belongs to cluster {answer.status.cluster_id}, not to {cluster_id}; correct"
-                " --servers, or if it should be a member, start it with an empty data directory and --join"
-            )
-            answer.status, answer.why_no_status = None, OTHER_CLUSTER
+def check_cluster(answer: StatusAnswer, cluster_id: str | None) -> StatusAnswer:
+    """Return `answer`, or a problem in its place if the server belongs to another cluster than `cluster_id`.
+
+    The terms, indexes and members of two clusters cannot be compared.
+    """
+    if cluster_id is None or answer.status is None or answer.status.cluster_id in (None, cluster_id):
+        return answer
+    problem = f"{answer.address}: belongs to cluster {answer.status.cluster_id}, not to {cluster_id}"
+    return StatusAnswer(answer.address, None, OTHER_CLUSTER, problem)
+
+
+def describe_problems(answers: Iterable[StatusAnswer]) -> list[str]:
+    """Return a message for each server without a usable status."""
+    return [
+        f"{answer.problem}; {OTHER_CLUSTER_REMEDY}" if answer.why_no_status == OTHER_CLUSTER else answer.problem
+        for answer in answers
+        if answer.problem
+    ]
+
+
+def exit_code_without_status(answers: Iterable[StatusAnswer]) -> ExitCode:
+    """Return the exit code of a command that has got no status. A server's refusal takes precedence over silence."""
+    codes = (exit_code_of(answer.error) for answer in answers if answer.error is not None)
+    return next((code for code in codes if code is not ExitCode.UNREACHABLE), ExitCode.UNREACHABLE)
+
+
+def member_ids(statuses: Mapping[str, ServerStatus]) -> dict[str, int]:
+    """Return the member ids by client address, also of silent members. `statuses` are by the address that was asked."""
+    reported = {str(address): member for member, address in member_addresses(statuses.values()).items()}
+    return reported | {address: status.member for address, status in statuses.items()}

@@ -9,11 +9,11 @@ from rich.console import Console
 from rich.text import Text
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, connection_options, json_option
-from coord.cli.common.diagnosis import describe_preferred, diagnose, link_problems
+from coord.cli.common.diagnosis import describe_preferred, diagnose, leader_status, link_problems
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed
-from coord.cli.common.survey import ask_cluster, statuses_of
+from coord.cli.common.survey import StatusAnswer, ask_cluster, describe_problems, exit_code_without_status, statuses_of
 from coord.cli.common.tables import PlainTable
 from coord_client import Client
 from coord_client.members import member_addresses
@@ -53,14 +53,12 @@ def member() -> None:
 @connection_options
 def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
     """List the members: role, addresses, priority, and how many log entries each lags behind."""
-    answers = trio.run(ask_cluster, cluster)
+    answers = _survey(cluster)
     statuses = statuses_of(answers)
     diagnosis = diagnose(statuses)
     leader = diagnosis.leader
-    if not statuses:
-        raise Failure("; ".join(answer.problem or "no answer" for answer in answers), ExitCode.UNREACHABLE)
     # Prefer the leader's status: only the leader knows how much of the log each other member has.
-    status = next((one for one in statuses if one.member == leader), statuses[0])
+    status = leader_status(statuses) or statuses[0]
     if as_json:
         click.echo(encode_json({"leader": leader, "members": status.members, "change": status.change}))
         return
@@ -72,6 +70,14 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
         print_lines([f"under way: {status.change.doing}"])
     elif status.change.failure:
         print_lines([f"the last change was given up: {status.change.failure}"])
+
+
+def _survey(cluster: ClusterOptions) -> list[StatusAnswer]:
+    """Return the answers of all members. Raises `Failure` if no server reports its status."""
+    answers = trio.run(ask_cluster, cluster.addresses, cluster.status_of)
+    if not statuses_of(answers):
+        raise Failure("; ".join(describe_problems(answers)), exit_code_without_status(answers))
+    return answers
 
 
 def _table(status: ServerStatus, leader: int | None) -> PlainTable:
@@ -161,7 +167,7 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
 
     Only the leader can do this, so operators without a password run it on the leader's machine.
     """
-    answers = trio.run(ask_cluster, cluster)
+    answers = _survey(cluster)
     diagnosis = diagnose(statuses_of(answers))
     if (leader := diagnosis.leader) is None:
         raise Failure(f"{diagnosis.summary}; see `coord status`", ExitCode.UNREACHABLE)

@@ -11,8 +11,9 @@ import trio
 from rich.console import Console
 
 from coord.cli.common.cluster import ClusterOptions, connection_options
-from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.exit_codes import Failure
 from coord.cli.common.parameters import Duration
+from coord.cli.common.survey import describe_problems, exit_code_without_status
 from coord.cli.tui.app import App, sample_once
 from coord.cli.tui.frame import CUT, Frame
 from coord.cli.tui.screen import Screen, Sort
@@ -70,10 +71,12 @@ def top(cluster: ClusterOptions, *, once: bool, svg: Path | None, interval: floa
 
 
 def _frame_of_now(cluster: ClusterOptions, interval: float, screen: Screen, console: Console) -> Frame:
-    model, problems = trio.run(sample_once, cluster, interval)
+    model, answers = trio.run(sample_once, cluster, interval)
     if not model.answering:
-        message = "\n".join([f"no server of {cluster.servers} answers; name others with --servers", *problems])
-        raise Failure(message, ExitCode.UNREACHABLE)
+        message = "\n".join(
+            [f"no server of {cluster.servers} answers; name others with --servers", *describe_problems(answers)]
+        )
+        raise Failure(message, exit_code_without_status(answers))
     if sys.stdout.isatty():
         return view(model, screen, ScreenSize(console.width, None))
     frames = (view(model, screen, ScreenSize(width, None)) for width in WIDTHS_IN_PIPE)

@@ -7,10 +7,12 @@ from typing import Final
 
 import trio
 
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.survey import StatusAnswer
 from coord.cli.tui.frame import Frame
 from coord.cli.tui.history import SampleHistory
 from coord.cli.tui.model import ClusterView
-from coord.cli.tui.poll import ClusterPoller, Servers, following
+from coord.cli.tui.poll import ClusterPoller, following
 from coord.cli.tui.revocation import end
 from coord.cli.tui.screen import Question, Screen, opened, press
 from coord.cli.tui.terminal import Terminal
@@ -23,7 +25,7 @@ class App:
     """The interactive `coord top`. It holds the user's choices and the newest model, and redraws when either
     changes."""
 
-    def __init__(self, servers: Servers, interval: float, screen: Screen, terminal: Terminal) -> None:
+    def __init__(self, servers: ClusterOptions, interval: float, screen: Screen, terminal: Terminal) -> None:
         """Create the application. `interval` is the time in seconds from one query of the cluster to the next."""
         self.screen = screen
         self._servers = servers
@@ -107,8 +109,8 @@ class App:
         self._is_new.set()
 
 
-async def sample_once(servers: Servers, interval: float) -> tuple[ClusterView, list[str]]:
-    """Return one model of the cluster for `--once`, and the reasons why some servers did not answer.
+async def sample_once(servers: ClusterOptions, interval: float) -> tuple[ClusterView, list[StatusAnswer]]:
+    """Return one model of the cluster for `--once`, and the latest answer of each server.
 
     This takes two samples, `interval` seconds apart, because rates are differences between samples.
     """
@@ -119,5 +121,5 @@ async def sample_once(servers: Servers, interval: float) -> tuple[ClusterView, l
         if model.answering:
             await trio.sleep(interval)
             model = history.observe(await cluster.sample(()))
-        problems = cluster.problems
-    return model, problems
+        answers = cluster.answers
+    return model, answers

@@ -10,11 +10,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
-from coord.cli.common.diagnosis import diagnose
+from coord.cli.common.diagnosis import diagnose, lag_of, leader_status
+from coord.cli.common.survey import member_ids
 from coord.cli.tui.events import Events, hand_overs
 from coord.cli.tui.holdings import Holding, holdings_of
 from coord.cli.tui.model import ClusterView, MemberView, Sample, ServerAnswer
-from coord_protocol.status import Role, ServerStatus
+from coord_protocol.status import ServerStatus
 
 KEPT: Final = 240  # samples; more than the width of any terminal
 
@@ -130,14 +131,14 @@ class SampleHistory:
     def _members(self, sample: Sample) -> list[MemberView]:
         """Return one entry for each member, by number. If a member has several addresses, use the one that answers."""
         answers = sample.answers
-        committed = max((answer.status.commit_index for answer in answers if answer.status), default=0)
-        numbers = _numbers_of(answers)
+        statuses = {answer.address: answer.status for answer in answers if answer.status is not None}
+        numbers = member_ids(statuses)
         round_trips = _round_trips(answers)
         members: dict[int | str, MemberView] = {}
         for answer in sorted(answers, key=lambda answer: bool(answer.why_silent)):
             number = numbers.get(answer.address)
             if (number or answer.address) not in members:
-                members[number or answer.address] = self._member(answer, number, committed, round_trips, sample.at)
+                members[number or answer.address] = self._member(answer, number, statuses, round_trips, sample.at)
         for unseen in _unseen_members(answers) - members.keys():
             members[unseen] = MemberView(unseen, "", NEVER_SEEN)
         return sorted(members.values(), key=lambda member: (member.number or math.inf, member.address))
@@ -146,7 +147,7 @@ class SampleHistory:
         self,
         answer: ServerAnswer,
         number: int | None,
-        committed: int,
+        statuses: Mapping[str, ServerStatus],
         round_trips: Mapping[int, float | None],
         at: float,
     ) -> MemberView:
@@ -157,7 +158,7 @@ class SampleHistory:
             number,
             answer.address,
             status=status,
-            lag=committed - status.applied_index,
+            lag=lag_of(status, statuses.values()),
             round_trip_ms=round_trips.get(status.member),
             requests=tuple(self._rates[answer.address].requests),
         )
@@ -173,18 +174,6 @@ def _freshest(answers: Sequence[ServerAnswer]) -> ServerStatus | None:
     return status
 
 
-def _numbers_of(answers: Sequence[ServerAnswer]) -> dict[str, int]:
-    """Return member numbers by address, as reported by the members themselves or by others."""
-    numbers = {
-        known.client: member
-        for answer in answers
-        if answer.status is not None
-        for member, known in answer.status.members.items()
-        if known.client
-    }
-    return numbers | {answer.address: answer.status.member for answer in answers if answer.status is not None}
-
-
 def _unseen_members(answers: Sequence[ServerAnswer]) -> set[int]:
     """Return the members whose client address is not known yet."""
     return {
@@ -198,8 +187,7 @@ def _unseen_members(answers: Sequence[ServerAnswer]) -> set[int]:
 
 def _round_trips(answers: Sequence[ServerAnswer]) -> dict[int, float | None]:
     """Return the round-trip times to the other members, as measured by the newest leader."""
-    leaders = [a.status for a in answers if a.status is not None and not a.why_silent and a.status.role is Role.LEADER]
-    newest = max(leaders, key=lambda status: status.term, default=None)
+    newest = leader_status([answer.status for answer in answers if answer.status is not None and not answer.why_silent])
     if newest is None:
         return {}
     return {member: known.round_trip_ms for member, known in newest.members.items() if member != newest.member}

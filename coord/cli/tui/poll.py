@@ -9,11 +9,23 @@ wait for it. The server is queried again after it has answered.
 """
 
 from collections.abc import AsyncIterator, Collection, Iterable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import Any, Final, Protocol
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import Final
 
 import trio
 
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.survey import (
+    NOT_COORD,
+    OTHER_CLUSTER,
+    StatusAnswer,
+    ask_server,
+    check_cluster,
+    failed_answer,
+    main_cluster_id,
+    statuses_of,
+)
 from coord.cli.tui.model import OWN_NAME, Sample, ServerAnswer
 from coord.cli.tui.reading import DetailReader
 from coord_client import Client
@@ -21,7 +33,7 @@ from coord_client.members import members_to_ask
 from coord_client.operators import as_operator
 from coord_client.pages import add_older_znodes, read_leases
 from coord_protocol.address import Address
-from coord_protocol.errors import AuthFailed, CoordError, ExtensionUnavailable, NotOperator, SessionRequiresSasl
+from coord_protocol.errors import CoordError, ExtensionUnavailable, NotOperator
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import Role, ServerStatus
 
@@ -33,41 +45,22 @@ STATUS_TIMEOUT: Final = 1.0  # seconds to connect for a query without a session,
 RECONNECT_DELAY: Final = 0.5  # seconds between attempts to open a session
 CLOSE_TIMEOUT: Final = 0.5  # seconds to close the sessions
 
-NO_ANSWER: Final = "no answer"
-LOGIN_NEEDED: Final = "login needed"
 LATE: Final = "late"
-NOT_COORD: Final = "not coord"
-"""The server is a plain ZooKeeper, which has no status request."""
-
-
-class Servers(Protocol):
-    """The servers that the user has named, with their TLS settings and credentials.
-
-    `coord.cli.common.cluster.ClusterOptions` implements this protocol. This package is a lower layer, and cannot import
-    it.
-    """
-
-    @property
-    def addresses(self) -> list[Address]: ...
-
-    def at(self, *addresses: Address) -> "Servers": ...
-
-    def connect(self, **options: Any) -> AbstractAsyncContextManager[Client]: ...
-
-    async def status_of(self, address: Address, timeout: float) -> ServerStatus: ...
 
 
 class ServerPoller:
     """Keeps a session with one server, queries the server on request, and stores its last answer."""
 
-    def __init__(self, servers: Servers, address: Address) -> None:
+    def __init__(self, servers: ClusterOptions, address: Address) -> None:
         self._servers = servers
         self.address = address
         self.client: Client | None = None
         """Client of the open session; None while that session cannot be used."""
-        self.answer = ServerAnswer(str(address), why_silent=NO_ANSWER, since=trio.current_time())
-        self.problem = ""
-        """Full reason why the server did not answer last time."""
+        self.answer = StatusAnswer(address)
+        self.last_status: ServerStatus | None = None
+        """Newest status that the server has sent, even if it does not answer now."""
+        self.silent_since = trio.current_time()
+        """Time at which the server last stopped answering."""
         self.is_settled = False
         """Whether the first attempt to query the server has ended, with or without an answer."""
         self.is_late = False
@@ -83,7 +76,7 @@ class ServerPoller:
 
     @property
     def is_answering(self) -> bool:
-        return not self.answer.why_silent
+        return self.answer.status is not None
 
     def stop(self) -> None:
         """Let `run` close the session and return. If `run` is cancelled instead, the session stays open until it
@@ -95,7 +88,9 @@ class ServerPoller:
         """Keep a session open, and query the server for each call of `ask`, until `stop` is called."""
         while not self._is_stopped:
             if await self._ask_without_session():
-                try:
+                # An error ends this block only if the first connection fails, or the operator socket fails. In other
+                # cases the client reconnects by itself. The next query without a session finds the reason.
+                with suppress(CoordError):
                     async with self._servers.at(self.address).connect(
                         session_timeout=SESSION_TIMEOUT,
                         retry_timeout=RETRY_TIMEOUT,
@@ -103,10 +98,6 @@ class ServerPoller:
                         name=OWN_NAME,
                     ) as client:
                         await self._answer_with_best_rights(client)
-                except CoordError as error:
-                    # This is reached only if the first connection fails, or the operator socket fails. In other cases
-                    # the client reconnects by itself.
-                    self.problem = str(error)
             self.is_settled, self.is_late = True, False
             self.client, self.is_operator = None, False
             if not self._is_stopped:
@@ -125,7 +116,7 @@ class ServerPoller:
             return
         if self.is_settled:
             self.is_late = True
-            self._mark_silent(LATE)
+            self._record(StatusAnswer(self.address, why_no_status=LATE))
 
     async def _answer_with_best_rights(self, client: Client) -> None:
         """Query through `client`, and switch to the operator socket if ACLs hide something and this process may use
@@ -151,10 +142,10 @@ class ServerPoller:
                 status = await client.status()
                 if may_ask_for_rights and (status.is_filtered or self.needs_operator_rights):
                     raise NotOperator
-                self.client, self.answer, self.problem = client, ServerAnswer(str(self.address), status), ""
+                self.client = client
+                self._record(StatusAnswer(self.address, status))
             except ExtensionUnavailable as error:
-                self.problem = f"{self.address}: {error}"
-                self._mark_silent(NOT_COORD)
+                self._record(failed_answer(self.address, error))
             except CoordError as error:
                 if self.is_operator or isinstance(error, NotOperator):
                     raise
@@ -169,26 +160,24 @@ class ServerPoller:
 
     async def _ask_without_session(self) -> bool:
         """Query the server on a status-only connection. Return whether the server may accept a session."""
-        try:
-            status = await self._servers.status_of(self.address, STATUS_TIMEOUT)
-        except ExtensionUnavailable:
-            return True  # ZooKeeper gives each connection a session, so one lasting session costs less
-        except CoordError as error:
-            self.problem = str(error)
-            self._mark_silent(LOGIN_NEEDED if isinstance(error, AuthFailed | SessionRequiresSasl) else NO_ANSWER)
-            return False
-        self.answer, self.problem = ServerAnswer(str(self.address), status), ""
-        return status.leader is not None
+        read_status = partial(self._servers.status_of, timeout=STATUS_TIMEOUT, awaits_election=False)
+        answer = await ask_server(self.address, read_status)
+        self._record(answer)
+        if answer.status is None:
+            # ZooKeeper gives each connection a session, so one lasting session costs less.
+            return answer.why_no_status == NOT_COORD
+        return answer.status.leader is not None
 
-    def _mark_silent(self, why_silent: str) -> None:
-        """Record why the server does not answer. Keeps the time of the first failure, and the last status."""
-        old = self.answer
-        since = old.since if old.why_silent else trio.current_time()
-        self.answer = ServerAnswer(old.address, old.status, why_silent, since)
+    def _record(self, answer: StatusAnswer) -> None:
+        if answer.status is not None:
+            self.last_status = answer.status
+        elif self.is_answering:
+            self.silent_since = trio.current_time()
+        self.answer = answer
 
 
 @asynccontextmanager
-async def following(servers: Servers) -> AsyncIterator["ClusterPoller"]:
+async def following(servers: ClusterOptions) -> AsyncIterator["ClusterPoller"]:
     """Connect to all servers, and yield a `ClusterPoller` for them.
 
     A normal exit from the scope closes the sessions. After a cancellation, they stay open until they expire.
@@ -204,7 +193,7 @@ async def following(servers: Servers) -> AsyncIterator["ClusterPoller"]:
 class ClusterPoller:
     """All known servers, which are queried together; see `following`."""
 
-    def __init__(self, servers: Servers, nursery: trio.Nursery) -> None:
+    def __init__(self, servers: ClusterOptions, nursery: trio.Nursery) -> None:
         """Create a `ServerPoller` for each of the servers, and run it in `nursery`."""
         self._servers = servers
         self._nursery = nursery
@@ -239,7 +228,7 @@ class ClusterPoller:
         if any(lease.is_filtered for lease in leases or ()):
             for source in self.sources:
                 source.needs_operator_rights = True
-        answers = [source.answer for source in self.sources]
+        answers = list(map(_with_history, self.sources, self.answers))
         return Sample(trio.current_time(), answers, leases, self._reader.details, is_cut_short)
 
     @property
@@ -248,8 +237,12 @@ class ClusterPoller:
         return [source.client for source in self._most_up_to_date() if source.client is not None]
 
     @property
-    def problems(self) -> list[str]:
-        return [source.problem for source in self.sources if source.problem]
+    def answers(self) -> list[StatusAnswer]:
+        """The latest answer of each of `sources`. The servers that the user has named decide which cluster is shown."""
+        named = [source for source in self.sources if source.address in self._servers.addresses]
+        current = statuses_of(source.answer for source in named)
+        cluster_id = main_cluster_id(current or [source.last_status for source in named if source.last_status])
+        return [check_cluster(source.answer, cluster_id) for source in self.sources]
 
     def _add(self, address: Address) -> None:
         source = ServerPoller(self._servers, address)
@@ -258,8 +251,7 @@ class ClusterPoller:
 
     def _add_new_members(self) -> bool:
         """Add a poller for each unknown member that a server reports. Return whether there was any such member."""
-        statuses = [source.answer.status for source in self.sources if source.answer.status is not None]
-        new = members_to_ask(statuses, [source.address for source in self.sources])
+        new = members_to_ask(statuses_of(self.answers), [source.address for source in self.sources])
         for address in new:
             self._add(address)
         return bool(new)
@@ -276,7 +268,16 @@ class ClusterPoller:
                 return False, False, 0
             return source.is_operator, status.role is Role.LEADER, status.applied_index
 
-        return sorted((source for source in self.sources if source.is_answering), key=freshness, reverse=True)
+        usable = {answer.address for answer in self.answers if answer.status is not None}
+        return sorted((source for source in self.sources if source.address in usable), key=freshness, reverse=True)
+
+
+def _with_history(source: ServerPoller, answer: StatusAnswer) -> ServerAnswer:
+    """Return a server's answer for the model. A silent server keeps its last status."""
+    if answer.status is not None:
+        return ServerAnswer(str(answer.address), answer.status)
+    last_status = None if answer.why_no_status == OTHER_CLUSTER else source.last_status
+    return ServerAnswer(str(answer.address), last_status, answer.why_no_status, source.silent_since)
 
 
 async def _read_leases_in_time(client: Client) -> tuple[list[LeaseInfo] | None, bool]:

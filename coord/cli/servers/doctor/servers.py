@@ -5,13 +5,21 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
-from functools import partial
 from typing import Final
 
 import trio
 
-from coord.cli.common.cluster import ClusterOptions, await_election
-from coord.cli.common.diagnosis import describe_preferred, diagnose, max_silence_ms
+from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.diagnosis import describe_preferred, diagnose, lag_of, leader_status, max_silence_ms
+from coord.cli.common.survey import (
+    LOGIN_NEEDED,
+    NOT_COORD,
+    OTHER_CLUSTER,
+    OTHER_CLUSTER_REMEDY,
+    StatusAnswer,
+    ask_cluster,
+    main_cluster_id,
+)
 from coord.cli.servers.doctor.certificates import check_served_certificates
 from coord.cli.servers.doctor.configuration import check_voters
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, unknown, warn
@@ -21,9 +29,8 @@ from coord.cli.servers.doctor.timing import check_timing, links_of, syncs_of
 from coord.version import __version__
 from coord_client import Client
 from coord_client.concurrency import for_each
-from coord_client.members import members_to_ask
 from coord_protocol.address import Address
-from coord_protocol.errors import AuthFailed, CoordError, ExtensionUnavailable, NoAuth, SessionRequiresSasl
+from coord_protocol.errors import CoordError, NoAuth
 from coord_protocol.status import PINGS_KEPT, Part, Role, ServerStatus
 
 PROBE_TIMEOUT: Final = 2.0  # seconds; timeout of each step in probing one server
@@ -65,36 +72,44 @@ class Probe:
 
 
 async def probe_cluster(cluster: ClusterOptions) -> list[Probe]:
-    """Probe the given servers and the members that they know of."""
-    probes = {address: Probe(address) for address in cluster.addresses}
-    await for_each(list(probes.values()), partial(_probe, cluster))
-    others = [Probe(address) for address in members_to_ask(_members(probes.values()).values(), probes)]
-    await for_each(others, partial(_probe, cluster))
-    return [*probes.values(), *others]
+    """Survey the cluster. Then measure each server that has answered, and find out why the others have not."""
+    answers = await ask_cluster(cluster.addresses, cluster.status_of)
+    probes = {answer.address: Probe(answer.address, status=answer.status) for answer in answers}
+
+    async def examine(answer: StatusAnswer) -> None:
+        if answer.status is not None or answer.why_no_status == NOT_COORD:
+            await _measure(cluster, probes[answer.address])
+        else:
+            probes[answer.address].obstacle = await _explain(cluster, answer)
+
+    await for_each(answers, examine)
+    return list(probes.values())
 
 
 def _members(probes: Iterable[Probe]) -> dict[int, ServerStatus]:
     return {probe.status.member: probe.status for probe in probes if probe.status is not None}
 
 
-async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
-    check = f"server {probe.address}"
-    try:
-        with suppress(ExtensionUnavailable):
-            await _read_status(cluster, probe)
-    except (AuthFailed, SessionRequiresSasl) as error:
+async def _explain(cluster: ClusterOptions, answer: StatusAnswer) -> Finding:
+    """Return the finding for a server without a usable status."""
+    check = f"server {answer.address}"
+    if answer.why_no_status == OTHER_CLUSTER:
+        return bad(check, answer.problem, OTHER_CLUSTER_REMEDY)
+    if answer.why_no_status == LOGIN_NEEDED:
         remedy = "set COORD_AUTH, such as sasl:USER:PASSWORD, or give --tls-cert, as the server's required_auth demands"
         if cluster.auth:
             remedy = (
                 "correct the credentials in COORD_AUTH or --auth; 'login failed' in the server's log has the reason"
             )
-        probe.obstacle = bad(check, str(error), remedy)
-        return
-    except (CoordError, trio.TooSlowError):
-        probe.obstacle = await trio.to_thread.run_sync(
-            find_obstacle, probe.address, cluster.tls, PROBE_TIMEOUT, abandon_on_cancel=True
-        )
-        return
+        return bad(check, str(answer.error), remedy)
+    return await trio.to_thread.run_sync(
+        find_obstacle, answer.address, cluster.tls, PROBE_TIMEOUT, abandon_on_cancel=True
+    )
+
+
+async def _measure(cluster: ClusterOptions, probe: Probe) -> None:
+    with suppress(CoordError):  # if the server has failed since the survey, the session below fails too
+        await _measure_clock_and_links(cluster, probe)
     with suppress(OSError):
         probe.mntr = await cluster.monitor(probe.address, PROBE_TIMEOUT)
     if probe.status is not None and probe.status.leader is None:
@@ -110,20 +125,20 @@ async def _probe(cluster: ClusterOptions, probe: Probe) -> None:
                     probe.status = replace(probe.status, disk=(await client.status()).disk)
     except (CoordError, trio.TooSlowError):
         probe.obstacle = bad(
-            check,
+            f"server {probe.address}",
             f"it answers, but serves no session within {timeout:.2g} s",
             "its log has the reason, such as a full or stalled disk, a large lag, or a limit that is reached",
         )
 
 
-async def _read_status(cluster: ClusterOptions, probe: Probe) -> None:
+async def _measure_clock_and_links(cluster: ClusterOptions, probe: Probe) -> None:
+    if probe.status is None:
+        return
     async with cluster.at(probe.address).connect(status_only=True, connect_timeout=PROBE_TIMEOUT) as client:
-        await await_election(client, PROBE_TIMEOUT)
-        with trio.fail_after(PROBE_TIMEOUT):
-            before = time.time()
-            probe.status = await client.status()
-            probe.skew = probe.status.wall_ms / 1000 - (before + time.time()) / 2
         with trio.move_on_after(PROBE_TIMEOUT):
+            before = time.time()
+            wall_ms = (await client.status()).wall_ms
+            probe.skew = wall_ms / 1000 - (before + time.time()) / 2
             while any(known.is_linked and len(known.pings_ms) < PINGS_KEPT for known in probe.status.members.values()):
                 await trio.sleep(PING_PAUSE)
                 # Only the members are updated, so that the indexes of all servers are of about the same time.
@@ -151,7 +166,8 @@ def check_servers(probes: Sequence[Probe]) -> Iterator[Finding]:
     statuses = [probe.status for probe in probes if probe.status is not None]
     if statuses:
         yield from _check_quorum(statuses)
-        yield from _check_identity(statuses)
+        if (cluster_id := main_cluster_id(statuses)) is not None:
+            yield ok("cluster", cluster_id)
         yield from check_served_certificates(list(_members(probes).values()))
         yield from check_timing(list(_members(probes).values()))
     elif any(probe.round_trip is not None for probe in probes):
@@ -236,19 +252,10 @@ def _check_quorum(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
     yield _check_state(newest)
 
 
-def _check_identity(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
-    """Compare the cluster ids. A server that was started without a quorum may not know its cluster's id yet."""
-    clusters = sorted({status.cluster_id for status in statuses if status.cluster_id is not None})
-    if len(clusters) > 1:
-        yield bad("cluster", f"servers of different clusters: {', '.join(clusters)}", "correct --servers")
-    elif clusters:
-        yield ok("cluster", clusters[0])
-
-
 def _check_members(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
     """Report the members that the leader has not heard from. Only the leader is in constant contact with all
     members."""
-    leader = next((status for status in statuses if status.role is Role.LEADER), None)
+    leader = leader_status(statuses)
     if leader is None:
         return
     for number, member in leader.members.items():
@@ -263,8 +270,7 @@ def _check_members(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
 
 
 def _check_lag(statuses: Sequence[ServerStatus]) -> Finding:
-    committed = max(status.commit_index for status in statuses)
-    behind = {status.member: committed - status.applied_index for status in statuses}
+    behind = {status.member: lag_of(status, statuses) for status in statuses}
     most = max(behind, key=lambda member: behind[member])
     if behind[most] > MAX_LAG:
         return warn(
