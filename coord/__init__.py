@@ -10,7 +10,6 @@ The client library is `coord_client`.
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from coord.platform import forget_removed_socket_names
 from coord.version import __version__
 
 if TYPE_CHECKING:
@@ -30,8 +29,6 @@ _MODULES = {
 }
 """Module of each public name. A module is imported when its name is first used, because the server's code takes a
 quarter of a second to load, and `import coord` must stay fast."""
-
-forget_removed_socket_names()
 
 
 def __getattr__(name: str) -> Any:

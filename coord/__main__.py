@@ -9,10 +9,10 @@ from importlib import import_module
 from coord.platform.unix_tool import run_tool
 
 OBJECTS_PER_COLLECTION = 100_000
-"""Threshold of the garbage collector for all commands except `coord serve`.
+"""Threshold of the garbage collector.
 
 It exceeds the number of objects that a short command creates, because collections would take a sixth of that command's
-time. A server keeps Python's threshold, which saves it 0.3 MB.
+time. A server sets its own threshold when it has loaded its state.
 """
 
 
@@ -21,8 +21,7 @@ def main() -> None:
     is_server = sys.argv[1:2] == ["serve"]
     if is_server:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    else:
-        gc.set_threshold(OBJECTS_PER_COLLECTION)
+    gc.set_threshold(OBJECTS_PER_COLLECTION)
     atexit.register(gc.freeze)  # otherwise Python spends time on collecting all modules at the exit
     # A server handles SIGTERM while it serves. Before and after that, the signal ends it at once, which is always safe.
     ending_signals = () if is_server else (signal.SIGTERM, signal.SIGHUP)

@@ -25,6 +25,11 @@ from coord_client.leases import DEFAULT_TTL, Lease, LeaseKeeper, revoke
 from coord_client.operators import as_operator
 from coord_client.pages import add_older_znodes, read_lease, read_leases
 from coord_client.policies import DEFAULT_POLICY_TIMEOUT, clear_policy, get_policy, set_policy
+from coord_client.recipes.election import Election
+from coord_client.recipes.holding import Held
+from coord_client.recipes.lock import Lock
+from coord_client.recipes.once import once_per
+from coord_client.recipes.queueing import Layout
 from coord_client.server_status import read_status
 from coord_client.session import Session
 from coord_protocol.extensions import (
@@ -47,10 +52,6 @@ if TYPE_CHECKING:
     from anyio.abc import TaskGroup
 
     from coord_client.recipes.codec import Codec
-    from coord_client.recipes.election import Election
-    from coord_client.recipes.holding import Held
-    from coord_client.recipes.lock import Lock
-    from coord_client.recipes.queueing import Layout
     from coord_client.recipes.replicated.replica import Replicated
     from coord_protocol.history import HistoryHead
     from coord_protocol.status import ServerStatus
@@ -270,8 +271,6 @@ class Client(BaseClient):
 
         `Lock` explains `path`, `name`, `timeout`, `margin`, `layout` and `extra_patterns`.
         """
-        from coord_client.recipes.lock import Lock  # noqa: PLC0415  (few programs need it)
-
         return Lock(self, path, name=name, timeout=timeout, margin=margin, layout=layout, extra_patterns=extra_patterns)
 
     def election(
@@ -287,8 +286,6 @@ class Client(BaseClient):
 
         `Election` explains `path`, `name`, `timeout`, `margin` and `layout`.
         """
-        from coord_client.recipes.election import Election  # noqa: PLC0415  (few programs need it)
-
         return Election(self, path, name=name, timeout=timeout, margin=margin, layout=layout)
 
     def once_per(self, path: str, interval: float, *, wait: bool = False) -> AbstractAsyncContextManager[Held | None]:
@@ -297,8 +294,6 @@ class Client(BaseClient):
         All workers pass the same `path`, where the recipe keeps its znodes. The chosen worker gets a `Held`. The other
         workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
         """
-        from coord_client.recipes.once import once_per  # noqa: PLC0415  (few programs need it)
-
         return once_per(self, path, interval, wait=wait)
 
     def replicated(
@@ -330,7 +325,7 @@ class Client(BaseClient):
         end of the scope waits for a snapshot that this replica is saving. It raises the error that has stopped the
         replica, unless a method has raised that error already.
         """
-        from coord_client.recipes.replicated.replica import replicated  # noqa: PLC0415  (few programs need it)
+        from coord_client.recipes.replicated.replica import replicated  # noqa: PLC0415  (saves 25 ms at the start)
 
         return replicated(
             self, path, initial, commands=commands, snapshots=snapshots, snapshot_bytes=snapshot_bytes, version=version

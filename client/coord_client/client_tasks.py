@@ -5,6 +5,7 @@ may end before the client is closed, any task may close the client, and the call
 task group.
 """
 
+import asyncio
 import contextvars
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
@@ -122,8 +123,6 @@ def _start_top_level(top: _TopTask) -> None:
     if (trio := running_trio()) is not None:
         trio.lowlevel.spawn_system_task(top.run, context=contextvars.copy_context())
         return
-    import asyncio  # noqa: PLC0415  (a trio program need not load it)
-
     task = asyncio.create_task(top.run())
     _asyncio_tasks.add(task)
     task.add_done_callback(_asyncio_tasks.discard)

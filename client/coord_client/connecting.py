@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import ssl
 import warnings
 from collections.abc import AsyncIterator, Iterable
 from dataclasses import replace
 from functools import partial
 from random import Random, SystemRandom
-from typing import TYPE_CHECKING, Final, NamedTuple
+from ssl import SSLContext
+from typing import Final, NamedTuple
 
 from coord_client.chroot import Chroot
 from coord_client.client import Client
@@ -16,6 +18,7 @@ from coord_client.dialing import Dial, dial_tcp
 from coord_client.host_provider import HostProvider, parse_hosts
 from coord_client.misuse import scope_function
 from coord_client.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, SessionOptions
+from coord_client.profiles.settings import choose_settings
 from coord_client.renewal import Renewable, Tls
 from coord_client.sasl import SASL_SCHEMES, check_login, credentials_of
 from coord_client.session import Session
@@ -25,9 +28,6 @@ from coord_protocol.errors import LocalProtocolError
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.names import LOOK_UP_TIMEOUT
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
-
-if TYPE_CHECKING:
-    from ssl import SSLContext
 
 MAX_SESSION_TIMEOUT: Final = 2**31 // 1000  # seconds; the handshake has milliseconds in 32 bits
 
@@ -137,8 +137,6 @@ def _choose_target(
     renewable = auth if isinstance(auth, Renewable) else None
     auth = tuple(auth.value if isinstance(auth, Renewable) else auth)
     if hosts is None or profile is not None:
-        from coord_client.profiles.settings import choose_settings  # noqa: PLC0415  (it loads `ssl`)
-
         if hosts is not None:
             parse_hosts(hosts)  # an empty list must not select the profile's servers
         explicit = {"servers": hosts, "profile": profile, "auth": auth}
@@ -163,9 +161,7 @@ def _choose_target(
 
 def _context_of(tls: object, from_files: Tls | None) -> Tls | None:
     """Return the context for the argument `tls`. `from_files`: the context of the variables or the profile, if any."""
-    import ssl  # noqa: PLC0415  (programs without TLS start faster)
-
-    if isinstance(tls, ssl.SSLContext | Renewable):
+    if isinstance(tls, SSLContext | Renewable):
         return tls
     if not isinstance(tls, bool):
         raise wrong_type("tls", tls, "True or an SSLContext, such as ssl.create_default_context(cafile=…)")

@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 import anyio
+from anyio.abc import SocketStream
+from anyio.streams.tls import TLSStream
 
 from coord_client.renewal import Renewable, Tls, renewed
 from coord_protocol.address import Address
@@ -48,9 +50,6 @@ async def close_now(stream: ByteStream) -> None:
 
 async def start_tls(stream: ByteStream, tls: Tls, host: str) -> ByteStream:
     """Carry out the TLS handshake on a stream of `dial_tcp`. The server's certificate must be valid for `host`."""
-    from anyio.abc import SocketStream  # noqa: PLC0415  (few programs need it)
-    from anyio.streams.tls import TLSStream  # noqa: PLC0415  (it loads `ssl`)
-
     assert isinstance(stream, SocketStream), "`connect` refuses TLS with a custom `dial`"
     context = await renewed(tls) if isinstance(tls, Renewable) else tls
     # With `standard_compatible`, closing would wait for the server's closing message. That message protects against

@@ -18,6 +18,7 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from anyio import TypedAttributeProvider
+from anyio.abc import SocketAttribute
 
 from coord_client.base_client import BaseClient
 from coord_client.chroot import Chroot
@@ -141,8 +142,6 @@ async def _checked_socket_of(session: Session) -> OperatorSocketAddress:
 
 def _local_server_of(session: Session) -> Address | None:
     """Return the IP address and port of the session's server, if it is on this machine and in the client's list."""
-    from anyio.abc import SocketAttribute  # noqa: PLC0415  (few programs need it)
-
     if session.transport is None:
         return None
     listed, stream = session.transport.address, session.transport.stream
@@ -165,8 +164,6 @@ def is_served_by(server: Address, listeners: Collection[str]) -> bool:
 
 
 async def _dial_socket(named: OperatorSocketAddress) -> ByteStream:
-    from anyio.abc import SocketAttribute  # noqa: PLC0415  (few programs need it)
-
     stream = await connect_unix(named.path)
     # Another name means that the path leads to another program, or to a server in another container.
     if stream.extra(SocketAttribute.remote_address) != named.name:

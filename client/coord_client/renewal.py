@@ -11,20 +11,19 @@ environment variables, and for the TLS files and credentials of a profile.
 from __future__ import annotations
 
 import os
+import ssl
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Final, Generic, TypeAlias, TypeVar
+from ssl import SSLContext
+from typing import Final, Generic, TypeAlias, TypeVar
 
 import anyio
 
 from coord_client.logs import log
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.names import POLL, in_daemon_thread
-
-if TYPE_CHECKING:
-    from ssl import SSLContext
 
 RENEWAL_TIMEOUT: Final = 0.1  # seconds that a connection attempt waits for renewed files; reading them takes a few ms
 
@@ -79,7 +78,7 @@ class Renewable(Generic[T_co]):
         return self.value
 
 
-Tls: TypeAlias = "SSLContext | Renewable[SSLContext]"
+Tls: TypeAlias = SSLContext | Renewable[SSLContext]
 
 
 async def renewed(renewable: Renewable[T_co]) -> T_co:
@@ -124,9 +123,7 @@ def _context_of(
     ca: File | None, cert: File | None, key: File | None, paths: Mapping[File, str], spell: Callable[[str], str]
 ) -> SSLContext:
     """Read the files from their absolute `paths`. Errors name the files as the caller did."""
-    import ssl  # noqa: PLC0415  (programs without TLS start faster)
-
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # trust each certificate in the file, as the server does
     if not ca:
         context.load_default_certs()
@@ -136,7 +133,7 @@ def _context_of(
     if cert:
         # Loaded without its key, so that an error names the right file.
         with _reading(spell("tls_cert"), cert, "a certificate in PEM"):
-            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(paths[cert])
+            SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(paths[cert])
         with _reading(spell("tls_key"), key, f"the private key of {cert} in PEM, without a password"):
             context.load_cert_chain(paths[cert], paths[key] if key else None, password="")
     return context
@@ -145,8 +142,6 @@ def _context_of(
 @contextmanager
 def _reading(option: str, file: File | None, expected: str) -> Iterator[None]:
     """Turn an error in reading the file of `option` into an error that says what the file should contain."""
-    import ssl  # noqa: PLC0415  (programs without TLS start faster)
-
     try:
         yield
     except OSError as error:

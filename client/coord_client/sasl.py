@@ -18,6 +18,7 @@ from typing import Any, Final, TypeVar
 
 import anyio
 
+from coord_protocol import digest_md5
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import AuthFailed, LocalProtocolError
 from coord_protocol.names import POLL, in_daemon_thread
@@ -84,8 +85,6 @@ async def log_in(scheme: str, data: bytes, host: str, exchange: Exchange) -> Non
 
 
 async def _prove_password(credentials: str, host: str, exchange: Callable[[bytes], Awaitable[bytes]]) -> None:
-    from coord_protocol import digest_md5  # noqa: PLC0415  (it loads `hashlib`)
-
     name, _, password = credentials.partition(":")
     try:
         answer, expected = digest_md5.respond(await exchange(b""), name, password, SystemRandom().randbytes(16).hex())

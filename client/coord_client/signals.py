@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 from collections import deque
 from collections.abc import Callable
@@ -46,19 +47,19 @@ def current_task() -> object:
     """Return the running task of trio or asyncio."""
     if (trio := running_trio()) is not None:
         return trio.lowlevel.current_task()
-    return sys.modules["asyncio"].current_task()
+    return asyncio.current_task()
 
 
 def is_cancelled_by_asyncio() -> bool:
     """Return whether the running task handles a cancellation by asyncio, which anyio's deadlines do not show."""
-    return running_trio() is None and sys.modules["asyncio"].current_task().cancelling() > 0
+    return running_trio() is None and asyncio.current_task().cancelling() > 0
 
 
 def current_clock() -> Callable[[], float]:
     """Return a function like `anyio.current_time` for the running loop, which any thread may call."""
     trio = running_trio()
     clock: Callable[[], float] = (
-        sys.modules["asyncio"].get_running_loop().time if trio is None else trio.lowlevel.current_clock().current_time
+        asyncio.get_running_loop().time if trio is None else trio.lowlevel.current_clock().current_time
     )
     return clock
 
@@ -71,8 +72,6 @@ def event_class() -> type[Event]:
     if (trio := running_trio()) is not None:
         event: type[Event] = trio.Event
         return event
-    import asyncio  # noqa: PLC0415  (a trio program need not load it)
-
     return asyncio.Event
 
 
@@ -81,8 +80,6 @@ def loop_getter() -> Callable[[], object]:
     if (trio := running_trio()) is not None:
         getter: Callable[[], object] = trio.lowlevel.current_trio_token
         return getter
-    import asyncio  # noqa: PLC0415  (a trio program need not load it)
-
     return asyncio.get_running_loop
 
 

@@ -165,8 +165,6 @@ class LazyGroup(click.Group):
             return None
         location, _ = COMMANDS[cmd_name]
         module, _, name = location.partition(":")
-        if cmd_name == "serve":
-            _import_shutil_without_compression()
         command = getattr(import_module(f"{__name__}.{module}"), name)
         assert isinstance(command, click.Command)
         return command
@@ -190,19 +188,6 @@ class LazyGroup(click.Group):
             if rows := [(name.ljust(width), text) for name, (_, text) in commands.items() if name in names]:
                 with formatter.section(section):
                     formatter.write_dl(rows)
-
-
-def _import_shutil_without_compression() -> None:
-    """Import `shutil` without the libraries bz2 and lzma, which saves a server 0.3 MB.
-
-    trio imports `shutil`, and `shutil` loads these libraries for `make_archive` if it can. The import of a module fails
-    while the module's entry in `sys.modules` is None.
-    """
-    hidden: dict[str, Any] = dict.fromkeys({"bz2", "lzma"} - sys.modules.keys())
-    sys.modules.update(hidden)
-    import_module("shutil")
-    for name in hidden:
-        del sys.modules[name]
 
 
 @click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})

@@ -15,15 +15,3 @@ list of such names. coord/docs/installation.md says what is weaker without each 
 The code tests for each feature separately, and never looks at `sys.platform`. A Python for Linux may lack a constant
 that its kernel knows, and a sandbox may refuse a call that Python has.
 """
-
-import sys
-
-
-def forget_removed_socket_names() -> None:
-    """Remove the names from `socket.__all__` that the module does not have.
-
-    A program may delete a constant from `socket` to imitate a Python that lacks it. trio copies each name in
-    `socket.__all__`, so importing trio would then fail.
-    """
-    if socket := sys.modules.get("socket"):
-        socket.__all__[:] = [name for name in socket.__all__ if hasattr(socket, name)]

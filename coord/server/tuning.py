@@ -1,7 +1,6 @@
 """Settings of the garbage collector and the memory allocator for a process that runs only a server."""
 
 import gc
-import linecache
 
 from coord.platform.process import return_freed_memory
 
@@ -26,7 +25,6 @@ def _tune_collector() -> None:
 
     Requests create no reference cycles, and the collector does not track znodes and log records at all.
     """
-    linecache.clearcache()  # frees the source text of the methods that attrs has generated for trio
     gc.collect()
     gc.freeze()
     gc.set_threshold(50_000, 20, 50)

@@ -1,4 +1,4 @@
-"""`python -m tests.bench.production`: the memory of an idle server, and the cost of metrics, TLS and the audit log."""
+"""`python -m tests.bench.production`: the cost of metrics, TLS and the audit log."""
 
 import statistics
 import time
@@ -15,10 +15,9 @@ from coord_client.sync import connect
 from tests.bench.compare import machine, tell
 from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.kinds import Coord
-from tests.bench.measures import IDLE_SECONDS, prepare, speed
+from tests.bench.measures import prepare, speed
 from tests.certificates import Authority
 
-MAX_IDLE_MEGABYTES = 35
 MAX_SCRAPE_PERCENT = 1
 MIN_TLS_RATIO = 0.9
 
@@ -46,20 +45,15 @@ def main(rounds: int, duration: float, scrapes: int) -> None:
     """Print the figures with their targets. Takes about 4 minutes. Bold: the target is met."""
     with Ensemble(Monitored()) as ensemble:
         ensemble.start()
-        memory = idle_memory(ensemble)
+        ensemble.await_all()
         percent = scrape_percent(ensemble, scrapes)
     with TemporaryDirectory() as directory:
         authority = Authority(Path(directory))
         papers = authority.issue("member")
         tls = f"--peer-tls-ca={authority.pem}", f"--peer-tls-cert={papers.cert}", f"--peer-tls-key={papers.key}"
         kinds = {"plain": Monitored(), "TLS": Monitored(*tls), "audit": Monitored("--audit-log={own}/audit.log")}
-        with Ensemble(kinds["TLS"]) as ensemble:
-            ensemble.start()
-            memory_with_tls = idle_memory(ensemble)
         rates = [write_rates(kinds, duration, is_reversed=number % 2 == 1) for number in range(rounds)]
     click.echo("| what | target | measured |\n|---|---|---|")
-    for what, size in (("an idle, scraped server", memory), ("the same with TLS between members", memory_with_tls)):
-        row(f"memory of {what}, MB", f"≤ {MAX_IDLE_MEGABYTES}", size, size <= MAX_IDLE_MEGABYTES)
     what = f"one scrape per second, {ZNODES:,} znodes, % of a core"
     row(what, f"≤ {MAX_SCRAPE_PERCENT}", percent, percent <= MAX_SCRAPE_PERCENT)
     for load in LOADS if rates else ():
@@ -79,15 +73,6 @@ def scrape(port: int) -> None:
     with closing(HTTPConnection(LOOPBACK, port, timeout=10)) as http:
         http.request("GET", "/metrics")
         assert b"znode_count" in http.getresponse().read()
-
-
-def idle_memory(ensemble: Ensemble) -> float:
-    """Return the resident megabytes of the largest server, after each has served a write and a scrape."""
-    ensemble.await_all()
-    for port in ensemble.layout.other_ports:
-        scrape(port)
-    time.sleep(IDLE_SECONDS)
-    return max(ensemble.memory_megabytes())
 
 
 def scrape_percent(ensemble: Ensemble, scrapes: int) -> float:

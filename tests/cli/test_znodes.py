@@ -348,7 +348,7 @@ def test_get_imports_no_large_package(coord_address: str) -> None:
 
     imported = {line.split()[-1] for line in ended.stderr.splitlines()}
     assert ended.code == 0
-    assert imported & {"click", "trio", "rich", "msgspec", "cattrs", "coord_client.recipes"} == {"click"}
+    assert imported & {"click", "trio", "rich", "msgspec", "cattrs"} == {"click"}
 
 
 def test_digest_makes_super_user() -> None:

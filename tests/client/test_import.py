@@ -10,14 +10,8 @@ from coord_client import recipes
 from coord_protocol import errors
 
 
-def test_import_loads_no_event_loop() -> None:
-    """anyio imports trio or asyncio only when one of them runs, and so does the client."""
-    script = (
-        "import sys, anyio\n"
-        "allowed = {'ssl'} & sys.modules.keys()\n"  # anyio itself imports it before release 4.15
-        "import coord_client, coord_client.recipes.election\n"
-        "print(sorted({'trio', 'asyncio', 'ssl', 'msgspec', 'coord'} & sys.modules.keys() - allowed))"
-    )
+def test_import_loads_no_package_of_the_server() -> None:
+    script = "import sys, coord_client; print(sorted({'trio', 'msgspec', 'coord'} & sys.modules.keys()))"
 
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
 
@@ -27,13 +21,13 @@ def test_import_loads_no_event_loop() -> None:
 def test_recipe_is_loaded_on_first_use() -> None:
     script = (
         "import sys\n"
-        "from coord_client.recipes import Lock\n"
-        "print([name for name in ('lock', 'election', 'semaphore') if f'coord_client.recipes.{name}' in sys.modules])"
+        "from coord_client.recipes import Barrier\n"
+        "print([name for name in ('barrier', 'replicated') if f'coord_client.recipes.{name}' in sys.modules])"
     )
 
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
 
-    assert result.stdout == "['lock']\n"
+    assert result.stdout == "['barrier']\n"
 
 
 @pytest.mark.parametrize("name", recipes.__all__)

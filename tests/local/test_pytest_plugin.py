@@ -145,7 +145,7 @@ def test_plugin_imports_nothing_for_other_tests(pytester: pytest.Pytester) -> No
         def test_modules(pytestconfig):
             assert pytestconfig.pluginmanager.has_plugin("coord")
             assert sorted(name for name in sys.modules if name.split(".")[0].startswith("coord")) == [
-                "coord", "coord.local", "coord.local.pytest_plugin", "coord.platform", "coord.version",
+                "coord", "coord.local", "coord.local.pytest_plugin", "coord.version",
             ]
             assert "trio" not in sys.modules
         """

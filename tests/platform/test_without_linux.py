@@ -100,13 +100,6 @@ async def test_server_works_without(hidden: Collection[str], tmp_path: Path, mon
         assert "Traceback" not in cluster.log_tail(1, 1000)
 
 
-def test_server_starts_if_the_program_has_removed_a_socket_option() -> None:
-    remove = "import socket; vars(socket).pop('TCP_NOTSENT_LOWAT', None)"
-    serve = "with coord.embedded() as server: print(ask(server.address, 'ruok'))"
-
-    assert python(f"{remove}\nimport coord\nfrom coord_client.four_letter_words import ask\n{serve}") == "imok\n"
-
-
 def test_client_works_without_unix(coord_address: str, tmp_path: Path) -> None:
     modules = ["fcntl", "termios", "tty", "pty", "resource", "pwd", "grp", "readline"]
     names = [name for name in FOR_SERVER - FOR_CLIENT if name.startswith(("os.", "signal.", "socket."))]

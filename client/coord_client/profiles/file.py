@@ -8,6 +8,7 @@ tls_ca = "ca.pem"
 
 import os
 import stat
+import tomllib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
@@ -38,8 +39,6 @@ def read_profile(name: str | None, warn: Callable[[str], None]) -> dict[str, Any
 
 
 def _read_file(file: Path) -> dict[str, dict[str, object]]:
-    import tomllib  # noqa: PLC0415  (commands start faster without it)
-
     try:
         profiles = tomllib.loads(file.read_text(encoding="utf-8"))
     except OSError as error:

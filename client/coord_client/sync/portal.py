@@ -20,6 +20,7 @@ the next `connect` in the child starts a new portal.
 from __future__ import annotations
 
 import atexit
+import multiprocessing
 import os
 import sys
 import threading
@@ -353,7 +354,6 @@ def _stop_forked_process() -> None:
 
     Such a process exits without `atexit`. It runs the finalizers of `multiprocessing`, and then waits for its threads.
     """
-    import multiprocessing  # noqa: PLC0415  (it is loaded already, and other programs need not load it)
 
     def stop_last() -> None:
         this = threading.current_thread()

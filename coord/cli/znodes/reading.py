@@ -116,7 +116,7 @@ def stat(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
 
     Exits with 1 if the znode does not exist.
     """
-    from coord.cli.common.tables import PlainTable  # noqa: PLC0415  (`get` starts 25 ms sooner without rich)
+    from coord.cli.common.tables import PlainTable  # noqa: PLC0415  (`get` starts 20 ms sooner without rich)
 
     async def read(client: Client) -> Stat:
         if (found := await client.exists(path)) is None:

@@ -5,6 +5,7 @@ The names and types follow from `Settings`, so a new setting needs no code here.
 
 import logging
 from collections.abc import Iterable, Mapping, Sequence
+from difflib import get_close_matches
 from typing import Any, Final
 
 from coord.config import Seconds
@@ -60,8 +61,6 @@ def warn_of_misspelled(names: Iterable[str]) -> None:
     because clients and Kubernetes use the same prefix."""
     for name in names:
         if name.startswith("COORD_") and name not in VARIABLES:
-            from difflib import get_close_matches  # noqa: PLC0415 (most servers do not need its memory)
-
             suffix = "." + name.removeprefix("COORD_").lower()
             with_table = [known for known, key in VARIABLES.items() if key.endswith(suffix)]
             if similar := with_table or get_close_matches(name, VARIABLES, 1, SIMILAR):

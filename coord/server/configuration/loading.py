@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import cattrs
+import tomli
 from cattrs.errors import ForbiddenExtraKeysError
 
 from coord.config import Seconds
@@ -46,8 +47,6 @@ def load_settings(path: Path | None, flags: Mapping[str, Any], defaults: Mapping
     """
     raw: dict[str, Any] = {}
     if path is not None:
-        import tomli  # noqa: PLC0415 - the module takes 0.3 MB, and many servers have no file
-
         try:
             raw = tomli.loads(path.read_text(encoding="utf-8"))
         except OSError as error:
