@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 
 import pytest
+import trio
 from hypothesis import HealthCheck, settings
 
 import coord
@@ -17,11 +18,18 @@ from coord.tree.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, Feat
 from coord_client.profiles.settings import OPTIONS
 from tests.servers import serving, zookeeper_command
 
-settings.register_profile("busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("busy machine")  # other tests run at the same time
 
-
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    settings.register_profile(
+        "coord",
+        # Each run tries the same examples, unless `--hypothesis-seed` asks for other examples.
+        derandomize=config.getoption("hypothesis_seed") is None,
+        database=None,
+        # Other tests run at the same time.
+        deadline=None,
+        suppress_health_check=[HealthCheck.too_slow],
+    )
+    settings.load_profile("coord")
     # A shell that starts pytest in the background ignores SIGINT, and all programs that the tests interrupt would
     # inherit that.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -33,6 +41,11 @@ def pytest_configure() -> None:
     gc.set_threshold(20_000, 10, 10)  # the collection creates a million objects, and frees few of them
     for name in (*VARIABLES, *(f"COORD_{option.upper()}" for option in OPTIONS)):
         os.environ.pop(name, None)  # servers and commands of the tests must not use the developer's cluster or data
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Seed the order in which trio runs tasks. pytest-trio does the same, but only for tests that use Hypothesis."""
+    trio._core._run._r.seed(item.config.getoption("coord_seed"))
 
 
 def pytest_collection_finish() -> None:

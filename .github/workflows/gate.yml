@@ -23,7 +23,6 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0  # the test of a rolling upgrade starts from an earlier commit
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"  # the checkout belongs to another user
       - uses: mamba-org/setup-micromamba@v2

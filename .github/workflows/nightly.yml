@@ -10,7 +10,11 @@ permissions:
   contents: read
 
 jobs:
-  long:
+  linux:
+    strategy:
+      fail-fast: false
+      matrix:
+        script: [long, search]
     timeout-minutes: 120
     runs-on: ubuntu-latest
     container:
@@ -19,8 +23,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0  # the test of a rolling upgrade starts from an earlier commit
+          fetch-depth: 0  # the test of a rolling upgrade starts from the last release
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"  # the checkout belongs to another user
       - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/long
+      - run: .ci/${{ matrix.script }}

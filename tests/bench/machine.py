@@ -59,8 +59,3 @@ def resident_of(pid: int) -> float:
 def children_of(pid: int) -> list[int]:
     """Return the ids of the processes that the main thread of a process has started, oldest first."""
     return list(map(int, Path(PROC, f"{pid}/task/{pid}/children").read_text().split()))
-
-
-def proportional_of(pid: int) -> float:
-    """Return the memory of a process in megabytes. A page that n processes share counts 1/n."""
-    return int(Path(PROC, f"{pid}/smaps_rollup").read_text().partition("Pss:")[2].split()[0]) / 1024

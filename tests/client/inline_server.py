@@ -15,6 +15,7 @@ The server's clock stands still, so that nothing expires, except within `expirin
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from enum import Enum, auto
+from random import Random
 from typing import Final, NamedTuple
 
 import anyio
@@ -183,6 +184,8 @@ class InlineServer:
         """Number of calls of `send` by clients."""
         self.seen: list[tuple[OpCode, Record | None]] = []
         """All received requests, in order."""
+        self.rng = Random(0)
+        """Source of randomness for the clients. They share it, so that their unique names differ."""
         self._extensions = extensions
         self._has_operators = has_operators
         self._world = world.World(heartbeat=HEARTBEAT, tick=TICK, watch_history_bytes=history_bytes)

@@ -41,12 +41,12 @@ def next_release(directory: Path) -> dict[str, str]:
     return {"PYTHONPATH": str(directory)}
 
 
-def commit_before() -> str:
-    """Return the newest commit whose servers or clients differ from this tree."""
-    for commit in git("rev-list", "HEAD").stdout.decode().split():
-        if git("diff", "--quiet", commit, "--", "coord", "client").returncode:
-            return commit
-    pytest.skip("no commit differs from this tree: this is no checkout, or a shallow clone")
+def last_release() -> str:
+    """Return the tag of the newest release before this commit. Skips the test if there is no such tag."""
+    tag = git("describe", "--tags", "--abbrev=0", "--match=v[0-9]*", "HEAD^").stdout.decode().strip()
+    if not tag:
+        pytest.skip("no earlier commit has the tag of a release")
+    return tag
 
 
 def unpacked(commit: str, directory: Path) -> dict[str, str]:
@@ -109,16 +109,14 @@ async def test_upgrade_to_next_level(tmp_path: Path) -> None:
 
 @pytest.mark.needs("git")
 @pytest.mark.slow
-async def test_upgrade_from_earlier_commit(tmp_path: Path) -> None:
-    earlier = unpacked(commit_before(), tmp_path / "earlier")
+async def test_upgrade_from_last_release(tmp_path: Path) -> None:
+    earlier = unpacked(last_release(), tmp_path / "earlier")
     command = [
         sys.executable,
         "-c",
         "from coord.tree.feature_levels import LATEST_FEATURE_LEVEL; print(LATEST_FEATURE_LEVEL)",
     ]
     level = int(subprocess.run(command, env={**os.environ, **earlier}, capture_output=True, check=True).stdout)
-    if level > LATEST_FEATURE_LEVEL:
-        pytest.skip("the levels of that commit were never released, and were merged")
     await upgrade_one_by_one(tmp_path / "data", earlier, {}, (level, LATEST_FEATURE_LEVEL))
 
 
