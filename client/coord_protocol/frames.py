@@ -16,8 +16,6 @@ from coord_protocol.errors import FrameTooLarge
 LENGTH: Final = Struct(">i")
 REQUEST_HEADER: Final = Struct(">ii")
 REPLY_HEADER: Final = Struct(">iqi")
-REPLY_ZXID: Final = slice(8, 16)
-"""Position of the zxid in a reply or notification that begins with its length."""
 
 NOTIFICATION_XID: Final = -1
 PING_XID: Final = -2

@@ -1,6 +1,6 @@
 """The server side of the ZooKeeper protocol, without sockets and without Raft.
 
-`frontend.Frontend` is the entry point. Each process that has clients creates one. Other packages extend it through the
+`frontend.Frontend` is the entry point. Other packages extend it through the
 interfaces in `request`, `reply`, `backend` and `gates`; `coord.assembly` connects them.
 
 These modules decide how a request is served:
@@ -16,7 +16,6 @@ These modules keep the state of connections:
     connection    the state of one connection
     connections   the table of all connections, and their watches
     sessions/     handshakes, signs of life, and the read-only mode
-    proxies       connections whose sockets belong to another process
 
 Two objects lead from the frontend to the log: `command_queue` for writes, and `read_index` for linearizable reads.
 """

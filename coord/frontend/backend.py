@@ -42,9 +42,8 @@ class ReadPlan(Enum):
 class Backend(Protocol):
     """The replication scheme of a subtree. `coord.assembly` mounts it."""
 
-    view: View | None
-    """The znodes as clients see them. None if another process has the znodes: `serve` then gets the reads too, and that
-    process checks the ACLs."""
+    view: View
+    """The znodes as clients see them."""
 
     has_own_data: bool
     """Whether writes go to `serve` instead of into the log. Such a backend also serves clients in read-only mode."""

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class TurnClock:
-    """The time at which the current turn began. All parts of a process share this object, and never read a real
+    """The time at which the current turn began. All parts of a server share this object, and never read a real
     clock."""
 
     now: float

@@ -13,7 +13,6 @@ once.
 """
 
 from collections import deque
-from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -24,9 +23,6 @@ from coord.tree.machine import OnOutcome, Outcome
 
 MAX_SEALED_BYTES: Final = 512 * 1024
 """Bytes of commands after which no more are sealed in a turn. A megabyte takes 10 ms to encode, send and write."""
-
-EncodeBlock = Callable[[int, int, int, list[bytes]], bytes]
-"""Encodes a block: (member, incarnation, number of the first command, commands) → bytes."""
 
 
 class Sealed(msgspec.Struct, frozen=True, gc=False):
@@ -47,10 +43,9 @@ def ignore_outcome(zxid: int, outcome: Outcome) -> None:
 
 
 class CommandQueue:
-    """The commands of one process that are not applied yet, and the receivers of their outcomes."""
+    """The commands of this server that are not applied yet, and the receivers of their outcomes."""
 
-    def __init__(self, member: int, incarnation: int, max_bytes: int, encode: EncodeBlock = commands.block) -> None:
-        self._encode = encode
+    def __init__(self, member: int, incarnation: int, max_bytes: int) -> None:
         self.member = member
         self.incarnation = incarnation
         self.receivers: deque[Slot | OnOutcome] = deque()
@@ -98,7 +93,7 @@ class CommandQueue:
         limit = self.outstanding_bytes + MAX_SEALED_BYTES
         while self._fresh and not self.is_full and self.outstanding_bytes < limit:
             fresh = self._take_fresh()
-            block = self._encode(self.member, self.incarnation, self._next, fresh)
+            block = commands.block(self.member, self.incarnation, self._next, fresh)
             count = len(fresh)
             self._next += count
             sealed = Sealed(block, self._next - 1, len(block) + SLOT_BYTES * count, now)

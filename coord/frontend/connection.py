@@ -11,10 +11,10 @@ read sees the writes before it, and no write after it. `RequestQueue` has the re
 """
 
 from collections import deque
-from collections.abc import Callable, Generator, Hashable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -23,7 +23,6 @@ from coord.frontend.operations import Operation
 from coord.frontend.reply_encoding import EncodeOutcome
 from coord.frontend.request import Caller
 from coord.tree.machine import OnOutcome
-from coord.tree.watches import WatchTable
 
 MAX_LARGE_BYTES = 1024 * 1024
 """Bytes of large replies that a client is sent before it must read them. A request of thirty bytes can ask for a
@@ -87,9 +86,6 @@ class Pause(Enum):
     OUTPUT_FULL = auto()
     """The client must read its replies first (`MAX_LARGE_BYTES`)."""
 
-    SINK_FULL = auto()
-    """The connection's `Sink` has too much output that it has not passed on."""
-
     ENDING = auto()
     """The last request was served. The connection is closed when all its requests are answered."""
 
@@ -152,8 +148,8 @@ class Slot(msgspec.Struct, eq=False):
     read: Operation | None = None
     """Type of the request if it is a read, whose reply may have to wait at a gate (`coord.frontend.gates`)."""
 
-    lane: Hashable | None = None
-    """The `coord.frontend.mounted.Lane` of a request that a backend serves. None for all other requests."""
+    backend: object = None
+    """The `coord.frontend.backend.Backend` that serves this write. None for all other requests."""
 
 
 class HeldCommand(NamedTuple):
@@ -162,20 +158,6 @@ class HeldCommand(NamedTuple):
     command: bytes
     receiver: Slot | OnOutcome
     """Gets the outcome: see `CommandQueue.add`."""
-
-
-class Sink(Protocol):
-    """Receives the output of a connection whose socket belongs to another process (`coord.frontend.proxies`)."""
-
-    def send(self, data: bytes, gate: int, *, is_full: bool) -> None:
-        """Pass on a reply. The client must not get it before the index `gate` is stable. If `is_full`, no further
-        request is served until the frontend gets `Drained`."""
-
-    def add_watch(self, table: WatchTable, path: str) -> None:
-        """Pass on a watch that a request has set. The arguments are the same as for `Watches.add`."""
-
-    def close(self) -> None:
-        """Disconnect the client."""
 
 
 @dataclass(slots=True)
@@ -238,9 +220,6 @@ class ClientOutbox:
 
     sent: int = 0
     """Number of replies and watch events."""
-
-    sink: Sink | None = None
-    """Destination of a proxy's output, which does not go into `frames`. None for a connection with a socket."""
 
 
 @dataclass(slots=True)

@@ -1,15 +1,15 @@
-"""The table of this process's connections: it opens and closes them, and sends them their watch events.
+"""The table of this server's connections: it opens and closes them, and sends them their watch events.
 
 Sessions are replicated (`coord.tree.leases`). The state in this module is local: which clients are connected to this
-process, with which session, and which znodes they watch.
+server, with which session, and which znodes they watch.
 """
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import NamedTuple
 
 from coord.frontend import reply_encoding
-from coord.frontend.connection import Connection, Pause, Phase, Sink
+from coord.frontend.connection import Connection, Pause, Phase
 from coord.frontend.events import ClientEvent, LimitReached, LoginFailed, RequestFailed
 from coord.frontend.flow.output import Output
 from coord.frontend.inputs import ConnectionId
@@ -46,7 +46,7 @@ class Arrival(NamedTuple):
 
 
 class Connections:
-    """All connections of one process, by id, by session, and by the state of their handshake. `forget` removes a
+    """All connections of one server, by id, by session, and by the state of their handshake. `forget` removes a
     connection from all these tables."""
 
     def __init__(
@@ -65,9 +65,7 @@ class Connections:
         """Handshakes that wait until a leader is known. They leave no state behind if their clients disconnect."""
         self.accepting_read_only: dict[ConnectionId, Arrival] = {}
         """Unanswered handshakes that accept read-only mode, including handshakes that were sent to a leader."""
-        self._sinks: dict[int, Sink] = {}
-        """Sink of each proxy in `table`."""
-        self.watches = Watches(self._send_event, max_watch_bytes, self._sinks)
+        self.watches = Watches(self._send_event, max_watch_bytes)
         self.has_leader = False
         """Whether the server knows a leader."""
         self.sent_events = self.withheld_events = 0
@@ -77,37 +75,26 @@ class Connections:
 
     # Statistics
 
-    def clients(self) -> Iterator[Connection]:
-        """Yield the connections whose sockets belong to this process."""
-        return (connection for connection in self.table.values() if connection.outbox.sink is None)
-
-    def count_clients(self) -> int:
-        """Return the number of the connections that `clients` yields."""
-        return len(self.table) - len(self._sinks)
-
     def count_traffic(self) -> Traffic:
-        """Return the traffic with the clients of this process since its start."""
+        """Return the traffic with the clients of this server since its start."""
         return Traffic(
-            self._past_traffic.received + sum(connection.inbox.received for connection in self.clients()),
-            self._past_traffic.sent + sum(connection.outbox.sent for connection in self.clients()),
+            self._past_traffic.received + sum(connection.inbox.received for connection in self.table.values()),
+            self._past_traffic.sent + sum(connection.outbox.sent for connection in self.table.values()),
         )
 
     def reset_counters(self) -> None:
         """Reset the counters of all connections. The totals of `count_traffic` continue."""
         self._past_traffic = self.count_traffic()
-        for connection in self.clients():
+        for connection in self.table.values():
             connection.inbox.received = connection.outbox.sent = 0
 
     # Opening and closing
 
     def add(self, connection: Connection) -> None:
-        """Add a new connection or a proxy to the table."""
+        """Add a new connection to the table."""
         assert connection.id not in self.table, "connection ids never repeat"
         self.table[connection.id] = connection
-        if connection.outbox.sink is None:
-            self.without_handshake[connection.id] = connection
-        else:
-            self._sinks[connection.id] = connection.outbox.sink
+        self.without_handshake[connection.id] = connection
 
     def forget(self, connection_id: ConnectionId) -> None:
         """Remove a closed connection with its requests and watches. Its session continues."""
@@ -121,9 +108,8 @@ class Connections:
         connection.queue.pending.clear()
         connection.queue.held.clear()
         self._output.forget(connection)
-        if self._sinks.pop(connection_id, None) is None:
-            received, sent = self._past_traffic
-            self._past_traffic = Traffic(received + connection.inbox.received, sent + connection.outbox.sent)
+        received, sent = self._past_traffic
+        self._past_traffic = Traffic(received + connection.inbox.received, sent + connection.outbox.sent)
         self.without_handshake.pop(connection_id, None)
         self.attaching.pop(connection_id, None)
         self.without_leader.pop(connection_id, None)

@@ -34,7 +34,7 @@ from coord.frontend.flow.read_scheduler import ReadScheduler
 from coord.frontend.flow.reply_queue import REFUSALS
 from coord.frontend.handlers.control import ConnectionHandler
 from coord.frontend.handlers.writes import WriteHandler
-from coord.frontend.mounted import Lane, MountedRequests
+from coord.frontend.mounted import MountedRequests
 from coord.frontend.operations import OPERATIONS, Kind, Operation
 from coord.frontend.reply import Handler, Reply, ReplyContext
 from coord.frontend.request import Request
@@ -258,7 +258,7 @@ class Dispatcher:
         self, operation: Operation, backend: Backend, connection: Connection, xid: int, frame: bytes
     ) -> Served:
         self._touch(connection)
-        return self._mounted.pass_on(Lane(backend, Kind.WRITE), connection, operation, xid, frame)
+        return self._mounted.write(backend, connection, operation, xid, frame)
 
     def _serve_control(
         self, operation: Operation, handler: ConnectionHandler, connection: Connection, xid: int, frame: bytes

@@ -94,11 +94,6 @@ class Gates:
                 del self.closed[connection]
         return opened
 
-    def index_for(self, connection: Connection) -> int:
-        """Return the index that the next output of a connection waits for, or `NO_GATE`."""
-        gates = self.closed.get(connection)
-        return gates[-1].index if gates else NO_GATE
-
     def pass_last_output(self, connection: Connection) -> None:
         """Move the newest frame of a connection's output in front of its closed gates."""
         gates, frames = self.closed[connection], connection.outbox.frames

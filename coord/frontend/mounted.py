@@ -1,8 +1,8 @@
 """Applies the rules of the tree to the requests that a backend serves. No backend needs code of its own for them.
 
 Order
-    A request that a backend serves does not pass the command queue, so it could overtake earlier requests of its
-    connection. It therefore starts only when all pending requests of the connection are in the same `Lane`.
+    A write that a backend serves does not pass the command queue, so it could overtake earlier requests of its
+    connection. It therefore starts only when all pending requests are writes to the same backend.
 Sessions and ACLs
     A write reaches the backend only if its session is alive, and if the ACL in the backend's view permits the write.
     Reads are answered by the same code as for the plain tree (`coord.frontend.handlers.reads`), which checks the ACLs
@@ -13,7 +13,6 @@ Read-only mode
 
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
 
 from coord.frontend.backend import Backend, ReadPlan, check_permission
 from coord.frontend.connection import (
@@ -25,7 +24,7 @@ from coord.frontend.connection import (
     Served,
 )
 from coord.frontend.flow.read_scheduler import ReadScheduler
-from coord.frontend.operations import Kind, Operation
+from coord.frontend.operations import Operation
 from coord.frontend.reply import Reply, ReplyContext
 from coord.frontend.request import BODY, Caller, Request, explained
 from coord.frontend.router import Route, Router
@@ -35,17 +34,6 @@ from coord.tree.acl import OPEN as OPEN_ACL
 from coord.tree.machine import Machine
 from coord_protocol.errors import Code
 from coord_protocol.requests import OpCode
-
-
-class Lane(NamedTuple):
-    """A class of requests that keep their order among each other: the reads, or the writes, of one backend.
-
-    Reads and writes have different lanes, because a read behind a write is answered in the middle of an entry batch.
-    If another process answered such a read, a watch that the read sets would miss the rest of the batch.
-    """
-
-    backend: Backend
-    kind: Kind
 
 
 class MountedRequests:
@@ -64,11 +52,10 @@ class MountedRequests:
         self._context = context
         backends = [*router.mounts.by_kind.values(), *router.mounts.by_path.values()]
         self.views = {
-            backend: view if view.has_own_acls else ViewWithTreeAcls(view, machine)
+            backend: backend.view if backend.view.has_own_acls else ViewWithTreeAcls(backend.view, machine)
             for backend in backends
-            if (view := backend.view) is not None
         }
-        """The znodes of each backend that has them in this process, with their valid ACLs."""
+        """The znodes of each backend, with their valid ACLs."""
         self.schedulers = {backend: scheduler_for(view) for backend, view in self.views.items()}
 
     def read(self, route: Route, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
@@ -81,8 +68,6 @@ class MountedRequests:
             text = f"one request cannot read {route.name} znodes and {route.conflict} znodes: read them separately"
             self._context.reply_to(connection, operation, xid, frame).refuse(explained(connection.caller, text))
             return AT_A_COST
-        if backend.view is None:
-            return self.pass_on(Lane(backend, Kind.READ), connection, operation, xid, frame)
         scheduler = self.schedulers[backend]
         is_confirmed, queue.confirmed_xid = queue.confirmed_xid == xid, None
         plan = backend.plan_read()
@@ -119,33 +104,32 @@ class MountedRequests:
                 " separately",
             )
 
-    def pass_on(self, lane: Lane, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
-        """Give a request to `Backend.serve`, unless it must wait for the earlier requests of its connection."""
+    def write(self, backend: Backend, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
+        """Give a write to `Backend.serve`, unless it must wait for the earlier requests of its connection."""
         queue = connection.queue
-        if queue.pending and queue.pending[-1].lane != lane:
+        if queue.pending and queue.pending[-1].backend is not backend:
             return connection.block()
-        reply = self._context.reply_to(connection, operation, xid, frame, lane)
+        reply = self._context.reply_to(connection, operation, xid, frame, backend)
         request = Request(connection.caller, operation.opcode, frame)
-        reply.run(partial(self._check_and_serve, lane.backend, operation), request)
+        reply.run(partial(self._check_and_serve, backend, operation), request)
         if queue.pending and len(frame) > LONG_WRITE_BYTES:
             queue.longest_write = max(queue.longest_write, len(frame))
         return AT_A_COST
 
     def _check_and_serve(self, backend: Backend, operation: Operation, request: Request, reply: Reply) -> None:
         caller = request.caller
-        if backend.view is not None:
-            if self._has_departed(caller) or not backend.accepts_writes(caller):
-                reply.send_away()
-                return
-            for path in operation.paths(request.frame):
-                check_permission(self.views[backend], caller, path, operation.permission)
-            if operation.permission == CREATE:
-                _check_no_acl(operation, request)
+        assert not self._has_departed(caller), "a connection is closed as soon as its session ends or moves"
+        if not backend.accepts_writes(caller):
+            reply.send_away()
+            return
+        for path in operation.paths(request.frame):
+            check_permission(self.views[backend], caller, path, operation.permission)
+        if operation.permission == CREATE:
+            _check_no_acl(operation, request)
         backend.serve(request, reply)
 
     def _has_departed(self, caller: Caller) -> bool:
-        """Return whether the caller's session has ended or moved to another connection. A request that another process
-        has passed on can arrive after such a change."""
+        """Return whether the caller's session has ended or moved to another connection."""
         session = self._machine.leases.session(caller.session)
         return caller.has_session and (session is None or session.epoch != caller.epoch)
 

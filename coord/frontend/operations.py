@@ -1,6 +1,6 @@
 """The table of request types: everything that the server knows about an opcode, apart from its handler.
 
-The dispatcher, the router, the read-only mode, the audit log and reader processes all derive their behaviour from this
+The dispatcher, the router, the read-only mode and the audit log all derive their behaviour from this
 table. So a new request type needs a row here, and no entry in any other list.
 """
 
@@ -98,10 +98,6 @@ class Operation:
     runs_alone: bool = False
     """Whether the request waits until all earlier requests of its connection are answered."""
 
-    is_independent: bool = False
-    """Whether the request changes nothing and shows no znode, so that it may start before earlier requests of its
-    connection are answered, even in another process."""
-
     overtakes: bool = False
     """Whether the request is served even while its connection's pending requests weigh more than `MAX_QUEUED_BYTES`."""
 
@@ -110,9 +106,6 @@ class Operation:
 
     needs_operator: bool = False
     """Whether the request is refused unless its client is an operator (`Caller.is_operator`)."""
-
-    needs_replica: bool = False
-    """Whether the request needs Raft or the disk, so that a reader process passes it to the main process."""
 
     works_without_quorum: bool = False
     """Whether the request is served in read-only mode. For a request with a path, its backend decides too."""
@@ -150,7 +143,7 @@ def _write(opcode: OpCode, record: type[Record], permission: int) -> Operation:
 
 def _administration(opcode: OpCode, record: type[Record]) -> Operation:
     """Return the row of an operator's request about the cluster or its data."""
-    return Operation(opcode, Kind.CONTROL, record, is_audited=True, needs_operator=True, needs_replica=True)
+    return Operation(opcode, Kind.CONTROL, record, is_audited=True, needs_operator=True)
 
 
 _ROWS: Final = (
@@ -175,7 +168,7 @@ _ROWS: Final = (
     # Only the log can apply a multi atomically, so it is never routed. Its handler checks each path as it decodes it.
     Operation(OpCode.MULTI, Kind.WRITE, is_audited=True),
     # The SDK's request for CRDT znodes also reads them. It counts as a write, so that it keeps its order with writes.
-    Operation(OpCode.CRDT, Kind.WRITE, extensions.CrdtRequest, is_audited=True, needs_replica=True),
+    Operation(OpCode.CRDT, Kind.WRITE, extensions.CrdtRequest, is_audited=True),
     # Watches.
     _read(OpCode.ADD_WATCH, requests.AddWatchRequest, reply_size=ReplySize.SMALL),
     _read(OpCode.REMOVE_WATCHES, requests.RemoveWatchesRequest, reply_size=ReplySize.SMALL),
@@ -210,7 +203,6 @@ _ROWS: Final = (
         Kind.CONTROL,
         extensions.StatusRequest,
         runs_alone=True,
-        needs_replica=True,
         works_without_quorum=True,
         works_without_session=True,
     ),
@@ -218,13 +210,11 @@ _ROWS: Final = (
         OpCode.FRESHNESS,
         Kind.CONTROL,
         extensions.FreshnessRequest,
-        is_independent=True,
-        needs_replica=True,
         works_without_quorum=True,
     ),
-    Operation(OpCode.HISTORY, Kind.CONTROL, extensions.HistoryRequest, needs_replica=True),
+    Operation(OpCode.HISTORY, Kind.CONTROL, extensions.HistoryRequest),
     # The handler of `reconfig` checks for an operator itself, because ZooKeeper reports other errors first.
-    Operation(OpCode.RECONFIG, Kind.CONTROL, requests.ReconfigRequest, is_audited=True, needs_replica=True),
+    Operation(OpCode.RECONFIG, Kind.CONTROL, requests.ReconfigRequest, is_audited=True),
     _administration(OpCode.CHANGE_MEMBERS, extensions.ChangeMembersRequest),
     _administration(OpCode.TRANSFER_LEADERSHIP, extensions.TransferLeadershipRequest),
     _administration(OpCode.SNAPSHOT, extensions.SnapshotRequest),

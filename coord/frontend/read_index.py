@@ -12,10 +12,9 @@ The index may be uncommitted (`coord.raft.reads`). If the leader changes before 
 from collections import deque
 from collections.abc import Callable
 from math import inf
-from typing import Protocol
 
 from coord.frontend.budget import Budget
-from coord.raft.types import Index
+from coord.raft import Index, Raft
 
 Waiter = Callable[[Index], None]
 """Callback that is called once, with the confirmed index, when everything up to that index is applied."""
@@ -30,17 +29,10 @@ _STEP = 8
 waiting writes of a connection."""
 
 
-class IndexSource(Protocol):
-    """Provider of read indexes, such as Raft. The answer to a request is passed to `ReadIndexWaiters.confirm`."""
-
-    def read_index(self, request: int, now: float, /) -> None: ...
-
-
 class ReadIndexWaiters:
     """Requests that wait for a read index, and then until that index is applied."""
 
-    def __init__(self, retry_after: float = RETRY_AFTER) -> None:
-        self._retry_after = retry_after
+    def __init__(self) -> None:
         self._fresh: list[Waiter] = []
         """Waiters for which the next `ask` requests an index."""
         self._asked: deque[tuple[int, list[Waiter]]] = deque()
@@ -62,15 +54,15 @@ class ReadIndexWaiters:
         self._fresh.append(waiter)
         self.count += 1
 
-    def ask(self, source: IndexSource, now: float) -> None:
+    def ask(self, raft: Raft, now: float) -> None:
         """Send one ReadIndex request if there are new waiters, or if the newest request was not answered within
-        `retry_after`."""
+        `RETRY_AFTER`."""
         if self._fresh:
             self._asked.append((self._next_request, self._fresh))
             self._fresh = []
         elif now < self.next_deadline():
             return
-        source.read_index(self._next_request, now)
+        raft.read_index(self._next_request, now)
         self._next_request += 1
         self._asked_at = now
 
@@ -107,4 +99,4 @@ class ReadIndexWaiters:
 
     def next_deadline(self) -> float:
         """Return the time at which the newest round is repeated; infinity if all waiters have an index."""
-        return self._asked_at + self._retry_after if self._asked else inf
+        return self._asked_at + RETRY_AFTER if self._asked else inf

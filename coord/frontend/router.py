@@ -30,7 +30,7 @@ _OPCODE: Final = BODY - 4
 
 @dataclass(frozen=True, slots=True)
 class Mounts:
-    """The backends of one process."""
+    """The backends of a server."""
 
     by_kind: Mapping[SubtreeKind, Backend]
     """Backend for each kind of subtree that a policy can choose."""

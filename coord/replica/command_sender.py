@@ -79,11 +79,6 @@ class CommandSender:
         self._progress_at = clock.now
         """Time at which a command of the queue was last applied, or at which all its commands were last sent."""
 
-    @property
-    def is_taking_over(self) -> bool:
-        """Whether this member is the leader, but cannot propose yet. All writes of the cluster wait meanwhile."""
-        return self._raft.is_leader and self.proposer is None
-
     def _can_send(self) -> bool:
         """Return whether a leader takes commands: another member, or this member as soon as it can propose."""
         return self.proposer is not None or (self._raft.leader is not None and not self._raft.is_leader)

@@ -56,22 +56,8 @@ class DiskRoom(msgspec.Struct, frozen=True, gc=False):
     has_room: bool
 
 
-class Woken(msgspec.Struct, frozen=True, gc=False):
-    """A turn is due, because messages have arrived from another process of the same server."""
-
-
 RareInput = (
-    Woken
-    | Opened
-    | Drained
-    | Closed
-    | TokenChecked
-    | PeerUp
-    | PeerLost
-    | HandOver
-    | DataLost
-    | DiskRoom
-    | SnapshotAnswer
+    Opened | Drained | Closed | TokenChecked | PeerUp | PeerLost | HandOver | DataLost | DiskRoom | SnapshotAnswer
 )
 
 

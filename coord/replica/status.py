@@ -90,7 +90,7 @@ class StatusCollector:
             znodes=len(machine.znodes),
             state_bytes=machine.state_bytes,
             max_state_bytes=machine.tree.max_bytes,
-            connections=connections.count_clients(),
+            connections=len(connections.table),
             watches=self._frontend.watches.count().watches,
             uptime_s=round(core.clock.now - core.started_at, 3),
             wall_ms=core.clock.wall_ms,

@@ -1,6 +1,6 @@
 """Interface through which a test watches a simulated server, for example to check invariants.
 
-Each process of a server has its own observer, or none: `coord.simulated()` has no observers. An observer can raise an
+Each start of a server gets a new observer, or none: `coord.simulated()` has no observers. An observer can raise an
 error, which ends the simulation.
 """
 
@@ -20,8 +20,20 @@ Messages: TypeAlias = Sequence[tuple[MemberId, Sequence[PeerMessage]]]
 """Messages of one turn for other members, grouped by receiver."""
 
 
-class TurnObserver(Protocol):
-    """Observer of a process that serves clients: the main process of a server, or a reader."""
+class ProcessObserver(Protocol):
+    """Observer of a server's turns, and of the work of its disk."""
+
+    def on_replica(self, parts: ServerParts, stopwatch: RandomStopwatch) -> None:
+        """The process has built its replica, which measures its turns with `stopwatch`. This is the first call."""
+
+    def on_turn_begin(self) -> None:
+        """The process has woken up for a turn."""
+
+    def on_link(self, peer: MemberId) -> None:
+        """The handshake with another member has succeeded."""
+
+    def on_messages(self, messages: Messages, frames: Sequence[bytes]) -> None:
+        """The process is about to send messages to other members, in one frame for each receiver."""
 
     def on_received(self, connection: ConnectionId, data: bytes) -> None:
         """Bytes of a client have arrived. The process reads them in a later turn."""
@@ -35,10 +47,6 @@ class TurnObserver(Protocol):
     def on_turn_end(self) -> None:
         """The process has completed a turn."""
 
-
-class DiskObserver(Protocol):
-    """Observer of the work of a server's disk."""
-
     def on_write(self, persists: Sequence[Persist]) -> None:
         """A write to the log begins."""
 
@@ -50,22 +58,6 @@ class DiskObserver(Protocol):
 
     def on_snapshot_answer(self, answer: SnapshotAnswer) -> None:
         """The snapshot thread has completed an item of work that has an answer."""
-
-
-class ProcessObserver(TurnObserver, DiskObserver, Protocol):
-    """Observer of the main process of a server."""
-
-    def on_replica(self, parts: ServerParts, stopwatch: RandomStopwatch) -> None:
-        """The process has built its replica, which measures its turns with `stopwatch`. This is the first call."""
-
-    def on_turn_begin(self) -> None:
-        """The process has woken up for a turn."""
-
-    def on_link(self, peer: MemberId) -> None:
-        """The handshake with another member has succeeded."""
-
-    def on_messages(self, messages: Messages, frames: Sequence[bytes]) -> None:
-        """The process is about to send messages to other members, in one frame for each receiver."""
 
 
 Observe: TypeAlias = Callable[[MemberId, Store], ProcessObserver]

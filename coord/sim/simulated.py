@@ -191,7 +191,7 @@ class SimulatedWorld:
         found = self._find(target)
         if isinstance(found, Host):
             found.pause(spared=set(with_parents(trio.lowlevel.current_task())))
-        elif found.process is not None and not found.process.is_frozen:
+        elif found.process is not None and not found.process.loop.is_frozen:
             found.process.freeze()
 
     def resume(self, target: Target) -> None:

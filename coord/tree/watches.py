@@ -24,12 +24,11 @@ Their event has the type `HISTORY_GREW`. It names the watched path, not the chan
 """
 
 from collections import OrderedDict, deque
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import islice
-from types import MappingProxyType
-from typing import Final, NamedTuple, NewType, Protocol
+from typing import Final, NamedTuple, NewType
 
 from coord.tree.acl import OPEN, Acl
 from coord.tree.outcomes import MAX_EVENTS_PER_STEP
@@ -96,12 +95,6 @@ class Change(NamedTuple):
     zxid: int
 
 
-class WatchKeeper(Protocol):
-    """Takes the watches of a connection that belongs to another process."""
-
-    def add_watch(self, table: WatchTable, path: str) -> None: ...
-
-
 class TooManyWatches(Exception):
     """The memory limit of all watches is reached, and this connection has used its share. The new watch was not
     added."""
@@ -139,15 +132,11 @@ class Watches:
         self,
         deliver: Deliver = lambda *_: None,
         max_bytes: int = MAX_WATCH_BYTES,
-        elsewhere: Mapping[int, WatchKeeper] = MappingProxyType({}),
     ) -> None:
         """`max_bytes` is the memory limit for all watches. Above it, the methods that add watches raise
         `TooManyWatches` for connections that have used their `RESERVED_WATCH_BYTES`, or an equal share if that is less.
-
-        `elsewhere` has the connections whose watches are kept by another process. The caller may change this mapping.
         """
         self._deliver = deliver
-        self._elsewhere = elsewhere
         self._max_bytes = max_bytes
         self._size = 0
         self._count = 0
@@ -175,21 +164,21 @@ class Watches:
 
     def add_data(self, connection: int, path: str) -> None:
         """Add a watch for getData or exists."""
-        self.add(_DATA, connection, path)
+        self._add(_DATA, connection, path)
 
     def add_child(self, connection: int, path: str) -> None:
         """Add a watch for getChildren."""
-        self.add(_CHILD, connection, path)
+        self._add(_CHILD, connection, path)
 
     def add_persistent(self, connection: int, path: str) -> None:
-        self.add(_PERSISTENT, connection, path)
+        self._add(_PERSISTENT, connection, path)
 
     def add_recursive(self, connection: int, path: str) -> None:
-        self.add(_RECURSIVE, connection, path)
+        self._add(_RECURSIVE, connection, path)
 
     def add_resuming(self, connection: int, path: str, *, is_recursive: bool) -> None:
         """Add a watch for readChanges."""
-        self.add(_RESUMING_RECURSIVE if is_recursive else _RESUMING, connection, path)
+        self._add(_RESUMING_RECURSIVE if is_recursive else _RESUMING, connection, path)
 
     def contains(self, connection: int, path: str, watcher_type: WatcherType) -> bool:
         """Return whether the connection has such a watch (checkWatches)."""
@@ -349,12 +338,9 @@ class Watches:
                 seen.add(path)
                 yield path
 
-    def add(self, table: WatchTable, connection: int, path: str) -> None:
+    def _add(self, table: WatchTable, connection: int, path: str) -> None:
         """Add a watch to the table with this number. All other methods that add watches call this method. Raises
         `TooManyWatches`."""
-        if connection in self._elsewhere:
-            self._elsewhere[connection].add_watch(table, path)
-            return
         own = self.connections.get(connection)
         if own is None:
             own = ConnectionWatches()

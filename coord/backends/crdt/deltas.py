@@ -190,7 +190,7 @@ class DeltaStore(MergeListener):
         for changes in _stored_deltas(values):
             self.unmerged[changes.id] = UnmergedDelta(Delta(changes.id))
             self.unmerged[changes.id].take(changes)
-        machine.merging.set_listener(self)
+        machine.merging.listener = self
 
     def is_ready(self) -> bool:
         """Return whether the state is as recent as before the restart, and the view shows all deltas on top of it.

@@ -54,9 +54,6 @@ class Output:
             self.held_bytes += len(data)
         elif len(data) > SMALL_BYTES:
             connection.count_unsent(len(data))
-        if outbox.sink is not None:
-            outbox.sink.send(data, self.gates.index_for(connection), is_full=Pause.OUTPUT_FULL in connection.pauses)
-            return
         outbox.frames.append(data)
         outbox.sent += 1
         if not outbox.is_listed:
@@ -124,10 +121,7 @@ class Output:
             if connection.outbox.is_listed and not was_held:
                 break  # the client receives its last replies first
             self._closing.popleft()
-            if connection.outbox.sink is None:
-                replies.closing.append(connection.id)
-            else:
-                connection.outbox.sink.close()
+            replies.closing.append(connection.id)
 
     def _send_until_gate(self, connection: Connection, replies: Replies) -> None:
         output = self.gates.take_output(connection)

@@ -10,7 +10,7 @@ A reply that is available too early waits for the replies before it. So a read n
 connection.
 """
 
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from coord.frontend import reply_encoding
@@ -138,14 +138,14 @@ class ReplyQueue:
         *,
         frame: bytes = b"",
         weight: int = 0,
-        lane: Hashable | None = None,
+        backend: object = None,
         proposal: tuple[bytes, OnOutcome] | None = None,
     ) -> Slot:
         """Return a slot whose reply is given to `settle` later. The writes behind the slot wait until then.
 
         `proposal` is a command of this request, and the receiver of its outcome. For the other arguments, see `Slot`.
         """
-        slot = Slot(connection, xid, self._clock.now, frame=frame, lane=lane)
+        slot = Slot(connection, xid, self._clock.now, frame=frame, backend=backend)
         if proposal is not None:
             self.propose(slot, *proposal)
         if connection.phase is not Phase.CLOSING:  # a limit can close a connection while its request is served
@@ -192,11 +192,11 @@ class ReplyQueue:
         """Return the `Answer` for a reply that depends only on its xid and on the applied index."""
         return lambda caller, xid, frame: encode(xid, self._machine.applied_index)
 
-    def answer_in_order(self, connection: Connection, xid: int, encode: Encode, lane: Hashable | None = None) -> None:
+    def answer_in_order(self, connection: Connection, xid: int, encode: Encode, backend: object = None) -> None:
         """Send a reply now, or as soon as all earlier requests of the connection are answered."""
         if connection.queue.pending:
             answer = self.answer_of(encode)
-            self.append(Slot(connection, xid, self._clock.now, answer=answer, weight=SLOT_BYTES, lane=lane))
+            self.append(Slot(connection, xid, self._clock.now, answer=answer, weight=SLOT_BYTES, backend=backend))
         else:
             self._output.enqueue(connection, encode(xid, self._machine.applied_index))
 

@@ -73,7 +73,7 @@ class Authentication:
 
     def _serve_if_admitted(self, serve: _Serve, connection: Connection, frame: bytes) -> Served:
         login, caller, required = connection.login, connection.caller, self._config.required_auth
-        if login.is_admitted or connection.outbox.sink is not None:  # the process with the socket has checked a proxy
+        if login.is_admitted:
             return serve(connection, frame)
         if connection.phase is Phase.HANDSHAKE:
             login.is_admitted = caller.is_operator or "ip" in required or ("x509" in required and bool(caller.subject))

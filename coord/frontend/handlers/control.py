@@ -12,8 +12,7 @@ from coord.frontend.connection import OPEN, Connection, Pause, Slot
 from coord.frontend.flow.backlog import Backlog
 from coord.frontend.flow.reply_queue import REFUSALS
 from coord.frontend.handlers.reads import Reads
-from coord.frontend.mounted import Lane, MountedRequests
-from coord.frontend.operations import OPERATIONS, Kind
+from coord.frontend.mounted import MountedRequests
 from coord.frontend.reply import ReplyContext
 from coord.frontend.request import BODY, Caller
 from coord.frontend.router import Router
@@ -91,11 +90,6 @@ class ControlRequests:
     def _set_watches(self, opcode: int, connection: Connection, xid: int, frame: bytes) -> None:
         """Set the watches of a client that has reconnected, and send the events that it has missed before the reply."""
         assert not connection.queue.pending, "a setWatches is served only when all earlier requests are answered"
-        for backend in self._router.with_own_data:
-            if backend.view is None:  # only the process that has all views can compare the znodes with the watches
-                # No request is pending, so this call cannot block the connection.
-                self._mounted.pass_on(Lane(backend, Kind.READ), connection, OPERATIONS[opcode], xid, frame)
-                return
         self._backlog.serve_in_steps(connection, self._set_watches_in_steps(opcode, connection, xid, frame), len(frame))
 
     def _set_watches_in_steps(self, opcode: int, connection: Connection, xid: int, frame: bytes) -> Iterator[None]:
@@ -116,9 +110,9 @@ class ControlRequests:
         route = self._router.route(path) if self._router.has_mounts else None
         if route is None:
             return self._machine.znodes.get(path)
-        gates, view = self._output.gates, self._mounted.views.get(route.backend)
+        gates = self._output.gates
         gates.close(connection, gates.keeper.gate_for_znode(path))
-        znode = self._machine.znodes.get(path) if view is None else view.find(path)
+        znode = self._mounted.views[route.backend].find(path)
         if znode is None or not route.backend.has_own_data:
             return znode
         # The zxids of a backend's own znodes do not tell whether the client has seen their last change. So the client

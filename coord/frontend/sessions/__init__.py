@@ -1,8 +1,8 @@
-"""The sessions of this process's connections.
+"""The sessions of this server's connections.
 
 handshakes    attaches a new connection to a session
 keep_alives   tells the log which clients are alive
-patience      disconnects the clients that this process cannot serve
+patience      disconnects the clients that this server cannot serve
 read_only     accepts clients without a session while the server has no quorum
 passwords     derives the passwords of sessions, and the secrets of leases
 """

@@ -86,10 +86,7 @@ class KeepAlives:
         assert self.touched, "a keep-alive command confirms at least one connection"
         if not self._connections.has_leader or not (is_urgent or now >= self._propose_at):
             return
-        # All processes of a server propose at multiples of the tick, so that their commands share a commit.
-        self._propose_at = (now // self._tick + 1) * self._tick
-        if self._propose_at <= now:  # because of a rounding error
-            self._propose_at += self._tick
+        self._propose_at = now + self._tick
         self._output.needs_keep_alive = False
         signs = []
         for connection in self.touched:

@@ -1,4 +1,4 @@
-"""Disconnects the clients that this process cannot serve, in time for them to keep their sessions at another server.
+"""Disconnects the clients that this server cannot serve, in time for them to keep their sessions at another server.
 
 The rule does not ask for the cause. The log confirms each handshake and each sign of life. A server that is cut off,
 lags, has a stalled disk, or is not a member gets no confirmations. So a client is disconnected when it has waited too
@@ -93,7 +93,7 @@ class Patience:
     def close_overdue(self, *, may_serve: bool) -> None:
         """Close the connections that have waited too long. The frontend calls this in each turn.
 
-        Unless `may_serve`, the process serves no requests in this turn, and may not even read them.
+        Unless `may_serve`, the server serves no requests in this turn, and may not even read them.
         """
         now = self._clock.now
         if may_serve:

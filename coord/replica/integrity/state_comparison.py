@@ -10,7 +10,6 @@ from math import inf
 from typing import Final
 
 from coord.raft import EntryBatch, Index, MemberId
-from coord.replica.applier import ApplyListener
 from coord.replica.core import Core
 from coord.replica.integrity.digests import report_outvoted
 from coord.replica.messages import CompareState, StateDiffers, StateDigested
@@ -25,7 +24,7 @@ PAUSE: Final = 0.005
 """Seconds between two steps of a digest."""
 
 
-class StateComparison(Subsystem, ApplyListener):
+class StateComparison(Subsystem):
     """One member's part in the comparison. Its methods raise `StateDiverged` if this member's state differs."""
 
     def __init__(self, core: Core) -> None:
@@ -65,9 +64,6 @@ class StateComparison(Subsystem, ApplyListener):
         elif self._raft.is_leader and now >= self._compare_at:
             self._compare_at = now + self._core.config.compare_interval
             self._begin()
-
-    def may_begin(self, committed_at: float) -> bool:
-        return not self.is_freezing
 
     def on_applied(self, batch: EntryBatch) -> None:
         """Begin to copy the state if this batch has reached the index to compare."""

@@ -73,18 +73,13 @@ class ClientSockets:
         """Iterate over all connections, including those without a complete first request."""
         return iter(self._clients.values())
 
-    def get(self, connection: ConnectionId) -> ClientSocket | None:
-        """Return the socket of a connection; None if the connection is closed."""
-        return self._clients.get(connection)
-
-    def add(self, sock: socket.socket, id_: ConnectionId, address: str, tls_setting: str) -> ClientSocket:
+    def add(self, sock: socket.socket, id_: ConnectionId, address: str, tls_setting: str) -> None:
         """Start to read from a new connection. The caller has checked the limits."""
         client = ClientSocket(sock, id_, address, self, self._limits.max_output_bytes, tls_setting)
         self.admission.on_accepted(client)
         self._clients[id_] = client
         self._expiring[id_] = monotonic() + IDLE_TIMEOUT
         self.poll.add(sock, client)
-        return client
 
     # -- the first bytes
 

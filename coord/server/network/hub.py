@@ -81,14 +81,14 @@ class SocketHub:
     ) -> None:
         """`answer_word` returns the answer to a four-letter word. Clients may use TLS only with `certificates`."""
         self._inputs = inputs
-        self.poll: Poll[list[Input]] = Poll()
+        self._poll: Poll[list[Input]] = Poll()
         """The outer set of descriptors. It is read in every turn, also under back-pressure."""
         self.clients = ClientSockets(limits, answer_word, certificates, inputs.posted.append)
         self.acceptor = Acceptor(self.clients)
-        self.peers = PeerSockets(self.poll, inputs.post)
+        self.peers = PeerSockets(self._poll, inputs.post)
         self._gate = _Gate(self.clients.poll)
-        self.poll.add(self.clients.poll.poller, self._gate)
-        self.poll.add(inputs.signal, inputs)
+        self._poll.add(self.clients.poll.poller, self._gate)
+        self._poll.add(inputs.signal, inputs)
         self._busy_until = 0.0
         """Time until which the hub lingers: see `LINGER`."""
         self._yielded_at = 0.0
@@ -131,7 +131,7 @@ class SocketHub:
         """Close all connections, and the queue of inputs. Unsent output is dropped."""
         self.clients.close()
         self.peers.close()
-        self.poll.close()
+        self._poll.close()
         self._inputs.close()
 
     def _collect(self, batch: list[Input], wait: float) -> None:
@@ -142,7 +142,7 @@ class SocketHub:
         posted = self._inputs.posted
         self._inputs.is_awaited = wait > 0.0
         try:
-            self.poll.dispatch(batch, 0.0 if posted else wait, math.inf)
+            self._poll.dispatch(batch, 0.0 if posted else wait, math.inf)
         finally:
             self._inputs.is_awaited = False
         while posted:
@@ -151,17 +151,17 @@ class SocketHub:
     async def _sleep(self, until: float) -> None:
         """Wait in trio until a socket is ready, an input is posted, or the clock reads `until`."""
         if not self._gate.is_open:
-            self.poll.remove(self.clients.poll.poller)
+            self._poll.remove(self.clients.poll.poller)
         self._inputs.is_awaited = True
         try:
             if not self._inputs.posted:
                 with trio.move_on_after(max(0.0, until - monotonic())):
-                    await self.poll.wait()
+                    await self._poll.wait()
         finally:
             self._inputs.is_awaited = False
             self._yielded_at = monotonic()
             if not self._gate.is_open:
-                self.poll.add(self.clients.poll.poller, self._gate)
+                self._poll.add(self.clients.poll.poller, self._gate)
 
 
 class _Gate:

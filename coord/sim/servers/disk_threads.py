@@ -23,7 +23,7 @@ from coord.replica.snapshots.disk_work import (
     WritePiece,
     WriteReceived,
 )
-from coord.sim.observer import DiskObserver
+from coord.sim.observer import ProcessObserver
 from coord.sim.servers.disk import VirtualFiles
 from coord.sim.servers.turns import TurnLoop
 from coord.storage.errors import DiskFailed
@@ -47,14 +47,14 @@ RunGuarded: TypeAlias = Callable[[Callable[[], None]], None]
 """Runs a step outside of a turn, and ends the process if the step raises `Killed` or `DiskFailed`."""
 
 
-def _mean_delay(process: TurnLoop, files: VirtualFiles) -> float:
+def _mean_delay(loop: TurnLoop, files: VirtualFiles) -> float:
     """Return the average seconds that a write with its sync takes at present."""
-    return process.environment.hardware.disk if files.faults.delay is None else files.faults.delay
+    return loop.environment.hardware.disk if files.faults.delay is None else files.faults.delay
 
 
-def _draw_delay(process: TurnLoop, files: VirtualFiles) -> float:
+def _draw_delay(loop: TurnLoop, files: VirtualFiles) -> float:
     """Return the seconds that the next write with its sync takes."""
-    return _mean_delay(process, files) * (0.5 + process.environment.rng.random())
+    return _mean_delay(loop, files) * (0.5 + loop.environment.rng.random())
 
 
 class VirtualDisk:
@@ -62,16 +62,16 @@ class VirtualDisk:
 
     def __init__(
         self,
-        process: TurnLoop,
+        loop: TurnLoop,
         store: Store,
         files: VirtualFiles,
         run_guarded: RunGuarded,
-        observer: DiskObserver | None,
+        observer: ProcessObserver | None,
     ) -> None:
         self.store = store
         self.files = files
-        self._process = process
-        self._timeline = process.environment.timeline
+        self._loop = loop
+        self._timeline = loop.environment.timeline
         self._run_guarded = run_guarded
         self._observer = observer
         self._queue: list[Persist | BeginSnapshot] = []
@@ -80,10 +80,10 @@ class VirtualDisk:
         self._in_progress: list[Persist] = []
         """Writes of the batch that the disk is working on; empty while the disk is idle."""
 
-        self._snapshots = SnapshotThread(process, store, files.subdirectory(SNAPSHOTS_NAME), run_guarded, observer)
+        self._snapshots = SnapshotThread(loop, store, files.subdirectory(SNAPSHOTS_NAME), run_guarded, observer)
 
     def submit(self, persist: Persist | None) -> None:
-        self._process.kill_point("submit")
+        self._loop.kill_point("submit")
         if persist is None:
             return
         self._queue.append(persist)
@@ -97,27 +97,27 @@ class VirtualDisk:
     @property
     def _is_inline(self) -> bool:
         """Whether writes to the log take no virtual time. A fault that makes the disk slow ends that."""
-        hardware = self._process.environment.hardware
-        return hardware.disk_is_inline and _mean_delay(self._process, self.files) == hardware.disk
+        hardware = self._loop.environment.hardware
+        return hardware.disk_is_inline and _mean_delay(self._loop, self.files) == hardware.disk
 
     def work(self, items: Sequence[SnapshotWork]) -> None:
         """Execute the work on the log at once, and pass the work on snapshot files to the snapshot thread."""
-        process = self._process
+        loop = self._loop
         if self._observer is not None:
             self._observer.on_snapshot_work(items)
         for item in items:
             if isinstance(item, CutLog):
                 self.store.cut_log(item.before)
-                self._timeline.after(_mean_delay(process, self.files), self._finish_cut)
-                process.kill_point("cut")
+                self._timeline.after(_mean_delay(loop, self.files), self._finish_cut)
+                loop.kill_point("cut")
                 continue
             if isinstance(item, ReadLogHash):
                 log_hash = self.store.comparable_hash_at(item.log_id)
                 if log_hash is not None:
-                    process.deliver(LogHashRead(item.log_id, log_hash))
+                    loop.deliver(LogHashRead(item.log_id, log_hash))
                 continue
             if isinstance(item, ReadProof):
-                process.deliver(ProofRead(item, self.store.prove(item)))
+                loop.deliver(ProofRead(item, self.store.prove(item)))
                 continue
             self._snapshots.submit(item)
             if isinstance(item, BeginSnapshot):
@@ -127,7 +127,7 @@ class VirtualDisk:
 
     def _finish_cut(self) -> None:
         """Let the deletions of old log files reach the disk. During a write, they wait for that write's sync."""
-        if not self._process.has_ended and not self._in_progress:
+        if not self._loop.has_ended and not self._in_progress:
             self.files.settle()
 
     def _pass_summaries(self) -> None:
@@ -176,17 +176,17 @@ class VirtualDisk:
             self.files.settle()  # the disk has answered with an error, so no calls are pending any more
             raise
         self._pass_summaries()
-        self._process.kill_point("writing")
+        self._loop.kill_point("writing")
         if self._is_inline:
             self._finish()
             if self._queue:  # writes that were submitted after the start of a snapshot, while the disk was slow
                 self._begin()
         else:
-            self._timeline.after(_draw_delay(self._process, self.files), self._finish_late)
+            self._timeline.after(_draw_delay(self._loop, self.files), self._finish_late)
 
     def _finish_late(self) -> None:
-        process = self._process
-        if process.has_ended:
+        loop = self._loop
+        if loop.has_ended:
             return
         self._finish()
         if self._queue:
@@ -195,10 +195,10 @@ class VirtualDisk:
     def _finish(self) -> None:
         self.files.settle()
         done, self._in_progress = self._in_progress, []
-        self._process.environment.trace.record(self._timeline.now, "durable", self._process.member, done[-1].token)
+        self._loop.environment.trace.record(self._timeline.now, "durable", self._loop.member, done[-1].token)
         if self._observer is not None:
             self._observer.on_durable(done)
-        self._process.deliver(Persisted(done[-1].token))
+        self._loop.deliver(Persisted(done[-1].token))
 
 
 class SnapshotThread:
@@ -206,14 +206,14 @@ class SnapshotThread:
 
     def __init__(
         self,
-        process: TurnLoop,
+        loop: TurnLoop,
         store: Store,
         files: VirtualFiles,
         run_guarded: RunGuarded,
-        observer: DiskObserver | None,
+        observer: ProcessObserver | None,
     ) -> None:
         """`files` is the directory of the snapshots."""
-        self._process = process
+        self._loop = loop
         self._store = store
         self._files = files
         self._run_guarded = run_guarded
@@ -249,22 +249,22 @@ class SnapshotThread:
             raise
         point = SNAPSHOT_POINTS.get(type(item))
         if point is not None:
-            self._process.kill_point(point)
-        seconds = _draw_delay(self._process, self._files)
+            self._loop.kill_point(point)
+        seconds = _draw_delay(self._loop, self._files)
         if not isinstance(item, EndSnapshot):
             seconds *= UNSYNCED_SHARE
-        self._process.environment.timeline.after(seconds, self._finish, answer)
+        self._loop.environment.timeline.after(seconds, self._finish, answer)
 
     def _finish(self, answer: SnapshotAnswer | None) -> None:
-        process = self._process
-        if process.has_ended:
+        loop = self._loop
+        if loop.has_ended:
             return
         self._files.settle()
         self._is_busy = False
         if answer is not None:
-            environment = process.environment
-            environment.trace.record(environment.timeline.now, "snapshot", process.member, len(self._queue))
+            environment = loop.environment
+            environment.trace.record(environment.timeline.now, "snapshot", loop.member, len(self._queue))
             if self._observer is not None:
                 self._observer.on_snapshot_answer(answer)
-            process.deliver(answer)
+            loop.deliver(answer)
         self._run_guarded(self._begin_if_ready)

@@ -1,10 +1,10 @@
-"""Common part of a server's main process and its readers: the times of their turns, and their clients' connections.
+"""The event loop of a simulated process: the times of its turns, and its clients' connections.
 
 A turn runs when an input has arrived or the process's deadline has come. It does not run while the process is frozen,
 or still busy with its previous turn.
 """
 
-from abc import ABC, abstractmethod
+from collections.abc import Callable
 from math import inf
 
 from coord.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
@@ -12,7 +12,7 @@ from coord.raft.types import MemberId
 from coord.replica.inputs import Input
 from coord.sim.environment import Environment
 from coord.sim.network.streams import Wire
-from coord.sim.observer import TurnObserver
+from coord.sim.observer import ProcessObserver
 from coord.sim.timing.clock import MachineClock
 
 
@@ -23,12 +23,18 @@ class Killed(BaseException):
     """
 
 
-class TurnLoop(ABC):
-    """Process that runs in turns and serves clients. A subclass defines the work of a turn."""
+class TurnLoop:
+    """Collects the inputs of a process, and decides when its turns run. It is the `Listener` of client connections."""
 
     def __init__(
-        self, member: MemberId, environment: Environment, clock: MachineClock, observer: TurnObserver | None
+        self,
+        member: MemberId,
+        environment: Environment,
+        clock: MachineClock,
+        observer: ProcessObserver | None,
+        run: Callable[[], None],
     ) -> None:
+        """`run` runs one turn, from `take_inputs` to `end_turn`."""
         self.member = member
         self.environment = environment
         self.clock = clock
@@ -40,6 +46,7 @@ class TurnLoop(ABC):
         self.wires: dict[ConnectionId, Wire] = {}
         """Open connections of clients."""
 
+        self._run = run
         self._observer = observer
         self._timeline = environment.timeline
         self._inbox: list[Input] = []
@@ -63,11 +70,8 @@ class TurnLoop(ABC):
         self._busy_until = environment.timeline.now
         """True time at which the work of the previous turn ends."""
 
-    @abstractmethod
-    def _run(self) -> None:
-        """Run a turn, from `_take_inputs` to `_end_turn`."""
-
-    def _take_inputs(self) -> list[Input]:
+    def take_inputs(self) -> list[Input]:
+        """Remove and return the inputs of the turn that begins."""
         self.kill_point("wake")
         batch, self._inbox = self._inbox, []
         if self._takes_clients:
@@ -75,7 +79,7 @@ class TurnLoop(ABC):
             self._client_inbox = []
         return batch
 
-    def _end_turn(self, deadline: float, takes_clients: bool) -> None:
+    def end_turn(self, deadline: float, takes_clients: bool) -> None:
         """Draw the duration of the turn, and schedule the next turn. `deadline` is a time by the machine's clock."""
         if self._observer is not None:
             self._observer.on_turn_end()

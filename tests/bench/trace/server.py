@@ -26,7 +26,7 @@ from coord.server.network import poll
 from coord.server.network.hub import SocketHub
 from coord.storage.disk import Disk
 from coord.storage.files import RealFiles
-from coord_protocol.frames import REPLY_ZXID
+from coord_protocol.frames import LENGTH, REPLY_HEADER
 from tests.bench.trace.marks import MARK, Count, Event, Phase
 
 BUFFER_BYTES: Final = 256 * 1024  # one write to the file in about a thousand turns
@@ -229,7 +229,7 @@ class StepRecorder:
 
     def _on_reply(self, _: SocketHub, replies: Replies) -> None:
         for _connection, data in replies.chunks:
-            self._mark(Event.REPLY_SENT, int.from_bytes(data[REPLY_ZXID], signed=True))
+            self._mark(Event.REPLY_SENT, REPLY_HEADER.unpack_from(data, LENGTH.size)[1])
 
 
 def main(mode: str, path: str, *flags: str) -> None:

@@ -22,13 +22,13 @@ import msgspec
 
 from coord.assembly import ServerParts
 from coord.audit import MAX_UNDECIDED_BYTES
+from coord.backends.crdt.backend import CrdtBackend
 from coord.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
 from coord.crdt import delta
 from coord.frontend.connection import MAX_UNSENT_BYTES
 from coord.frontend.flow.output import MAX_CHUNKS
 from coord.frontend.handlers.listings import MAX_CACHED_BYTES
 from coord.frontend.inputs import Replies
-from coord.frontend.mounted import Lane
 from coord.raft import Persist
 from coord.raft.log import COMMITTED, Log
 from coord.raft.types import EntryBatch, MemberId
@@ -64,7 +64,7 @@ ENTRY_OVERHEAD_BYTES: Final = 200
 _STATE: Final = (Machine, Policies, Znode, Frozen, SnapshotInstaller, Log, EntryBatch)
 """Objects that hold the tree, a copy or an index of it, or the log."""
 
-_LINKS: Final = (MethodType, partial, Core, Lane)
+_LINKS: Final = (MethodType, partial, Core, CrdtBackend)
 """Objects that lead from one part of a server to the other parts. Data behind them counts as "other data"."""
 
 _CONTAINERS: Final = (list, tuple, set, frozenset, deque)

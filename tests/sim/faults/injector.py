@@ -179,7 +179,7 @@ class FaultInjector:
         """Cut the power of all servers once the others have all entries of `process`, and roll its volume back."""
         server, raft = self._servers[process.member], process.replica.raft
         is_same_vote = backup.model.hard_state == self._invariants.model_of(server).hard_state
-        if self.is_healed or process.has_ended or not is_same_vote or raft.log.memberships[-1].index != membership:
+        if self.is_healed or process.loop.has_ended or not is_same_vote or raft.log.memberships[-1].index != membership:
             return
         if not self._cluster.may_lose(server.member) or not self._is_known_without(raft):
             self._timeline.after(RETRY_INTERVAL, self._roll_back, fault, process, backup, membership)
@@ -322,7 +322,7 @@ class FaultInjector:
             server.kill(loses_power)
             return
         process.kill_loses_power = loses_power
-        process.kill_at = point
+        process.loop.kill_at = point
         self._timeline.after(timeout, self._kill_if_alive, server, process, loses_power)
 
     def _kill_if_alive(self, server: Server, process: Process, loses_power: bool) -> None:
@@ -333,7 +333,7 @@ class FaultInjector:
         process = server.process
         if process is None:
             return
-        process.deliver(HandOver())
+        process.loop.deliver(HandOver())
         if fault.is_deaf:
             self._cut([(other, server.member) for other in self._servers if other != server.member], fault.lasts, True)
         if fault.stops:
@@ -343,12 +343,12 @@ class FaultInjector:
             self._timeline.after(fault.lasts, server.start)
 
     def _stop(self, server: Server, process: Process) -> None:
-        if server.process is process and not process.is_frozen and not self.is_healed:
+        if server.process is process and not process.loop.is_frozen and not self.is_healed:
             server.stop()
 
     def _freeze(self, server: Server, lasts: float) -> None:
         process = server.process
-        if process is not None and not process.is_frozen:
+        if process is not None and not process.loop.is_frozen:
             process.freeze()
             self._timeline.after(lasts, process.thaw)
 
@@ -454,4 +454,4 @@ def _upgrade(server: Server) -> None:
 def _change_rate(server: Server, rate: float) -> None:
     server.clock.change_rate(rate)
     if server.process is not None:
-        server.process.reschedule()
+        server.process.loop.reschedule()
