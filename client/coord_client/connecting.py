@@ -22,6 +22,7 @@ from coord_client.profiles.settings import choose_settings
 from coord_client.renewal import Renewable, Tls
 from coord_client.sasl import SASL_SCHEMES, check_login, credentials_of
 from coord_client.session import Session
+from coord_client.signals import check_event_loop
 from coord_client.timeouts import seconds_of
 from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type, wrong_type
 from coord_protocol.errors import LocalProtocolError
@@ -99,6 +100,7 @@ async def connect(
     options = replace(times, max_request_bytes=max_request_bytes, name=name, is_status_only=status_only)
     options = replace(options, dial=dial, tls=target.tls, renewable_auth=target.renewable_auth)
     _check_options(options)
+    check_event_loop()
     session = Session(
         host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),
         Chroot(chroot),

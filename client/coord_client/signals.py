@@ -7,13 +7,17 @@ import sys
 from collections import deque
 from collections.abc import Callable
 from types import ModuleType
-from typing import Generic, Protocol, Self, TypeVar
+from typing import Final, Generic, Protocol, Self, TypeVar
 
 import anyio
 
 from coord_client.misuse import stream_left
+from coord_protocol.errors import LocalProtocolError
 
 T = TypeVar("T")
+
+OLDEST_TRIO: Final = (0, 32)
+"""Oldest version of trio that anyio supports. On trio 0.28, anyio cannot cancel the block of a lost lock."""
 
 
 class Event(Protocol):
@@ -41,6 +45,16 @@ def running_trio() -> ModuleType | None:
     except AttributeError:  # trio is older than 0.15, or another thread is still importing it
         return None
     return trio
+
+
+def check_event_loop() -> None:
+    """Raise `LocalProtocolError` if the running event loop is a trio that anyio does not support."""
+    trio = running_trio()
+    if trio is not None and tuple(map(int, trio.__version__.split(".")[:2])) < OLDEST_TRIO:
+        oldest = ".".join(map(str, OLDEST_TRIO))
+        raise LocalProtocolError(
+            f"the client cannot run on trio {trio.__version__}; upgrade it with `pip install 'trio>={oldest}'`"
+        )
 
 
 def current_task() -> object:

@@ -65,3 +65,11 @@ def test_client_works_beside_a_trio_without_newer_names(removed: str, coord_addr
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False)
 
     assert (result.stdout, result.stderr) == ("1\n", "")
+
+
+async def test_client_refuses_to_run_on_a_trio_that_anyio_does_not_support(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("trio.__version__", "0.28.0")
+
+    with pytest.raises(errors.LocalProtocolError, match=r"trio 0\.28\.0"):
+        async with coord_client.connect("127.0.0.1:1", connect_timeout=0.1):
+            pass
