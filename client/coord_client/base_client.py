@@ -188,7 +188,7 @@ class BaseClient:
         """
         if sum((ephemeral, lease is not None, container, ttl is not None)) > 1 or (container and sequence):
             raise LocalProtocolError(
-                f"{path}: it can be one of ephemeral, lease, container and ttl; a container cannot be sequential"
+                f"{path}: pass at most one of ephemeral, lease, container and ttl; a container cannot be sequential"
             )
         entries = self._acl(acl)
         full = self.session.chroot.to_server(path, sequence)
@@ -456,7 +456,8 @@ class BaseClient:
             await self.session.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
         if at_least is not None and self.token() < at_least:
             raise LocalProtocolError(
-                f"zxid {at_least} is not of this cluster, which is at {self.token()}; check the zxid and the servers"
+                f"zxid {at_least} does not belong to this cluster, whose last zxid is {self.token()}; check the zxid "
+                "and the servers"
             )
 
     def token(self) -> int:

@@ -192,7 +192,7 @@ def entry_to_leave(entries: Sequence[E], holder: object, subject: str) -> E:
     if len(entries) == 1:
         return entries[0]
     if not entries:
-        raise LocalProtocolError(f"{subject} is not held in this way: pair `acquire` with `release`, or use `with`")
+        raise LocalProtocolError(f"{subject} has no matching `acquire`: pair `acquire` with `release`, or use `with`")
     raise LocalProtocolError(
         f"{subject} is held by {len(entries)} other tasks or threads, so it is unclear which of them is meant; "
         "pass the result of `acquire` to `release`, or use one object for each holder"

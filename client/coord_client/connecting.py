@@ -198,9 +198,11 @@ def _check_times(session_timeout: float, drift: float, **timeouts: float | None)
     require_optional_seconds(**timeouts)
     require_type("drift", drift, float, int)
     if not 0 < session_timeout <= MAX_SESSION_TIMEOUT:
-        raise LocalProtocolError(f"session_timeout is above 0 and up to {MAX_SESSION_TIMEOUT} s, not {session_timeout}")
+        raise LocalProtocolError(
+            f"session_timeout must be above 0 and at most {MAX_SESSION_TIMEOUT} s, not {session_timeout}"
+        )
     if not 0 <= drift < 1:
-        raise LocalProtocolError(f"drift is a fraction from 0 to below 1, not {drift}")
+        raise LocalProtocolError(f"drift must be a fraction, at least 0 and below 1, not {drift}")
     for option, seconds in timeouts.items():
         if seconds is not None and not seconds >= 0:
-            raise LocalProtocolError(f"{option} is a number of seconds, not {seconds}")
+            raise LocalProtocolError(f"{option} must be a number of seconds, not {seconds}")

@@ -301,7 +301,7 @@ class Connection:
         response = ConnectResponse.decode(body)
         password = response.password or b""
         if len(password) != PASSWORD_BYTES:  # the bytes of another service must not be taken for a session expiry
-            raise RemoteProtocolError(f"a session password of {len(password)} bytes")
+            raise RemoteProtocolError(f"the session password has an invalid length of {len(password)} bytes")
         if response.timeout_ms <= 0:
             events.append(Expired())
             self.close("the session has expired")

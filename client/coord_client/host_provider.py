@@ -43,7 +43,7 @@ def parse_hosts(hosts: str) -> tuple[list[Address], str]:
         raise LocalProtocolError(f"{hosts!r}: {chroot!r} is not a path")
     addresses = [Address.parse(server.strip(), DEFAULT_PORT) for server in servers.split(",") if server.strip()]
     if not addresses:
-        raise LocalProtocolError(f"{hosts!r}: expected host:port, or several with commas between")
+        raise LocalProtocolError(f"{hosts!r}: expected host:port, or a comma-separated list of them")
     return addresses, chroot
 
 

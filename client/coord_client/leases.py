@@ -262,7 +262,7 @@ class LeaseKeeper:
 
     async def _granted(self, ttl: float, name: str, meta: bytes) -> Lease:
         if not 0 < ttl < float("inf"):
-            raise LocalProtocolError(f"a lease's ttl is a number of seconds, not {ttl}")
+            raise LocalProtocolError(f"a lease's ttl must be a number of seconds, not {ttl}")
         body = LeaseGrantRequest(round(ttl * 1000), name, meta, 0).encode()
         answer, sent_at = await self._ask_until_answered(OpCode.LEASE_GRANT, body)
         granted = LeaseGrantResponse.decode(answer.frame, ANSWER_OFFSET)

@@ -242,9 +242,9 @@ async def _why_unmerged(client: BaseClient) -> str:
         if member.link_problem or (member.silent_ms or 0) > SILENT_MS
     )
     return (
-        f"the subtree keeps its CRDT policy, because {unreachable or 'a member'} may have writes that are not merged"
-        " yet: start or reconnect each member that is down in `coord status`, or give it up with"
-        " `coord member remove --force`, and try again"
+        f"the subtree keeps its CRDT policy, because {unreachable or 'a member'} may have writes that are not merged "
+        "yet: start or reconnect each member that is down in `coord status`, or remove it with `coord member remove "
+        "--force`, and try again"
     )
 
 

@@ -81,7 +81,7 @@ class Reads:
             )
         require_optional_seconds(max_age=max_age)
         if max_age is not None and not max_age >= 0:
-            raise LocalProtocolError(f"max_age is a number of seconds, not {max_age!r}")
+            raise LocalProtocolError(f"max_age must be a number of seconds, not {max_age!r}")
         self._session = session
         self._check = FreshnessRequest(
             _CHECKS.get(consistency, ConsistencyCheck.ANY), _ANY_AGE if max_age is None else round(max_age * 1000)

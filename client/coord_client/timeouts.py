@@ -33,7 +33,7 @@ def seconds_of(timeout: float | None, name: str = "timeout") -> float:
     if timeout is None:
         return inf
     if not timeout >= 0:
-        raise LocalProtocolError(f"{name} is {timeout}; pass a number of seconds from 0 on, or None")
+        raise LocalProtocolError(f"{name} is {timeout}; pass a non-negative number of seconds, or None")
     return timeout or REPLY_TIMEOUT
 
 

@@ -107,7 +107,7 @@ class Create(NamedTuple):
     def request(self, path: str, acl: tuple[ACL, ...]) -> Operation:
         """Return the request; `path` is the path on the server, and `acl` is the znode's ACL."""
         if self.automatic and (self.ephemeral or self.sequence):
-            raise LocalProtocolError(f"{self.path}: an automatic znode cannot be ephemeral or sequential")
+            raise LocalProtocolError(f"{self.path}: a container or TTL znode cannot be ephemeral or sequential")
         mode = CreateMode.AUTOMATIC if self.automatic else create_mode(ephemeral=self.ephemeral, sequence=self.sequence)
         return OpCode.CREATE, CreateRequest(path, self.data, acl, mode)
 

@@ -154,7 +154,7 @@ class DataInconsistency(ApiError):
     """The server found that its own data is inconsistent."""
 
     code = Code.DATA_INCONSISTENCY
-    summary = "the server's data disagrees with itself"
+    summary = "the server's data is inconsistent"
 
 
 class MarshallingError(ApiError):
@@ -308,7 +308,7 @@ class NotReadOnly(ApiError):
     """The server is read-only, as it has no connection to a quorum, and refused a write or a linearizable read."""
 
     code = Code.NOT_READ_ONLY
-    summary = "the server has no quorum for now, which linearizable reads, chain subtrees and ordinary writes need"
+    summary = "the server has no quorum; linearizable reads, chain subtrees and ordinary writes need one"
 
 
 class EphemeralOnLocalSession(ApiError):
@@ -403,14 +403,14 @@ class ProofUnavailable(ExtensionError):
     """The server has deleted the part of the log that the proof needs, or has too many proofs to compute."""
 
     code = Code.PROOF_UNAVAILABLE
-    summary = "no proof"
+    summary = "the proof is not available"
 
 
 class StaleState(ExtensionError):
     """The server's state is older than the read allows. The message contains the age of the state."""
 
     code = Code.STALE_STATE
-    summary = "too old"
+    summary = "the server's state is too old"
 
 
 class HistoryCompacted(ExtensionError):
@@ -645,7 +645,7 @@ class FrameTooLarge(RemoteProtocolError):
     """The `length` of a frame is negative or above the `limit`. Both are in bytes."""
 
     def __init__(self, length: int, limit: int, frames: list[bytes]) -> None:
-        super().__init__(f"a frame of {length} bytes, where 0 to {limit} are allowed")
+        super().__init__(f"invalid frame of {length} bytes: expected 0 to {limit}")
         self.length = length
         self.limit = limit
         self.frames = frames

@@ -239,7 +239,7 @@ def _refuse_values(record: Record, error: Exception) -> NoReturn:
 
 def _refuse(record: type[Record], frame: bytes, offset: int) -> NoReturn:
     size = len(frame)
-    raise MarshallingError(detail=f"{record.__name__}: wrong or cut off at byte {min(offset, size)} of {size}")
+    raise MarshallingError(detail=f"{record.__name__}: invalid or truncated at byte {min(offset, size)} of {size}")
 
 
 def _element_of(hint: Any) -> Any:

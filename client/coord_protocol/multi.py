@@ -95,7 +95,7 @@ def _decode_operations(
 ) -> Iterator[Operation]:
     while True:
         if offset + _HEADER.size > len(frame):
-            raise MarshallingError(detail="a multi without its end")
+            raise MarshallingError(detail="the multi has no end marker")
         number, done, _ = _HEADER.unpack_from(frame, offset)
         if done:
             return
@@ -118,7 +118,7 @@ def _normalize_create(opcode: OpCode, create: CreateRequest | CreateTTLRequest) 
     elif flags in _TTL_FLAGS:
         raise MarshallingError(create.path, "a create with a TTL flag, but without a ttl")
     elif flags not in _FLAGS:
-        raise MarshallingError(create.path, f"no create has flags {flags}")
+        raise MarshallingError(create.path, f"invalid create flags {flags}")
     if flags == CreateMode.CONTAINER:
         return OpCode.CREATE_CONTAINER, create
     return (opcode if opcode is OpCode.CREATE2 else OpCode.CREATE), create
@@ -173,7 +173,7 @@ def decode_multi_response(frame: bytes, offset: int) -> list[Result]:
     results: list[Result] = []
     while True:
         if offset + _HEADER.size > len(frame):
-            raise MarshallingError(detail="a multi without its end")
+            raise MarshallingError(detail="the multi has no end marker")
         opcode, done, _ = _HEADER.unpack_from(frame, offset)
         offset += _HEADER.size
         if done:

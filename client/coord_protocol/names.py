@@ -31,8 +31,8 @@ T = TypeVar("T")
 LOOK_UP_TIMEOUT: Final = 30.0
 """Seconds for the first look-up of a name. glibc waits 5 s for each dead name server, and for each search domain."""
 
-ONE_DEAD_SERVER: Final = 6.0
-"""Seconds for a look-up by a caller that is in a hurry. This is enough if only the first name server is down."""
+SHORT_LOOKUP_TIMEOUT: Final = 6.0
+"""Short DNS timeout in seconds. This is enough if only the first name server is down."""
 
 PROMPT_ANSWER: Final = 0.2
 """Seconds in which a healthy name server answers. An outcome is also reused for this long."""

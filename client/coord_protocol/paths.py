@@ -56,11 +56,11 @@ def _what_is_wrong(path: str) -> str:
     if not path:
         return "a path cannot be empty"
     if path[0] != "/":
-        return "a path starts with '/'"
+        return "a path must start with '/'"
     if match := re.search(f"[{_FORBIDDEN}]", path):
         return f"character U+{ord(match[0]):04X} at {match.start()} is not allowed"
     if path[-1] == "/":
-        return "a path does not end with '/'"
+        return "a path must not end with '/'"
     components = path[1:].split("/")
     if "" in components:
         return "an empty component"

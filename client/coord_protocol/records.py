@@ -121,7 +121,7 @@ def decode_acls(frame: bytes, offset: int) -> tuple[tuple[ACL, ...], int]:
             name, offset = _decode_text(frame, offset)
             acls.append(ACL(perms, scheme, name))
     except struct_error:
-        raise MarshallingError(detail=f"ACL: cut off at byte {offset} of {len(frame)}") from None
+        raise MarshallingError(detail=f"ACL: truncated at byte {offset} of {len(frame)}") from None
     return tuple(acls), offset
 
 
@@ -142,7 +142,7 @@ def _decode_text(frame: bytes, offset: int) -> tuple[str, int]:
         return "", offset
     end = offset + length
     if length < 0 or end > len(frame):
-        raise MarshallingError(detail=f"ACL: a length of {length} at byte {offset} of {len(frame)}")
+        raise MarshallingError(detail=f"ACL: invalid length {length} at byte {offset} of {len(frame)}")
     return frame[offset:end].decode("utf-8", "replace"), end
 
 

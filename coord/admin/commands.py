@@ -35,7 +35,7 @@ Document = dict[str, Any]
 _OPERATOR = Viewer({}, is_operator=True)
 """A viewer that sees all paths. `coord.admin.http` lets only operators run the commands that show paths."""
 
-_NO_TRACE = "there is no trace to mask: what the server logs is set by its log_level"
+_NO_TRACE = "coord has no trace mask; use the setting log_level"
 
 _ELSEWHERE = {
     "snapshot": "taken by `coord backup`, or `coord snapshot` for one that stays at the server",

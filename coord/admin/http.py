@@ -172,7 +172,7 @@ class HttpServer:
         if path == _ROOT:
             return _page(f'<a href="{_ROOT}/{name}">{name}</a>\n<br/>\n' for name in self._commands.names)
         if not path.startswith(f"{_ROOT}/"):
-            return _text(404, f"nothing here; see {_ROOT}, /metrics, /health/live and /health/ready\n")
+            return _text(404, f"not found; see {_ROOT}, /metrics, /health/live and /health/ready\n")
         status, document = self._commands.page(path.removeprefix(f"{_ROOT}/"))
         return _Answer(status, "application/json", document)
 

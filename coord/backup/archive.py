@@ -66,7 +66,7 @@ class SavedBackup:
         reader = SnapshotReader(self._files, part.name)
         head = reader.head
         if (head.cluster, head.log_id, head.summary.log_hash.hex()) != (self.cluster, part.log_id, part.chain):
-            raise DamagedFile(self._files.directory, part.name, 0, f"it is not of index {part.index}")
+            raise DamagedFile(self._files.directory, part.name, 0, f"it is not the snapshot at index {part.index}")
         yield from reader.pieces()
 
     def batches(self) -> Iterator[EntryBatch]:
@@ -177,7 +177,9 @@ class Archive:
         for _ in written.batches():
             pass
         if (written.log_id, written.log_hash) != (draft.log_id, draft.log_hash):
-            raise DamagedFile(files.directory, LOG_PART, written.offset, "it is not what was written")
+            raise DamagedFile(
+                files.directory, LOG_PART, written.offset, "its content differs from the data that was written"
+            )
         name = f"log-{manifest.end.index + 1:020d}-{draft.log_id.index:020d}.log"
         part = Part(name, files.size(LOG_PART), draft.log_id.index, draft.log_id.term, draft.log_hash.hex())
         return self._publish(LOG_PART, name, replace(manifest, log=(*manifest.log, part), saved_ms=saved_ms))
@@ -190,8 +192,8 @@ class Archive:
             return
         if cluster != manifest.cluster:
             raise OtherCluster(
-                f"the backup in {self.directory} is of cluster {manifest.cluster:016x}, and the servers are cluster"
-                f" {cluster:016x}: name another directory"
+                f"the backup in {self.directory} belongs to cluster {manifest.cluster:016x}, but the servers belong "
+                f"to cluster {cluster:016x}: name another directory"
             )
         if index < manifest.end.index:
             raise OtherCluster(

@@ -48,8 +48,8 @@ class WholeBackupReason(Enum):
     """Why the whole state was saved."""
 
     FIRST = "the first backup"
-    ASKED = "as asked"
-    CUT = "the server's log does not reach back to the last one"
+    ASKED = "as requested"
+    CUT = "the server's log does not reach back to the last backup"
     OUTGROWN = "the log since the last whole backup had become larger than the state"
 
 
@@ -107,7 +107,7 @@ async def _save_whole(client: Client, archive: Archive, why: WholeBackupReason, 
             manifest = await _blocking(archive.take_state, draft, _wall_ms())
             return BackupResult(manifest, draft.size, why)
     raise ConnectionLost(
-        f"no snapshot could be read to its end in {ATTEMPTS} attempts: servers came and went meanwhile"
+        f"no snapshot could be read completely in {ATTEMPTS} attempts; check `coord status`, and try again"
     )
 
 
@@ -157,7 +157,7 @@ def _write(draft: LogDraft, batches: list[LoggedBatch]) -> None:
         if batch.check != check_of_batch(batch.first, batch.count, batch.term, batch.is_configuration, data):
             raise ConnectionLost(f"the entries at index {batch.first} were damaged in transit; try again")
         if batch.first != draft.log_id.index + 1:
-            raise ConnectionLost(f"the server sent index {batch.first} where {draft.log_id.index + 1} was to follow")
+            raise ConnectionLost(f"the server sent index {batch.first} instead of index {draft.log_id.index + 1}")
         draft.write(EntryBatch(Index(batch.first), batch.count, Term(batch.term), data, batch.is_configuration))
 
 

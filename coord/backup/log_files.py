@@ -49,7 +49,7 @@ class LogFile:
         head = files.read(name, 0, HEAD_BYTES)
         fields = head[-HEAD_FIELDS.size :]
         if head[: -HEAD_FIELDS.size] != MAGIC + CHECK.pack(crc32(fields)):
-            raise self._damaged(0, "it does not begin as a part of the log does")
+            raise self._damaged(0, "it does not have the header of a log file")
         written_by, *found = HEAD_FIELDS.unpack(fields)
         if written_by > FORMAT:
             raise NewerFormat(f"{files.directory}/{name}", written_by, FORMAT)
@@ -63,11 +63,11 @@ class LogFile:
             length = RECORD_HEAD.unpack(head)[2] if len(head) == RECORD_HEAD.size else 0
             end = self.offset + RECORD_HEAD.size + length
             if end > self._size:
-                raise self._damaged(self.offset, "the record is cut off, or its head is damaged")
+                raise self._damaged(self.offset, "the record is truncated, or its header is damaged")
             data = self._files.read(self._name, self.offset + RECORD_HEAD.size, length)
             records, is_whole = decode_records(head + data)
             if not is_whole or len(records) != 1:
-                raise self._damaged(self.offset, "the record does not agree with its checksum")
+                raise self._damaged(self.offset, "the record does not match its checksum")
             record = records[0]
             is_next = record.kind in _KINDS and record.first == self.log_id.index + 1 and record.count > 0
             if not is_next or not follows(record, self.log_hash):

@@ -84,7 +84,7 @@ def read_manifest(files: ReadableFiles) -> Manifest:
     except (ValueError, TypeError, KeyError, AttributeError):
         is_sound = False
     if not is_sound:
-        raise DamagedFile(files.directory, MANIFEST_NAME, 0, "it is not what `coord backup` wrote")
+        raise DamagedFile(files.directory, MANIFEST_NAME, 0, "it is not a valid manifest of `coord backup`")
     return manifest
 
 

@@ -36,7 +36,7 @@ class Survivor:
         try:
             identity = read_identity(self._files)
             if identity is None:
-                raise BootstrapError(f"{directory} is no data directory of a member: it has no identity.json")
+                raise BootstrapError(f"{directory} is not a member's data directory: it has no identity.json")
             self.identity: Identity = identity
             self.cluster = identity.cluster
             found = recover(self._files, identity.member)

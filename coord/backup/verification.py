@@ -20,7 +20,7 @@ def verify(files: ReadableFiles) -> str:
     """
     names = files.names()
     if MANIFEST_NAME not in names and IDENTITY_NAME not in names:
-        raise NoBackup(f"{files.directory} is no backup, and no data directory of a member")
+        raise NoBackup(f"{files.directory} is neither a backup nor a member's data directory")
     saved = SavedBackup.open(files) if MANIFEST_NAME in names else Survivor(files)
     if isinstance(saved, Survivor):
         _check_rest(files, saved)
@@ -36,7 +36,7 @@ def _check_rest(files: ReadableFiles, survivor: Survivor) -> None:
     snapshots = files.subdirectory(SNAPSHOTS_NAME)
     for name in snapshots.names():
         if SNAPSHOT_NAME.fullmatch(name) and intact_head(snapshots, name) is None:
-            raise DamagedFile(snapshots.directory, name, 0, "it does not agree with its checksums")
+            raise DamagedFile(snapshots.directory, name, 0, "it does not match its checksums")
     torn = recover(files, survivor.member).torn
     if torn is not None:
         what = "the last write is not complete; this is normal after a power failure, otherwise the data is damaged"

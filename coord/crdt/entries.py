@@ -26,7 +26,8 @@ MAX_SIBLINGS: Final = 32
 """Maximum number of concurrent texts in a register, as the member that accepts a write sees it."""
 
 _ONLY_ADDITIONS: Final = (
-    "a CRDT counter is only added to, because an absolute value would delete what other clients add at the same time"
+    "a CRDT counter accepts only additions, because an absolute value would delete what other clients add at the "
+    "same time"
 )
 _CHANGE: Final = re.compile(rb"[+-][0-9]{1,18}").fullmatch
 _NUMBER: Final = re.compile(rb"-?[0-9]{1,18}").fullmatch

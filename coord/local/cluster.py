@@ -217,7 +217,7 @@ class LocalCluster:
                     if 2 * list(terms.values()).count(term) > len(self.members):
                         return leader
                 await trio.sleep(LEADER_POLL_INTERVAL)
-        raise NoLeader(f"no member is followed by a majority of {len(self.members)} after {LEADER_TIMEOUT:g} s")
+        raise NoLeader(f"no leader was elected by a majority of {len(self.members)} after {LEADER_TIMEOUT:g} s")
 
     async def kill(self, member: int) -> None:
         """Kill a member, as a crash would. Data that its disk has acknowledged is kept."""

@@ -50,7 +50,7 @@ def translate_for_container(environment: Mapping[str, str], file: Path | None, g
     try:
         open_listener(own.host, 0, backlog=1).close()
     except OSError as error:
-        warning = f"listens for members on all addresses, because it cannot listen on {own}: {describe(error)}"
+        warning = f"listening for members on all addresses, because it cannot listen on {own}: {describe(error)}"
         everywhere = {"peer": f"{EVERYWHERE}:{own.port}"}
         return replace(result, settings=settings | everywhere, warnings=[*result.warnings, warning])
     return result

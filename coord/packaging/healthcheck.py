@@ -16,7 +16,7 @@ from coord.packaging.zoo_variables import translate
 from coord.platform.sockets import is_wildcard
 from coord.server.configuration.environment import settings_in
 from coord_protocol.address import Address
-from coord_protocol.names import ONE_DEAD_SERVER, connect_blocking
+from coord_protocol.names import SHORT_LOOKUP_TIMEOUT, connect_blocking
 
 TIMEOUT: Final = 4.0  # seconds for each port; together less than the timeout in the Dockerfile
 REQUESTS: Final = {"client": b"srvr", "admin": b"GET /health/live HTTP/1.0\r\n\r\n"}
@@ -26,7 +26,10 @@ REQUESTS: Final = {"client": b"srvr", "admin": b"GET /health/live HTTP/1.0\r\n\r
 def ask(address: Address, request: bytes) -> None:
     """Send a request, and read its answer. Raises `OSError` if no answer arrives."""
     host = "127.0.0.1" if is_wildcard(address.host) else address.host
-    with connect_blocking(Address(host, address.port), TIMEOUT, ONE_DEAD_SERVER) as sock, sock.makefile("rb") as answer:
+    with (
+        connect_blocking(Address(host, address.port), TIMEOUT, SHORT_LOOKUP_TIMEOUT) as sock,
+        sock.makefile("rb") as answer,
+    ):
         sock.sendall(request)
         if not answer.read():
             raise ConnectionError("the connection was closed")

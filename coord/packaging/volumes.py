@@ -58,7 +58,9 @@ class Volumes:
         unused = [place for place in self._used if not data.is_relative_to(place.parent)]
         if not any(map(data.is_relative_to, self._mounts)):
             if unused:
-                raise ConfigError(f"{data} is on no volume, but {unused[0]} is: make that the data directory (dataDir)")
+                raise ConfigError(
+                    f"{data} is not on a volume, but {unused[0]} is: make that the data directory (dataDir)"
+                )
             unused = list(self._mounts & {self._root / OFFICIAL})
         return [f"the volume at {place} is not used: the data is in {data}" for place in unused]
 

@@ -59,7 +59,7 @@ class Config:
     in between."""
 
     def __post_init__(self) -> None:
-        assert self.member > 0, "member ids are positive"
+        assert self.member > 0, "member ids must be positive"
         if self.voters:
             assert self.member in self.voters, "an initial member must be one of the voters"
             flaws = list(self.first.flaws())

@@ -81,7 +81,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
         if not self.voters:
             yield "there are no voters"
         if set(self.voters) & set(self.learners):
-            yield f"members {set(self.voters) & set(self.learners)} are voters and learners"
+            yield f"members {set(self.voters) & set(self.learners)} are both voters and learners"
         if any(not 0 < member <= MAX_MEMBER_ID for member in self.members):
             yield f"member ids are 1 to {MAX_MEMBER_ID}"
         described = [info.member for info in self.infos]

@@ -152,7 +152,7 @@ class EventLog:
         for lease, how, deleted, paths in recorded[-KEPT:]:
             name = f' "{_quoted(lease.name)}"' if lease.name else f" from {lease.address}" if lease.address else ""
             text = f"{lease.kind} {lease.id:#x}{name} {how}"
-            why = f"no sign of life for {lease.ttl_ms / 1000:g} s" if how is End.EXPIRED else ""
+            why = f"no keep-alive for {lease.ttl_ms / 1000:g} s" if how is End.EXPIRED else ""
             self._count += 1
             what = EventKind(f"{lease.kind}-{how}")
             whole = text + _with_znodes(deleted, paths)
@@ -190,14 +190,14 @@ def _with_znodes(deleted: int, paths: Sequence[str]) -> str:
     """Return the end of an event's text, which names the znodes that were deleted with a session or lease.
 
     >>> _with_znodes(0, []), _with_znodes(1, ["/a"]), _with_znodes(3, ["/a", "/b"])
-    ('', ', with it /a', ', with it /a, /b and 1 more')
+    ('', ', deleting /a', ', deleting /a, /b and 1 more')
     >>> _with_znodes(3, [])
-    ', with it 3 znodes'
+    ', deleting 3 znodes'
     """
     if not paths:
-        return f", with it {deleted} znode{'s' if deleted > 1 else ''}" if deleted else ""
+        return f", deleting {deleted} znode{'s' if deleted > 1 else ''}" if deleted else ""
     more = deleted - len(paths)
-    return f", with it {', '.join(map(_quoted, paths))}" + (f" and {more} more" if more else "")
+    return f", deleting {', '.join(map(_quoted, paths))}" + (f" and {more} more" if more else "")
 
 
 def _quoted(text: str) -> str:

@@ -146,7 +146,9 @@ class SimulatedWorld:
     def delay(self, target: Target, seconds: float) -> None:
         """Delay everything that `target` sends or receives from now on by `seconds`. 0 ends the delay."""
         if not 0 <= seconds < inf:
-            raise ValueError(f"a delay of {seconds} s: it is 0 or more, and finite; `partition` blocks all traffic")
+            raise ValueError(
+                f"a delay of {seconds} s: it must be finite and not negative; `partition` blocks all traffic"
+            )
         found = self._find(target)
         if isinstance(found, Host):
             self._streams.client_delays[found.number] = seconds
@@ -208,7 +210,7 @@ class SimulatedWorld:
 
     def _find(self, target: Target) -> Host | Server:
         if target is None:
-            raise ValueError("None is no server: during an election, use `await world.wait_for_leader()`")
+            raise ValueError("None is not a server: during an election, use `await world.wait_for_leader()`")
         if isinstance(target, int):
             return self._server(target)
         if target not in self._hosts:

@@ -65,9 +65,9 @@ def read_identity(files: ReadableFiles) -> Identity | None:
             raise NewerFormat(files.directory, values["format"], FORMAT)
         identity = Identity(**values)
     except (ValueError, TypeError, KeyError, AttributeError):
-        raise CorruptIdentity(files.directory, IDENTITY_NAME, "is not what a server writes") from None
+        raise CorruptIdentity(files.directory, IDENTITY_NAME, "is malformed") from None
     if check != _check(identity):
-        raise CorruptIdentity(files.directory, IDENTITY_NAME, "does not agree with its checksum")
+        raise CorruptIdentity(files.directory, IDENTITY_NAME, "does not match its checksum")
     return identity
 
 

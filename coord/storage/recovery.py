@@ -299,7 +299,7 @@ class Recovery:
             case RecordKind.MARK:
                 pass
             case _:
-                raise self._corrupt(segment.name, offset, f"a record of kind {record.kind}, which does not exist")
+                raise self._corrupt(segment.name, offset, f"unknown record kind {record.kind}")
 
     def _truncate(self, record: LogRecord) -> None:
         found = self._found

@@ -139,7 +139,7 @@ class SnapshotReader:
         self._size = files.size(name)
         found = intact_piece(files, name, 0, self._size, 0, None)
         if found is None:
-            raise self._damaged(0, "it does not begin like a snapshot")
+            raise self._damaged(0, "it does not have the header of a snapshot")
         _, data, self.offset = found
         """Offset of the next piece to read."""
         self.head = decode_head(data, self._size)

@@ -118,7 +118,7 @@ class Store:
                     raise
                 kept = repair(files, Identity(member, 0, clock(), draw_id()))
                 store = cls._open_locked(files, member, segment_bytes, draw_id, clock)
-                store.damage = f"{damage.what}; what was before it is kept, up to index {kept.index}"
+                store.damage = f"{damage.what}; the earlier entries are kept, up to index {kept.index}"
                 return store
         except OSError as error:
             files.close()
@@ -151,7 +151,7 @@ class Store:
                 raise CorruptIdentity(files.directory, IDENTITY_NAME, "is missing, though there are snapshots")
             identity = Identity(member, cluster=0, incarnation=0, directory=draw_id())
         elif found.sequence == 0:
-            raise CorruptLog(files.directory, segment_name(1), 0, found.history.next_index, "the log is gone")
+            raise CorruptLog(files.directory, segment_name(1), 0, found.history.next_index, "the log is missing")
         wal = Wal(files, member, found, segment_bytes, snapshots.summary_at)
         wal.start()
         _align_log_with_snapshot(wal, snapshots, found, files.directory)
@@ -264,7 +264,7 @@ class Store:
         try:
             self._wal.cut(before)
         except OSError as error:
-            raise self._fail("cutting the log", error) from error
+            raise self._fail("truncating the log", error) from error
         self._is_consistent = True
 
     def carry_out(self, item: SnapshotWork, summary: LogSummary | None = None) -> SnapshotAnswer | None:

@@ -88,7 +88,7 @@ class WeLostData(Refusal):
 class Obstacle(Enum):
     """Why the other side was not authenticated. The texts are fixed, because they enter the status and the Raft log."""
 
-    NO_MEMBER = "what listens there is not a coord member; give the member's peer address"
+    NO_MEMBER = "the process at this address is not a coord member; give the member's peer address"
     VERSIONS = "no version of the protocol in common; upgrade the older member"
     METHODS = "no method of authentication in common; give both members a secret, or both certificates"
     REFUSED = "it refuses to authenticate; give both members the same credentials, and see the log for its reason"
@@ -300,7 +300,7 @@ def accepting(me: HandshakeState) -> Steps:
         raise Unproven(
             Obstacle.NO_MEMBER,
             f"something that is not a coord member connected to the peer port of member {me.member}: it began with "
-            f"{head!r}; only members belong there, clients use the client port",
+            f"{head!r}; clients must use the client port",
         )
     return _read((yield length), me)
 
@@ -314,8 +314,8 @@ def dialling(me: HandshakeState, peer: MemberId) -> Steps:
     if magic != MAGIC or length > MAX_HELLO_BYTES:
         raise Unproven(
             Obstacle.NO_MEMBER,
-            f"what listens at the address of {_name_of(peer)} is not a coord member: it answered {head!r}; "
-            f"give the peer address of {_name_of(peer)}, not its address for clients",
+            f"the process at the address of {_name_of(peer)} is not a coord member: it answered {head!r}; give the "
+            f"peer address of {_name_of(peer)}, not its address for clients",
         )
     return _read((yield length), me)
 
@@ -330,8 +330,8 @@ def check_dialler(hello: LinkHello, me: HandshakeState) -> None:
         )
     if sender == me.member:
         raise Refusal(
-            f"member {me.member} was dialled by a member {sender}: another server runs with this id, or with this "
-            "one's address as that of another member"
+            f"member {me.member} was dialled by a member {sender}: another server runs with this id, or has this "
+            "member's address configured for another member"
         )
     _check(hello, me)
 
@@ -357,8 +357,8 @@ def _read(body: bytes, me: HandshakeState) -> LinkHello:
         if me.versions.common(theirs) is None:
             raise Unproven(
                 Obstacle.VERSIONS,
-                f"member {me.member} speaks {me.versions} of the protocol between members and the other side {theirs}: "
-                "no link without one in common; upgrade the older one first to a release that speaks both",
+                f"member {me.member} speaks {me.versions} of the protocol between members and the other side "
+                f"{theirs}: they have no version in common; upgrade the older one first to a release that speaks both",
             )
     if len(body) < _BODY.size:
         raise Unproven(
@@ -379,11 +379,11 @@ def _check(hello: LinkHello, me: HandshakeState) -> None:
     sender = hello.sender
     if UNKNOWN_CLUSTER not in (hello.cluster, me.cluster) and hello.cluster != me.cluster:
         raise Refusal(
-            f"member {sender} is of cluster {hello.cluster:016x} and member {me.member} of cluster "
+            f"member {sender} belongs to cluster {hello.cluster:016x} and member {me.member} to cluster "
             f"{me.cluster:016x}: one of them has the data directory or the addresses of another cluster"
         )
     if sender <= 0:
-        raise Refusal(f"member {sender} dialled member {me.member}: ids are positive")
+        raise Refusal(f"member {sender} dialled member {me.member}: ids must be positive")
     if me.is_stranger(sender, hello.configuration):
         raise Refusal(_no_member(hello, me.membership))
     if hello.configuration > me.membership.index:
@@ -391,7 +391,7 @@ def _check(hello: LinkHello, me: HandshakeState) -> None:
     announced, incarnation = me.known_of(sender)
     if hello.incarnation < incarnation:
         raise Refusal(
-            f"member {sender} has data that is older than its start {incarnation}, and a clock that is behind: correct "
+            f"member {sender} has data from before its incarnation {incarnation}, and its clock is behind: correct "
             "the clock of that machine, then start the server again"
         )
     info = me.membership.configuration.info_of(sender)
@@ -401,12 +401,12 @@ def _check(hello: LinkHello, me: HandshakeState) -> None:
     if directory not in (0, hello.directory):
         raise LostData(
             f"member {sender} has another data directory than before (id {hello.directory:x}, not {directory:x}), and "
-            "restores what it has lost from the other members"
+            "restores its lost data from the other members"
         )
     if hello.incarnation_before < incarnation != hello.incarnation:
         raise LostData(
-            f"member {sender} has an old copy of its data directory, from before its start {incarnation}, and restores "
-            "what it has lost from the other members"
+            f"member {sender} has an old copy of its data directory, from before its incarnation {incarnation}, and "
+            "restores its lost data from the other members"
         )
 
 

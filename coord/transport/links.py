@@ -236,7 +236,7 @@ class Links:
     async def _close_links_to_strangers(self) -> None:
         await trio.sleep(FAREWELL_SECONDS)
         for member in self._strangers():
-            log.info("closes the link to member %d: it is no longer a member", member)
+            log.info("closing the link to member %d: it is no longer a member", member)
             self._hub.drop_peer(member)
 
     # -- accepting
@@ -266,7 +266,7 @@ class Links:
                 with scope:
                     peer = await self._answer(stream, host)
             except (OSError, trio.BrokenResourceError) as error:
-                log.debug("%s connected to the peer port and left: %s", host, reason(error))
+                log.debug("%s connected to the peer port and disconnected: %s", host, reason(error))
             finally:
                 self._pending.pop(scope, None)
             if peer is not None:
@@ -274,8 +274,8 @@ class Links:
                     await self._hand_over(stream, peer, is_dialled=False)
             elif scope.cancelled_caught:
                 log.warning(
-                    "gave up on %s: something connected to the peer port of member %d and did not finish "
-                    "its hello; only members belong there, clients use the client port",
+                    "disconnected %s: it connected to the peer port of member %d and did not finish the handshake; "
+                    "clients must use the client port",
                     host,
                     self._me,
                 )
@@ -432,7 +432,7 @@ class Links:
         member, version = hello.sender, self._handshake_state().versions.common(hello.versions)
         gone = self._hub.adopt_peer(member, detach(stream), guard)
         link = self._state.established[member] = _Link(hello, is_dialled, gone)
-        how = "not authenticated" if guard is None else "by a secret" if isinstance(guard, Seal) else "under TLS"
+        how = "not authenticated" if guard is None else "with a secret" if isinstance(guard, Seal) else "with TLS"
         log.info("linked to member %d (its incarnation %d, protocol %d), %s", member, hello.incarnation, version, how)
         if self._strangers():
             self.members_changed()  # the configuration changed during the handshake

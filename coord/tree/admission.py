@@ -69,11 +69,11 @@ def admit(block: bytes, sender: int) -> Generator[None, None, tuple[bytes, str]]
     try:
         member, incarnation, first_seq, count, length = BLOCK_HEAD.unpack_from(block)
     except struct.error:
-        raise _inadmissible(block, sender, "it has no head") from None
+        raise _inadmissible(block, sender, "it has no header") from None
     is_its_own = member == sender and incarnation <= _MAX_NUMBER and 0 < first_seq <= _MAX_NUMBER - count
     most = MAX_BLOCK_BYTES if count > 1 else MAX_COMMAND_BYTES
     if not is_its_own or length != len(block) - BLOCK_HEAD.size or length > most or count > MAX_BLOCK_COUNT:
-        raise _inadmissible(block, sender, "its head is wrong")
+        raise _inadmissible(block, sender, "its header is invalid")
     reason = ""
     try:
         found = yield from _check_commands(block, BLOCK_HEAD.size, len(block), sender)
@@ -152,7 +152,7 @@ def _check_commands(
         else:
             again = _encode_again(kind, block, body, offset, number, path_length, sender)
             if path_length != _unpack_head(again)[-1] or not block.startswith(again[HEAD.size :], body, offset):
-                raise ValueError(f"kind {kind} with values that no server gives it")
+                raise ValueError(f"kind {kind} has invalid values")
         count += 1
     if offset != end:
         raise ValueError(f"{offset - end} bytes are missing")

@@ -273,11 +273,11 @@ class Members:
 def _find_problem(change: MembersChange, present: Configuration) -> str:
     """Return why `change` is invalid for the configuration `present`, or "" if it is valid."""
     if len(change.joining) + len(change.leaving) > 2 * MAX_MEMBERS:
-        return f"{len(change.joining)} members join and {len(change.leaving)} leave; there are {MAX_MEMBERS} at most"
+        return f"{len(change.joining)} members join and {len(change.leaving)} leave; the limit is {MAX_MEMBERS}"
     joining = [one.member for one in change.joining]
     for one in change.joining:
         if one.member <= 0 or joining.count(one.member) > 1:
-            return f"member {one.member} joins: ids are positive, and each joins once"
+            return f"member {one.member} joins: ids must be positive and unique"
         if not one.address and present.info_of(one.member) is None:
             return f"member {one.member} joins without an address"
         if one.member in change.leaving:
@@ -287,7 +287,7 @@ def _find_problem(change: MembersChange, present: Configuration) -> str:
                 return f"{one.address} is the address of member {info.member}"
     for member in change.leaving:
         if member not in present.members and not change.is_reconfig:
-            return f"member {member} is none; there are {_listed(present.members)}"
+            return f"member {member} does not exist; the members are {_listed(present.members)}"
     return ""
 
 

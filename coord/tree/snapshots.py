@@ -287,7 +287,7 @@ class Loader:
         try:
             start = _decode_start(piece)
             if (self._expected is None) != (start.kind == HEAD):
-                raise DamagedState("the head of a state comes first, and once")
+                raise DamagedState("a snapshot must begin with exactly one header")
             if start.kind == HEAD:
                 if (level := _decode_level(start.level)) > self._known:
                     raise NewerFeatureLevel("a snapshot", level, self._known)
@@ -298,10 +298,10 @@ class Loader:
             elif start.kind == ZNODES:
                 self._take_znodes(*_decode_znodes(piece)[1:])
             else:
-                raise DamagedState(f"a piece of kind {start.kind}")
+                raise DamagedState(f"a piece of unknown kind {start.kind}")
         # A RecursionError comes from the sizes of a path that is many times too deep.
         except (msgspec.MsgspecError, ValueError, TypeError, IndexError, RecursionError) as error:
-            raise DamagedState(f"a piece of a state is not what a server writes: {error}") from error
+            raise DamagedState(f"a piece of the snapshot is malformed: {error}") from error
 
     def finish(self) -> ReplicatedState:
         """Return the state after all pieces were added. Raises `DamagedState` if pieces are missing."""
@@ -314,10 +314,11 @@ class Loader:
         state = self._state
         found = (len(state.leases.table), len(self._znodes))
         if self._expected is None:
-            raise DamagedState("the head of a state comes first, and once")
+            raise DamagedState("a snapshot must begin with exactly one header")
         if found != self._expected:
             raise DamagedState(
-                f"{found[0]} leases and {found[1]} znodes where {self._expected[0]} and {self._expected[1]} should be"
+                f"{found[0]} leases and {found[1]} znodes, but the header announces {self._expected[0]} and "
+                f"{self._expected[1]}"
             )
         if not self._znodes.keys() >= SYSTEM_PATHS:
             raise DamagedState(f"there is no {min(SYSTEM_PATHS - self._znodes.keys())}")
@@ -407,7 +408,7 @@ class Loader:
         before = len(znodes)
         znodes.update(zip(paths, mine, strict=True))
         if len(znodes) != before + len(paths):
-            raise DamagedState("a znode comes twice")
+            raise DamagedState("a znode appears twice")
         for row, encoded in siblings.items():
             if not is_value_of(DataType.REGISTER, Value(datas[row], encoded)):
                 raise DamagedState(f"the siblings of {paths[row]} do not match its data")

@@ -87,9 +87,9 @@ def cache_results(tree: OldTree) -> None:
 def _znode(path: str, old: OldZnode) -> Znode:
     if old.acl is None:
         raise BootstrapError(
-            f"the ACL of {path} is neither in the snapshot nor in a log: logs are missing, or ZooKeeper has lost it"
-            " (ZOOKEEPER-4846). Take the data of another server of the ensemble; or a copy of this one's without the"
-            " newest snapshot, if an older one and the logs since then are there"
+            f"the ACL of {path} is neither in the snapshot nor in a log: logs are missing, or ZooKeeper has lost it "
+            "(ZOOKEEPER-4846). Use the data of another server of the ensemble. If an older snapshot and all later "
+            "logs exist, you can also use a copy of this directory without the newest snapshot"
         )
     owner, expiry = 0, NO_EXPIRY
     if old.owner == CONTAINER:

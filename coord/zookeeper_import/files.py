@@ -32,10 +32,7 @@ EPOCH_BITS: Final = 32
 _SNAPSHOT: Final = re.compile(r"snapshot\.([0-9a-f]{1,16})(?:\.(gz|snappy))?")
 _LOG: Final = re.compile(r"log\.([0-9a-f]{1,16})")
 
-REMEDY: Final = (
-    "take the data of another server of the ensemble; or start this one, if it still starts, because it writes a new"
-    " snapshot then"
-)
+REMEDY: Final = "use the data of another server of the ensemble, or start this server so that it writes a new snapshot"
 """Advice to the operator for the case that a file is damaged."""
 
 
@@ -99,8 +96,8 @@ class ServerFiles:
             )
         if not self._logs and logs is None:
             raise BootstrapError(
-                f"{self.directory} has no log: name the server's dataLogDir with --log-dir. If there is none, and the"
-                f" snapshot is all, say so with --log-dir {self.directory}"
+                f"{self.directory} has no log: name the server's dataLogDir with --log-dir. To import only the "
+                f"snapshot, give --log-dir {self.directory}"
             )
 
     def current_log(self) -> Path | None:
@@ -159,7 +156,7 @@ class ServerFiles:
             try:
                 found = self._read_one(zxid, name)
             except IncompleteSnapshot:
-                warnings.append(f"{self.directory / name} was not finished and is passed over, as ZooKeeper does")
+                warnings.append(f"{self.directory / name} was not finished and is skipped, as ZooKeeper does")
                 unfinished.append(zxid)
                 continue
             except MalformedFile as error:
@@ -217,7 +214,7 @@ def _apply_log(found: LoadedTree, name: str, log: LogFile) -> None:
         if zxid <= found.zxid:
             continue
         if not _follows(zxid, found.zxid):
-            what = f"zxid {zxid:#x} after {found.zxid:#x}: what is between them is missing"
+            what = f"zxid {zxid:#x} after {found.zxid:#x}: the transactions between them are missing"
             raise MalformedFile(offset - log.start, what)
         digest = transaction.apply_to(found.tree)
         # An error changes nothing. The snapshot's digest covers the transactions up to the snapshot's end.

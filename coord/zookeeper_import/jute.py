@@ -43,7 +43,7 @@ class Fields:
         """Skip `size` bytes and return the offset of the first one."""
         begin = self.offset
         if not 0 <= size <= self.end - begin:
-            raise MalformedFile(begin, f"{size} bytes should follow, and there are {self.end - begin}")
+            raise MalformedFile(begin, f"{size} bytes are expected, but only {self.end - begin} remain")
         self.offset = begin + size
         return begin
 
@@ -85,5 +85,5 @@ class Fields:
         except MarshallingError as error:
             raise MalformedFile(begin, str(error)) from None
         if self.offset > self.end:
-            raise MalformedFile(begin, "an ACL that does not end")
+            raise MalformedFile(begin, "an ACL is truncated")
         return without_passwords(acl)  # as in a request, or the entries would not match the identities of clients

@@ -71,7 +71,7 @@ class LogFile:
             end = _end_of(content, offset, written)
             if end is None:
                 if _hides_an_entry(content[:written], offset):
-                    raise MalformedFile(offset, "a transaction whose length is wrong")
+                    raise MalformedFile(offset, "a transaction has a wrong length")
                 self.torn_at = self.start + offset
                 return
             yield self.start + offset, read_transaction(Fields(content, offset + ENTRY_HEAD.size, end - len(END)))
@@ -87,10 +87,10 @@ def zxid_at(path: Path, offset: int) -> int:
 
 def _check_header(content: bytes) -> None:
     if len(content) < FILE_HEADER.size:
-        raise MalformedFile(0, "a file of a few bytes, which is no transaction log")
+        raise MalformedFile(0, "the file is too short for a transaction log")
     magic, version, _ = FILE_HEADER.unpack_from(content)
     if magic != MAGIC:
-        raise MalformedFile(0, f"no transaction log: it begins with {magic!r}, not with {MAGIC!r}")
+        raise MalformedFile(0, f"not a transaction log: it begins with {magic!r}, not with {MAGIC!r}")
     if version != VERSION:
         raise MalformedFile(4, f"a transaction log of version {version}; ZooKeeper 3.4 to 3.9 have {VERSION}")
 
@@ -104,7 +104,7 @@ def _end_of(content: bytes, offset: int, written: int) -> int | None:
     checksum, length = _head_at(content, offset)
     end = begin + length + len(END)
     if length <= 0 and (length < 0 or begin < written):
-        what = "zeros, and something after them" if not checksum and not length else f"a length of {length}"
+        what = "data follows the padding of zeros" if not checksum and not length else f"a length of {length}"
         raise MalformedFile(offset, what)
     if end > written:
         return None

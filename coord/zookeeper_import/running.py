@@ -23,7 +23,7 @@ from coord.server.configuration.zookeeper.entries import parse_properties
 from coord.zookeeper_import.ensemble import Ensemble
 from coord.zookeeper_import.files import VERSION_DIRECTORY, ServerFiles
 from coord_protocol.address import Address
-from coord_protocol.names import ONE_DEAD_SERVER, connect_blocking, in_daemon_thread
+from coord_protocol.names import SHORT_LOOKUP_TIMEOUT, connect_blocking, in_daemon_thread
 
 PROBE_SECONDS: Final = 0.25
 """Time for connecting to an election port. It adds to the pause if a host does not answer at all. So does a slow
@@ -72,7 +72,7 @@ def _listening(addresses: Sequence[Address]) -> list[Address]:
     """Return the addresses that accept a connection within `PROBE_SECONDS`."""
 
     def accepts(address: Address) -> bool:
-        with suppress(OSError, OverflowError), connect_blocking(address, PROBE_SECONDS, ONE_DEAD_SERVER):
+        with suppress(OSError, OverflowError), connect_blocking(address, PROBE_SECONDS, SHORT_LOOKUP_TIMEOUT):
             return True
         return False
 

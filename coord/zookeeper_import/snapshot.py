@@ -75,7 +75,7 @@ def read_snapshot(content: bytes, tree: OldTree) -> FuzzyEnd | None:
     fields = Fields(content)
     magic, version, _ = FILE_HEADER.unpack_from(content, fields.take(FILE_HEADER.size))
     if magic != MAGIC or version != VERSION:
-        raise MalformedFile(0, f"no snapshot: it begins with {magic!r} and version {version}")
+        raise MalformedFile(0, f"not a snapshot: it begins with {magic!r} and version {version}")
     for _ in range(fields.int32()):
         session = fields.int64()
         tree.sessions[session] = fields.int32()
@@ -119,7 +119,7 @@ def _read_znodes(fields: Fields, acls: dict[int, Acl], tree: OldTree) -> None:
             pzxid=pzxid,
         )
         if not tree.load(path or "/", znode):
-            raise MalformedFile(begin, f"{path} comes twice, or before its parent")
+            raise MalformedFile(begin, f"{path} appears twice, or before its parent")
         begin = fields.offset
     if "/" not in tree.znodes:
         raise MalformedFile(fields.offset, "there is no root")
@@ -129,10 +129,10 @@ def _check_seal(fields: Fields) -> None:
     begin = fields.offset
     checksum = fields.int64()
     if checksum != adler32(memoryview(fields.content)[:begin]):
-        raise MalformedFile(begin, "the checksum of what comes before it differs")
+        raise MalformedFile(begin, "the checksum of the preceding data does not match")
     end = fields.take(len(SEAL_END))
     if fields.content[end : fields.offset] != SEAL_END:
-        raise MalformedFile(end, "a seal that does not end with '/'")
+        raise MalformedFile(end, "the checksum is not followed by '/'")
 
 
 def _read_digest(fields: Fields) -> FuzzyEnd | None:

@@ -94,7 +94,7 @@ def test_unusable_directories_are_named(history: History, tmp_path: Path) -> Non
     with pytest.raises(DirectoryInUse):
         Survivor(StoppedFiles(str(directory)))
     store.close()
-    with pytest.raises(BootstrapError, match="no data directory"):
+    with pytest.raises(BootstrapError, match="not a member's data directory"):
         Survivor(StoppedFiles(str(tmp_path)))
     same = [
         Survivor(StoppedFiles(str(directory))),

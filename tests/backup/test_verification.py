@@ -56,5 +56,5 @@ def test_changed_byte_is_found(build: Callable[[Path], Path], tmp_path: Path) ->
 
 
 def test_other_directory_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(BackupError, match="is no backup, and no data directory"):
+    with pytest.raises(BackupError, match="is neither a backup nor"):
         verified(tmp_path)

@@ -31,11 +31,11 @@ def test_backup_reports_what_it_saved_and_verifies_it(coord_address: str, tmp_pa
     full = shell.ask("backup", directory, "--full")
     sound = shell.ask("verify", directory).text
 
-    assert first.text.startswith("saved all")
+    assert first.text.startswith("saved a full backup")
     assert "(the first backup)" in first.text
     assert second["saved"] == "new"
     assert len(second["files"]) == 2
-    assert "(as asked)" in full.text
+    assert "(as requested)" in full.text
     assert f"{directory}: intact, cluster {second['cluster']} up to zxid" in sound
 
 

@@ -32,7 +32,7 @@ def test_single_server_goes_on_without_damaged_data(tmp_path: Path) -> None:
     assert f"`coord repair {data}`" in refused.stderr
     repaired = shell.ask("repair", str(data), "--yes")
     assert repaired.code == 0
-    assert "what was before it is kept" in repaired.text
+    assert "the earlier entries are kept" in repaired.text
     assert "is not damaged" in shell.ask("repair", str(data), "--yes").text
 
     with serving(serve, address, tmp_path):

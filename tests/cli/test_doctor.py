@@ -71,7 +71,7 @@ def test_good_configuration_has_no_findings(tmp_path: Path) -> None:
         ("id = 1", "id = 4", "configuration", Verdict.BAD, "not among the members"),
         ("id = 1", "id = 1\ncolour = 1", "configuration", Verdict.BAD, "colour: no such key"),
         ("id = 1", "id = ", "configuration", Verdict.BAD, "not TOML"),
-        ('3 = "127.0.0.1:2283"', "", "voters", Verdict.WARN, "survive the loss of 0"),
+        ('3 = "127.0.0.1:2283"', "", "voters", Verdict.WARN, "tolerate the loss of 0"),
         ("127.0.0.1:2283", "127.0.0.1:2282", "addresses", Verdict.BAD, "several members"),
         ("127.0.0.1:2283", "no.such.host.invalid:2283", "addresses", Verdict.BAD, "cannot resolve no.such.host"),
         ('peer = "127.0.0.1:2281"', 'peer = "127.0.0.1:2299"', "addresses", Verdict.WARN, "listens on 127.0.0.1:2299"),
@@ -99,7 +99,7 @@ def test_bad_configuration_is_reported_with_remedy(
 
 @pytest.mark.parametrize(
     ("days", "verdict", "words"),
-    [(100, Verdict.OK, "good for 100 days"), (5, Verdict.WARN, "expires in 5 days"), (-1, Verdict.BAD, "has expired")],
+    [(100, Verdict.OK, "valid for 100 days"), (5, Verdict.WARN, "expires in 5 days"), (-1, Verdict.BAD, "expired at")],
 )
 def test_certificate_for_clients_is_checked(tmp_path: Path, days: int, verdict: Verdict, words: str) -> None:
     papers = Authority(tmp_path).issue("127.0.0.1", days=days)
@@ -120,14 +120,14 @@ def test_certificate_for_members_is_checked(tmp_path: Path) -> None:
 
     assert (found.check, found.verdict) == ("peer_tls.cert", Verdict.BAD)
     assert (of_ca.check, of_ca.verdict) == ("peer_tls.ca", Verdict.OK)
-    assert "has expired" in found.message
+    assert "expired at" in found.message
 
 
 @pytest.mark.needs("openssl")
 @pytest.mark.parametrize(
     ("usage", "is_trusted", "verdict", "words"),
     [
-        ("serverAuth,clientAuth", True, Verdict.OK, "good for"),
+        ("serverAuth,clientAuth", True, Verdict.OK, "valid for"),
         ("serverAuth", True, Verdict.BAD, "certificate purpose"),
         ("serverAuth,clientAuth", False, Verdict.BAD, "verify failed"),
     ],

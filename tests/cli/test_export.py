@@ -145,7 +145,7 @@ def test_load_that_its_own_acl_forbids_says_what_it_has_changed(coord_address: s
 
     assert (ended.code, shell.ask("get", "/app").text) == (4, "old")
     assert shell.ask("acl", "get", "/app").lines == ["world:anyone:r", "ip:192.0.2.1:w"]
-    assert "may be in force already" in ended.stderr
+    assert "may already apply" in ended.stderr
     assert "the ACLs in the file also apply to this load" in ended.stderr
 
 

@@ -100,7 +100,7 @@ def test_missing_and_invalid_ids_are_refused(shell: Shell) -> None:
     for text in ("nightly", "0x", "0", hex(-1 << 63), hex(1 << 63)):
         refused = shell.coord("lease", "revoke", "--", text)
         assert refused.code == 2
-        assert "is no id" in refused.stderr
+        assert "is not an id" in refused.stderr
 
 
 def test_lease_list_without_server_exits_with_3() -> None:

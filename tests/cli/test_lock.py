@@ -110,7 +110,7 @@ def test_lock_timeout_sets_exit_code(shell: Shell, tmp_path: Path) -> None:
         impatient = shell.coord("lock", "/l", "--timeout", "0", "-E", "66", "--", "echo", "ran")
 
         assert (loser.code, loser.stdout) == (1, b"")
-        assert "not won in 0.2 s" in loser.stderr
+        assert "not acquired within 0.2 s" in loser.stderr
         assert (impatient.code, impatient.stdout) == (66, b"")
         (contender,) = shell.ask("ls", "/l").lines
         assert shell.ask("get", f"/l/{contender}").text == "first"

@@ -69,7 +69,7 @@ async def test_leadership_is_transferred(tmp_path: Path) -> None:
         assert (done.code, done.text) == (0, f"member {target} leads\n")
         assert await leader(cluster) == target
         again = await run(cluster, "transfer", str(target))
-        assert (again.code, again.text) == (0, f"member {target} leads already\n")
+        assert (again.code, again.text) == (0, f"member {target} is already the leader\n")
         refused = await run(cluster, "transfer", "7")
         assert refused.code == 1
         assert "member 7 is not a voter and cannot lead; the other voters are: " in refused.stderr
@@ -119,8 +119,8 @@ async def test_change_with_wrong_address_is_given_up(tmp_path: Path) -> None:
         while "one change at a time" in given_up.stderr:
             given_up = await run(cluster, "add", "9", "127.0.0.1:1")
         assert given_up.code == 1
-        assert "given up: no link to member 9 at 127.0.0.1:1 within 3 s: Connection refused" in given_up.stderr
-        assert "given up: no link to member 9" in (await run(cluster, "list")).text
+        assert "aborted: no link to member 9 at 127.0.0.1:1 within 3 s: Connection refused" in given_up.stderr
+        assert "aborted: no link to member 9" in (await run(cluster, "list")).text
         assert await members(cluster) == dict.fromkeys("123", "voter")
 
 
@@ -136,4 +136,4 @@ async def test_addition_names_the_reason_for_a_refused_link(tmp_path: Path) -> N
 
         assert added.code == 1
         assert re.search("^waiting: .* no link to member 4 .* no secret in common", added.stderr, re.MULTILINE)
-        assert re.search("given up: no link to member 4 .* no secret in common", added.stderr)
+        assert re.search("aborted: no link to member 4 .* no secret in common", added.stderr)

@@ -131,7 +131,7 @@ def test_one_read_has_its_own_consistency(coord_address: str) -> None:
     assert json.loads(shell.ask("get", "/level-test", "--at-least", zxid, "--json").text)["stat"]["czxid"] <= int(zxid)
     newer = shell.ask("get", "/level-test", "--at-least", str(1 << 60))
     assert newer.code == ExitCode.USAGE
-    assert "is not of this cluster" in newer.stderr
+    assert "does not belong to this cluster" in newer.stderr
 
 
 @pytest.mark.ci

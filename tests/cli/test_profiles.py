@@ -116,7 +116,7 @@ def test_child_process_gets_no_credentials_of_another_cluster(
         (b"\xff", "invalid TOML"),
         (b"servers = 'a'", "servers is outside of a profile"),
         (b"p.tls-ca = 'ca.pem'", "p.tls-ca: unknown key"),
-        (b"p.tls_ca = true", "p.tls_ca: expected a text"),
+        (b"p.tls_ca = true", "p.tls_ca: expected a quoted string"),
         (b"p.servers = 'a:b'", "p.servers: 'a:b': expected HOST:PORT"),
         (b"p.auth = ['secret']", "p.auth: expected SCHEME:CREDENTIALS"),
     ],

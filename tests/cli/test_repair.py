@@ -40,7 +40,7 @@ def test_member_of_cluster_does_not_forget_that_it_lost_data(damaged: Path) -> N
     result = run(damaged)
 
     assert result.exit_code == 1
-    assert "member 1 restores what it has lost from members 2, 3 when it starts" in result.output
+    assert "member 1 restores its lost data from members 2, 3 when it starts" in result.output
     assert integrity(damaged) is Integrity.LOST
 
 

@@ -60,4 +60,4 @@ def test_top_checks_image_path_before_connecting(tmp_path: Path) -> None:
     result = CliRunner().invoke(main, ["top", "--svg", str(tmp_path / "none" / "top.svg")])
 
     assert result.exit_code == 2
-    assert "is no directory; make it" in result.output
+    assert "is not a directory; create it" in result.output

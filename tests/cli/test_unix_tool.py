@@ -65,7 +65,7 @@ ROWS: Final = [
     Row("member replace 2 3 127.0.0.1:1", "", 1),
     Row("member transfer 2", "", 1),
     Row("snapshot", "snapshot"),
-    Row("backup new", "saved all"),
+    Row("backup new", "saved a full backup"),
     Row("restore given-backup --data new", "of the new cluster"),
     Row("recover given-member --yes --data new", "of the new cluster"),
     Row("verify given-backup", "intact"),

@@ -26,7 +26,7 @@ async def test_add_returns_previous_and_new_value(world: World) -> None:
         assert await counter.add(-2) == (3, 5)
         assert await counter.value() == 3
 
-        with pytest.raises(LocalProtocolError, match="whole numbers"):
+        with pytest.raises(LocalProtocolError, match="holds integers"):
             await counter.add(0.5)
 
 

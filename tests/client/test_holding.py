@@ -145,6 +145,6 @@ async def test_healthy_session_allows_the_longest_margin() -> None:
 async def test_too_long_margin_is_refused() -> None:
     server = InlineServer()
     async with client_of(server, timeout=TIMEOUT) as client:
-        with pytest.raises(LocalProtocolError, match=r"margin of 5 s: with this session it can be from 0 to 4\.5 s"):
+        with pytest.raises(LocalProtocolError, match=r"margin of 5 s: .* from 0 to 4\.5 s"):
             await Lock(client, PATH, margin=5.0).__aenter__()
         assert server.children(PATH) == []

@@ -126,7 +126,7 @@ async def test_znodes_of_a_lease_are_deleted_with_it() -> None:
         assert (path, stat.ephemeral_owner) == ("/a/d", lease.id)
         with pytest.raises(NodeExists):
             await lease.create("/a/d")
-        with pytest.raises(LocalProtocolError, match="it can be one of"):
+        with pytest.raises(LocalProtocolError, match="at most one of"):
             await client.create("/a/e", ephemeral=True, lease=lease.key)
 
 

@@ -238,7 +238,7 @@ async def test_timeout_removes_contender() -> None:
     async with client_of(server, name="a") as a, client_of(server, name="b") as b, a.lock(PATH):
         started = anyio.current_time()
 
-        with pytest.raises(LockTimeout, match="not won in 5 s"):
+        with pytest.raises(LockTimeout, match="not acquired within 5 s"):
             async with b.lock(PATH, timeout=5.0):
                 raise AssertionError("two holders")
 

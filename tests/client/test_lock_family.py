@@ -331,7 +331,7 @@ async def test_one_task_acquires_and_another_releases(server: InlineServer, case
         await lock.release()
 
         assert left_behind(server) == []
-        with pytest.raises(LocalProtocolError, match="is not held"):
+        with pytest.raises(LocalProtocolError, match="no matching `acquire`"):
             await lock.release()
 
 

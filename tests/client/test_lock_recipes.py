@@ -263,7 +263,7 @@ async def test_kazoo_and_we_refuse_a_different_number_of_permits(world: World) -
                 await in_thread(kazoo.Semaphore("/ours", max_leases=3).acquire)
 
         await in_thread(kazoo.Semaphore("/theirs", max_leases=3).acquire)
-        with pytest.raises(PermitsDiffer, match="it has 3 permits, not 2"):
+        with pytest.raises(PermitsDiffer, match="has 3 permits, not 2"):
             await world.recipes.Semaphore(client, "/theirs", 2).__aenter__()
 
 

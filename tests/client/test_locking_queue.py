@@ -112,7 +112,7 @@ async def test_writes_in_consume_are_atomic_with_it(world: World) -> None:
             assert refused.value.op_index == 1
             await item.consume(Create("/results/1", item.value))
             assert item.is_over
-            with pytest.raises(LocalProtocolError, match="consumed or given back"):
+            with pytest.raises(LocalProtocolError, match="already consumed"):
                 await item.consume()
 
         assert await client.get_children("/results") == ["1"]

@@ -196,7 +196,7 @@ async def test_runs_keep_their_distance_under_faults(seed: int, monkeypatch: pyt
 async def test_foreign_data_and_invalid_intervals_are_refused() -> None:
     async with client_of(InlineServer()) as client:
         for interval in (0, -1, float("nan"), float("inf")):
-            with pytest.raises(LocalProtocolError, match="the interval is from"):
+            with pytest.raises(LocalProtocolError, match="the interval must be from"):
                 await gets_run(client, interval)
         for data in (b"\xff", b"7", b'{"start_ms": "7"}', b"[" * 100_000):
             await client.put(PATH, data, make_parents=True)

@@ -56,7 +56,7 @@ async def test_client_reads_at_least_what_another_one_has_seen(world: World) -> 
         await reader.sync(at_least=token)
         assert reader.token() >= token
         assert (await reader.get("/a")).data == b"1"
-        with pytest.raises(LocalProtocolError, match="is not of this cluster"):
+        with pytest.raises(LocalProtocolError, match="does not belong to this cluster"):
             await reader.sync(at_least=1 << 60)
 
 
@@ -75,7 +75,7 @@ async def test_container_and_ttl_znodes(world: World) -> None:
             {"container": True, "ttl": 1},
             {"container": True, "sequence": True},
         ):
-            with pytest.raises(LocalProtocolError, match="/t: it can be one of"):
+            with pytest.raises(LocalProtocolError, match="/t: pass at most one of"):
                 await client.create("/t", **odd)
 
 

@@ -109,7 +109,7 @@ async def test_different_number_of_permits_is_refused() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         async with Semaphore(client, PATH, 3):
-            with pytest.raises(PermitsDiffer, match="it has 3 permits, not 4"):
+            with pytest.raises(PermitsDiffer, match="has 3 permits, not 4"):
                 await Semaphore(client, PATH, 4).__aenter__()
         assert server.children(PATH) == server.children(QUEUE) == []
 

@@ -32,7 +32,7 @@ CHECKS = {
     "Create certificates and a password": "",
     "Configure the members": "",
     "Start": """
-for n in 1 2 3; do grep 'linked to member .* under TLS' member$n.log; done
+for n in 1 2 3; do grep 'linked to member .* with TLS' member$n.log; done
 fails coord ls / --servers $net.1 --timeout 1
 fails coord ls / --servers $net.1 --timeout 1 --tls-ca clients-ca.pem
 """,

@@ -182,7 +182,7 @@ async def test_whole_state_is_saved_when_log_does_not_reach_back(tmp_path: Path)
                     nursery.start_soon(client.set, "/a", bytes(10_000))
         await client.snapshot()
         said = await coord(old, "backup", backup)
-        assert said.text.startswith("saved all")
+        assert said.text.startswith("saved a full backup")
         assert "log does not reach back" in said.text
         assert "intact" in (await coord(old, "verify", backup)).text
 

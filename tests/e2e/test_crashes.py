@@ -91,7 +91,7 @@ async def test_leader_transfers_leadership_on_sigterm(tmp_path: Path) -> None:
         assert "leadership transfer to member" in log
         assert "did not take over" not in log
         await cluster.start(leader)
-        assert "cut off" not in cluster.log(leader).read_text(), "the log was marked as complete"
+        assert "was truncated" not in cluster.log(leader).read_text(), "the log was marked as complete"
 
 
 @pytest.mark.ci

@@ -79,5 +79,5 @@ def test_server_reserves_descriptors_for_its_files(server: Served) -> None:
                 assert answer.status == 200
         client.delete("/a")
     text = server.log.read_text()
-    assert "accepts 344 clients at a time, not limits.max_connections = 10000: the limit of open files is 600" in text
+    assert "accepting 344 clients at a time, not limits.max_connections = 10000: the limit of open files is 600" in text
     assert "refused a client from 127.0.0.1: limits.max_connections = 344 is reached" in text

@@ -80,7 +80,7 @@ async def test_fourth_member_joins_and_serves_without_two_initial_members(tmp_pa
         await cluster.start(new)  # with --join again, although it is a member and finds the others in its log
         async with connect(cluster.address(new)) as reader:
             assert (await reader.get("/a")).data == b"after"
-        assert count(cluster, new, "has joined before: --join is not needed any more") == 1
+        assert count(cluster, new, "this member has already joined: --join is not needed any more") == 1
 
 
 @pytest.mark.ci

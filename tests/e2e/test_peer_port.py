@@ -89,6 +89,6 @@ async def test_members_switch_to_tls_one_by_one_under_load(tmp_path: Path) -> No
         for member in cluster.members:
             links = [line for line in cluster.log(member).read_text().splitlines() if "linked to member" in line]
             assert links[0].endswith("not authenticated")
-            assert links[-1].endswith("under TLS")
+            assert links[-1].endswith("with TLS")
             answer = claims_to_be_a_member(cluster.peer_address(member), member % 3 + 1, member)
             assert b"peer_tls.cert, key and ca" in answer

@@ -73,7 +73,7 @@ def test_server_and_command_take_up_renewed_files(tmp_path: Path, monkeypatch: p
 
                 wait_until(lambda: log.read_text().count("in use for new connections") >= 2)
                 assert expiry() > first_expiry
-                assert "is good for 100 days" in run("doctor")
+                assert "is valid for 100 days" in run("doctor")
                 server.terminate()
                 server.wait(TEST_TIMEOUT)
                 with serving(serve, address, tmp_path):

@@ -85,7 +85,7 @@ def test_members_meet_by_ipv6_in_the_network_of_one_host(tmp_path: Path) -> None
             }
             servers.append(stack.enter_context(started([*inside, *ENTRYPOINT], variables, tmp_path / f"{n}.log")))
         for server in servers:
-            server.until_logged("listens for members on [::]")
+            server.until_logged("listening for members on [::]")
 
         hosts.write_text("fd00::1 zk1 zk2 zk3\n")
 
@@ -94,4 +94,4 @@ def test_members_meet_by_ipv6_in_the_network_of_one_host(tmp_path: Path) -> None
         modes = [ask(inside, "fd00::1", int(f"{n}2181"), "srvr") for n in (1, 2, 3)]
         assert not any("standalone" in mode for mode in modes)
         assert len({server.log.read_text().partition("this is cluster")[2].split()[0] for server in servers}) == 1
-        assert sum("continues without its admin address" in server.log.read_text() for server in servers) == 2
+        assert sum("continuing without the admin address" in server.log.read_text() for server in servers) == 2

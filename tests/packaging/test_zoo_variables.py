@@ -224,7 +224,7 @@ def test_server_does_not_guess_between_volumes_or_write_beside_them(tmp_path: Pa
 
     with pytest.raises(ConfigError, match="could each be the data directory"):
         translated(tmp_path)
-    with pytest.raises(ConfigError, match="elsewhere/coord is on no volume"):
+    with pytest.raises(ConfigError, match="elsewhere/coord is not on a volume"):
         translated(tmp_path, ZOO_DATA_DIR=str(tmp_path / "elsewhere"))
 
 

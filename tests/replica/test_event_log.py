@@ -115,8 +115,8 @@ def test_all_members_report_an_expired_session_with_its_znodes() -> None:
     world.pass_time(8.0)
 
     reported = [reported_by(replica, EventKind.SESSION_EXPIRED) for replica in world.replicas.values()]
-    text = f'session {session:#x} "worker 7" expired, with it /lock'
-    assert reported == [[(text, "no sign of life for 6 s")]] * 3
+    text = f'session {session:#x} "worker 7" expired, deleting /lock'
+    assert reported == [[(text, "no keep-alive for 6 s")]] * 3
     stamps = {replica.status().events[-1].at_ms for replica in world.replicas.values()}
     assert len(stamps) == 1
 
@@ -132,7 +132,7 @@ def test_closed_session_is_reported_only_if_it_had_ephemerals() -> None:
 
     (text, why), *others = reported_by(world.leader, EventKind.SESSION_CLOSED)
 
-    assert text.endswith(" from 10.1.2.3 closed, with it /held")
+    assert text.endswith(" from 10.1.2.3 closed, deleting /held")
     assert why == ""
     assert not others
 

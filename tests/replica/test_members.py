@@ -381,11 +381,11 @@ def test_second_change_at_the_same_time_is_refused() -> None:
 @pytest.mark.parametrize(
     ("joining", "leaving", "why"),
     [
-        ([], (7,), "member 7 is none; there are 1, 2, 3"),
+        ([], (7,), "member 7 does not exist; the members are 1, 2, 3"),
         ([(4, "")], (), "member 4 joins without an address"),
         ([(2, "a:1")], (2,), "joins and leaves"),
-        ([(4, "a:1"), (4, "b:1")], (), "each joins once"),
-        ([(0, "a:1")], (), "ids are positive"),
+        ([(4, "a:1"), (4, "b:1")], (), "unique"),
+        ([(0, "a:1")], (), "ids must be positive"),
         ([(4, "host2:2281")], (), "host2:2281 is the address of member 2"),
         ([], (1, 2, 3), "no voter"),
     ],

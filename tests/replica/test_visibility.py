@@ -86,8 +86,8 @@ def test_event_hides_paths_also_after_their_acl_is_replaced() -> None:
 
     filtered, whole = status_at(stranger), status_at(connected(world, is_operator=True))
 
-    assert filtered.events[-1].text.endswith("closed, with it 1 znode")
-    assert whole.events[-1].text.endswith("closed, with it /closed/secret")
+    assert filtered.events[-1].text.endswith("closed, deleting 1 znode")
+    assert whole.events[-1].text.endswith("closed, deleting /closed/secret")
     assert (filtered.is_filtered, whole.is_filtered) == (True, False)
 
 

@@ -92,7 +92,7 @@ async def test_renewed_files_are_read_again_after_an_error(
     assert kept.value is not first
 
 
-@pytest.mark.parametrize(("period", "words"), [({"days": -1}, "has expired"), ({"starts_in": 600}, "not valid before")])
+@pytest.mark.parametrize(("period", "words"), [({"days": -1}, "expired at"), ({"starts_in": 600}, "not valid before")])
 async def test_invalid_certificate_does_not_replace_a_valid_one(
     authority: Authority,
     files: TlsSettings,

@@ -118,7 +118,7 @@ async def test_client_that_does_not_read_is_disconnected(caplog: pytest.LogCaptu
                 one.hub.reply(Replies([(ConnectionId(1), bytes(50_000))], []))
             assert Closed(ConnectionId(1)) in await one.gather()
             assert one.hub.clients.dropped_connections == 1
-            assert "left more unread than limits.max_output_bytes = 100000" in caplog.text
+            assert "unread replies exceed limits.max_output_bytes = 100000" in caplog.text
             one.hub.reply(Replies([(ConnectionId(2), b"ok")], []))
             assert quick.recv(10) == b"ok"
 

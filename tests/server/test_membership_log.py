@@ -15,7 +15,7 @@ from coord_protocol.address import Address
     ("members", "line"),
     [
         ((1,), "member 1 is a cluster of its own, because it was first started without --join"),
-        ((1, 2), "has joined before: --join is not needed any more"),
+        ((1, 2), "this member has already joined: --join is not needed any more"),
     ],
 )
 def test_join_has_no_effect_on_a_member(members: tuple[int, ...], line: str, caplog: pytest.LogCaptureFixture) -> None:

@@ -64,5 +64,5 @@ def test_member_without_authentication_logs_a_warning(
     warn_if_open(Address(host, 2281), credentials_of(settings).value)
 
     assert [record.levelname for record in caplog.records] == (["WARNING"] if expected else [])
-    assert not expected or caplog.records[0].getMessage().startswith("accepts links from members on")
+    assert not expected or caplog.records[0].getMessage().startswith("accepting links from members on")
     assert re.search(expected, caplog.text)

@@ -249,7 +249,7 @@ async def test_tls_client_that_does_not_read_is_disconnected(
             for _ in range(200):
                 one.hub.reply(Replies([(FIRST, frame(bytes(50_000)))], []))
             assert Closed(FIRST) in await one.gather()
-            assert "left more unread than limits.max_output_bytes = 100000" in caplog.text
+            assert "unread replies exceed limits.max_output_bytes = 100000" in caplog.text
 
 
 @pytest.mark.needs("openssl")

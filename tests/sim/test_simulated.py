@@ -157,7 +157,7 @@ async def test_endless_test_fails(monkeypatch: pytest.MonkeyPatch, pause: float,
         (lambda world: world.partition({1}), "two or more sets"),
         (lambda world: world.partition(1, 2), "two or more sets"),
         (lambda world: world.partition({1}, {1, 2}), "on two sides"),
-        (lambda world: world.delay(1, -1), "0 or more"),
+        (lambda world: world.delay(1, -1), "not negative"),
     ],
 )
 async def test_mistakes_are_explained(

@@ -68,5 +68,5 @@ def after(files: SimulatedFiles) -> str:
     try:
         assert is_whole(files) == began
     except StorageError as error:
-        return "refused" if began and "the log is gone" in str(error) else str(error)
+        return "refused" if began and "the log is missing" in str(error) else str(error)
     return "whole" if began else "empty"

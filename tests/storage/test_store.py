@@ -148,7 +148,7 @@ def test_member_without_its_log_does_not_start() -> None:
     open_store(files)
     files.remove("0000000001.wal")
 
-    with pytest.raises(CorruptLog, match="the log is gone"):
+    with pytest.raises(CorruptLog, match="the log is missing"):
         open_store(files)
 
 
@@ -157,7 +157,7 @@ def test_member_with_only_batch_damaged_does_not_start() -> None:
     open_store(files)
     files.content("0000000001.wal")[:] = bytes(files.size("0000000001.wal"))
 
-    with pytest.raises(CorruptLog, match="the log is gone"):
+    with pytest.raises(CorruptLog, match="the log is missing"):
         open_store(files)
 
 

@@ -242,7 +242,9 @@ def test_old_copy_of_directory_is_recognised(before: int, now: int, known: int, 
     other = replace(handshake_state(ONE), incarnation=now, incarnation_before=before)
 
     if is_old:
-        assert_refused(ours, other, f"member 1 has an old copy of its data directory, from before its start {known}")
+        assert_refused(
+            ours, other, f"member 1 has an old copy of its data directory, from before its incarnation {known}"
+        )
         assert_linked(ours, replace(other, is_recovering=True))
     else:
         assert_linked(ours, other)
@@ -271,10 +273,10 @@ def test_member_learns_that_it_lost_data() -> None:
         (b"CRDP\0\x08\0\x02\0\x02abcd", "a hello to member 2 has 8 bytes"),
         (hello(ONE, THREE).encode(), "this is member 2, but member 1 wanted member 3: correct the address of member 3"),
         (hello(TWO, TWO).encode(), "member 2 was dialled by a member 2: another server runs with this id"),
-        (hello(ANY_MEMBER, TWO, configuration=9).encode(), "ids are positive"),
+        (hello(ANY_MEMBER, TWO, configuration=9).encode(), "ids must be positive"),
         (
             hello(ONE, TWO, 7).encode(),
-            "member 1 is of cluster 0000000000000007 and member 2 of cluster 0000000000000008",
+            "member 1 belongs to cluster 0000000000000007 and member 2 to cluster 0000000000000008",
         ),
     ],
 )
@@ -287,12 +289,16 @@ def test_acceptor_refuses(stream: bytes, text: str) -> None:
 @pytest.mark.parametrize(
     ("peer", "stream", "text"),
     [
-        (TWO, b"HTTP/1.1 400 Bad Request", "what listens at the address of member 2 is not a coord member.*HTTP/1"),
-        (ANY_MEMBER, b"HTTP/1.1 400 Bad Request", "what listens at the address of a member is not a coord member"),
+        (TWO, b"HTTP/1.1 400 Bad Request", "the process at the address of member 2 is not a coord member.*HTTP/1"),
+        (ANY_MEMBER, b"HTTP/1.1 400 Bad Request", "the process at the address of a member is not a coord member"),
         (TWO, hello(THREE, ONE).encode(), "the address of member 2 leads to member 3.*`coord member move 2 HOST:PORT`"),
         (TWO, hello(TWO, THREE).encode(), "which answers member 3"),
         (ANY_MEMBER, hello(ONE, ONE).encode(), "leads to member 1, .* give --join the peer address of a member"),
-        (TWO, hello(TWO, ONE, 7).encode(), "member 2 is of cluster 0000000000000007 and member 1 of cluster 000000000"),
+        (
+            TWO,
+            hello(TWO, ONE, 7).encode(),
+            "member 2 belongs to cluster 0000000000000007 and member 1 to cluster 000000000",
+        ),
         (TWO, encode_verdict(Refusal("only on Sundays")), "^it says, without authentication: only on Sundays$"),
         (TWO, encode_verdict(LostData("")), "is not a coord member"),
     ],

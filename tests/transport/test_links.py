@@ -103,7 +103,7 @@ async def test_member_that_starts_later_is_linked(journal: Journal) -> None:
 
 async def test_member_of_other_cluster_is_refused(journal: Journal) -> None:
     """Both sides log the reason once, and keep trying until it is corrected."""
-    text = "member 1 is of cluster 0000000000000007 and member 2 of cluster 0000000000000008"
+    text = "member 1 belongs to cluster 0000000000000007 and member 2 to cluster 0000000000000008"
     async with member(ONE, cluster=7) as one, member(TWO, cluster=8) as two, running(one, two):
         await journal.wait_for("WARNING no link to member 2", text)
         await journal.wait_for("WARNING refused 127.0.0.1", text)
@@ -138,7 +138,7 @@ async def test_silent_connection_is_closed(journal: Journal, monkeypatch: pytest
 
             assert await rest_of(silent) == b""
 
-        await journal.wait_for("WARNING gave up on 127.0.0.1", "did not finish its hello")
+        await journal.wait_for("WARNING disconnected 127.0.0.1", "did not finish the handshake")
 
 
 async def test_oldest_silent_connection_is_closed_for_member(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -221,7 +221,7 @@ async def test_links_follow_changes_of_members(journal: Journal, monkeypatch: py
         assert await next(link for link in three.links if link.member == ONE).receive() == TALK
         await link.gone.wait()
         await until(lambda: (one.standing, two.standing) == ([TWO], [ONE]))
-        await journal.wait_for("INFO closes the link to member 3: it is no longer a member")
+        await journal.wait_for("INFO closing the link to member 3: it is no longer a member")
 
 
 async def test_truncated_configuration_closes_new_links(monkeypatch: pytest.MonkeyPatch) -> None:

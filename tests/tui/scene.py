@@ -122,8 +122,8 @@ OLD_EVENTS: Final = [
     event(
         -58,
         EventKind.SESSION_EXPIRED,
-        'session 0x1f "w4" expired, with it /pool/workers/w4',
-        "no sign of life for 10 s",
+        'session 0x1f "w4" expired, deleting /pool/workers/w4',
+        "no keep-alive for 10 s",
     ),
     event(-41, EventKind.MEMBER_BACK, "member 1 is back"),
 ]

@@ -256,7 +256,7 @@ def test_missing_logs_are_detected(tmp_path: Path, form: dict[str, int]) -> None
     with pytest.raises(BootstrapError, match="end with zxid 0x5, and a snapshot has data from 0x9"):
         read(tmp_path, tmp_path)
     written(tmp_path, {"log.9": log_file(entry(9, DELETE, text("/a")))})
-    with pytest.raises(DamagedFile, match="zxid 0x9 after 0x5: what is between them is missing"):
+    with pytest.raises(DamagedFile, match="zxid 0x9 after 0x5: the transactions between them are missing"):
         read(tmp_path)
 
 
@@ -312,5 +312,5 @@ def test_wrong_length_is_not_treated_as_unfinished_transaction(tmp_path: Path) -
         for length in (1 << 16, 0x7FFF_FFFF):
             wrong = whole[: offset + 8] + struct.pack(">i", length) + whole[offset + 12 :]
             written(tmp_path, {"snapshot.0": snapshot().finished(), "log.1": wrong})
-            with pytest.raises(DamagedFile, match=rf"log\.1, offset {offset}: a transaction whose length is wrong"):
+            with pytest.raises(DamagedFile, match=rf"log\.1, offset {offset}: a transaction has a wrong length"):
                 read(tmp_path)

@@ -60,7 +60,7 @@ def _parse(file: Path, name: str, key: str, value: Any) -> Any:
         raise LocalProtocolError(f"{source}: unknown key; expected one of {', '.join(KEYS)}")
     texts = value if key in LIST_KEYS and isinstance(value, list) else [value]
     if not all(isinstance(text, str) and text and "\0" not in text for text in texts):
-        raise LocalProtocolError(f"{source}: expected a text in quotes")
+        raise LocalProtocolError(f"{source}: expected a quoted string")
     if key in FILE_KEYS:
         return file.parent / os.path.expanduser(value)
     return parse_option(key, texts, source)

@@ -107,7 +107,7 @@ class ConfigCache(Generic[T]):
         self._cache.require_open()
         value = self._value
         if value is MISSING:
-            raise NoNode(self.path, "there was no good value yet, and there is no default")
+            raise NoNode(self.path, "the znode has had no valid value yet, and there is no default")
         return value
 
     @property

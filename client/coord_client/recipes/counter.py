@@ -149,6 +149,6 @@ class Counter(Generic[Number]):
     def _number(self, number: int | float) -> Number:
         if self._kind is int and not isinstance(number, int):
             raise LocalProtocolError(
-                f"{self.path}: counts in whole numbers; for {number!r}, give it a float as default"
+                f"{self.path}: the counter holds integers; to use {number!r}, pass a float as its default"
             )
         return self._kind(number)

@@ -112,8 +112,12 @@ class DoubleBarrier:
                 members = await self._enter(node)
             if limit.cancelled_caught or members is None:
                 clean_up_by = limit.deadline
-                raise LockTimeout(f"{self.path}: not {self.count} participants in {self.timeout:g} s")
-            validity = ValidityScope(f"{self.path}: the others may have left", self._client.session_deadline)
+                raise LockTimeout(
+                    f"{self.path}: fewer than {self.count} participants arrived within {self.timeout:g} s"
+                )
+            validity = ValidityScope(
+                f"{self.path}: the other participants may have left the barrier", self._client.session_deadline
+            )
             with self._client.session.lifetime.guarding(validity, node.session_id):
                 node.add_callback(validity.end)
                 with guarded(validity):

@@ -29,7 +29,12 @@ class Feed(Generic[T]):
             if not self._keeps_all:
                 box.put_over_oldest(item)
             elif not box.put(item):
-                box.close(WatchOverflow(f"{self._name}: more than {box.size} changes waited; begin anew"))
+                box.close(
+                    WatchOverflow(
+                        f"{self._name}: more than {box.size} unread changes; read the current state, then follow the "
+                        "changes again"
+                    )
+                )
 
     @asynccontextmanager
     async def open(self, first: Iterable[T], size: int = 1) -> AsyncIterator[Mailbox[T]]:

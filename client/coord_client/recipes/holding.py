@@ -62,7 +62,9 @@ class Claim:
         require_seconds(margin=margin)
         if not 0 <= margin <= LONGEST_MARGIN * client.session.timeout:
             longest = LONGEST_MARGIN * client.session.timeout
-            raise LocalProtocolError(f"a margin of {margin:g} s: with this session it can be from 0 to {longest:g} s")
+            raise LocalProtocolError(
+                f"invalid margin of {margin:g} s: with this session timeout it must be from 0 to {longest:g} s"
+            )
         self.path = path
         self.node = node
         self.lock = parent_of(node.path)
@@ -314,7 +316,7 @@ class Lockable(Generic[T]):
                     claim.at_end.callback(self._entries.remove, entry)
                     return entry
             reason = await self._describe_holder(node, max(limit.deadline, anyio.current_time() + NAMING_TIMEOUT))
-            raise LockTimeout(f"{self.path}: not won in {timeout:g} s: {reason}")
+            raise LockTimeout(f"{self.path}: not acquired within {timeout:g} s: {reason}")
         except BaseException:
             with anyio.CancelScope(deadline=limit.deadline):  # the timeout also applies to the clean-up
                 await claim.leave()
@@ -338,4 +340,4 @@ class Lockable(Generic[T]):
             if self._entries:
                 return f"{self.name!r} has lost it, but has not released this object yet"
             return "it has no other holder now"
-        return "the server did not tell in time which client holds it"
+        return "the server did not report in time which client holds it"

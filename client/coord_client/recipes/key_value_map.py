@@ -373,7 +373,7 @@ class KeyValueMap(Generic[V]):
         key = unescape(name)
         if key is None:
             if change.kind is not ChangeKind.REMOVED:
-                self._refused[name] = RejectedEntry(change.new, "no key has this name")
+                self._refused[name] = RejectedEntry(change.new, "the znode's name is not a valid key")
             return
         kind = ChangeKind.CHANGED if key in self._values else ChangeKind.ADDED
         old = self._values.pop(key, None)

@@ -95,7 +95,7 @@ class Item:
         item then. Raises `LockLost` if we no longer held the item.
         """
         if self.is_over:
-            raise LocalProtocolError(f"{self.path} is consumed or given back already")
+            raise LocalProtocolError(f"{self.path} was already consumed or given back")
         if self._validity.lost is not None:
             raise self._loss_error(self._validity.lost)
         while not self.is_over:

@@ -69,7 +69,7 @@ async def once_per(client: BaseClient, path: str, interval: float, *, wait: bool
     require_seconds(interval=interval)
     if not SHORTEST_INTERVAL <= interval <= LONGEST_INTERVAL:
         raise LocalProtocolError(
-            f"{path}: the interval is from {SHORTEST_INTERVAL:g} to {LONGEST_INTERVAL:g} seconds, not {interval}"
+            f"{path}: the interval must be from {SHORTEST_INTERVAL:g} to {LONGEST_INTERVAL:g} seconds, not {interval}"
         )
     worker = _Worker(client, path, round(interval * 1000), waits=wait)
     claim = Claim(client, path, worker.contender)

@@ -54,7 +54,7 @@ def entry_prefix(priority: int) -> str:
     """
     require_type("priority", priority, int)
     if not 0 <= priority <= LAST_PRIORITY:
-        raise BadArguments(detail=f"a priority is a number from 0 to {LAST_PRIORITY}, not {priority}")
+        raise BadArguments(detail=f"the priority must be a number from 0 to {LAST_PRIORITY}, not {priority}")
     return f"entry-{priority:03d}-"
 
 

@@ -64,7 +64,7 @@ class Semaphore(Lockable[Held]):
         require_type("permits", permits, int)
         require_optional_seconds(timeout=timeout)
         if permits < 1:
-            raise LocalProtocolError(f"{path}: a semaphore with {permits} permits; it needs at least 1")
+            raise LocalProtocolError(f"{path}: a semaphore needs at least 1 permit, not {permits}")
         self.permits = permits
         self._znodes = _Permits(client, path, permits)
         super().__init__(client, path, self._znodes, Held, name=name, timeout=timeout, margin=margin, permits=permits)
@@ -145,7 +145,9 @@ class _Permits:
         if not stored:  # kazoo creates the znode first and then writes the number
             await self._client.set(self.path, number, stat.version)
         elif stored != number and stored.isdigit():
-            raise PermitsDiffer(f"{self.path}: it has {stored[:20].decode()} permits, not {self.permits}")
+            raise PermitsDiffer(
+                f"{self.path}: the existing semaphore has {stored[:20].decode()} permits, not {self.permits}"
+            )
 
     async def _wait_for_permit(self, place: ContenderNode, *, may_wait: bool) -> bool:
         """Wait until a permit is free. Only the first client of the queue does this.

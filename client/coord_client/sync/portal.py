@@ -185,7 +185,9 @@ class Call:
         for block in self.blocks:
             if block in self._portal.blocks and block.ended is not None:
                 if self.leaves is None or not self.leaves.is_client:
-                    self.ended = ScopeEnded(f"{block.validity.subject}: {block.ended}, and the thread is in its block")
+                    self.ended = ScopeEnded(
+                        f"{block.validity.subject}: {block.ended}, while the thread is still in the `with` block"
+                    )
                     self.ended.block = block
                     self.cancel()
                 return

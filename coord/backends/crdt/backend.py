@@ -48,9 +48,9 @@ _UNSUPPORTED: Final[dict[int, str]] = {
     OpCode.DELETE: "CRDT znodes are not deleted, because another server may be writing to them: first run"
     " `coord policy clear` for the subtree, which then cannot get a CRDT policy again until it is empty",
     OpCode.SET_ACL: "the ACL of a CRDT znode can be changed as soon as the log has merged the znode: try again",
-    OpCode.CREATE_CONTAINER: "a CRDT znode is persistent",
-    OpCode.CREATE_TTL: "a CRDT znode is persistent",
-    OpCode.CREATE_WITH_LEASE: "a CRDT znode is persistent",
+    OpCode.CREATE_CONTAINER: "a CRDT znode must be persistent",
+    OpCode.CREATE_TTL: "a CRDT znode must be persistent",
+    OpCode.CREATE_WITH_LEASE: "a CRDT znode must be persistent",
 }
 """The reason for each write that CRDT subtrees refuse."""
 
@@ -197,7 +197,7 @@ class CrdtBackend(Backend, Subsystem):
         if opcode in _CREATES:
             return self._create(CreateRequest.decode(frame, BODY), _CREATES[opcode])
         code = Code.UNIMPLEMENTED if opcode == OpCode.DELETE else Code.BAD_ARGUMENTS
-        raise explained(caller, _UNSUPPORTED.get(opcode, "CRDT znodes do not have this request"), code)
+        raise explained(caller, _UNSUPPORTED.get(opcode, "CRDT znodes do not support this request"), code)
 
     def _set_data(self, request: SetDataRequest) -> Encode:
         if request.version != ANY_VERSION:
@@ -208,7 +208,7 @@ class CrdtBackend(Backend, Subsystem):
     def _create(self, request: CreateRequest, encode: EncodeOutcome) -> Encode:
         path = request.path
         if request.flags:
-            raise Unsupported("a CRDT znode is neither ephemeral nor sequential")
+            raise Unsupported("a CRDT znode cannot be ephemeral or sequential")
         if self._store.view.exists(path):
             # This error waits for the disk like a success: it tells the client that a set has its element.
             return partial(reply_encoding.error, code=Code.NODE_EXISTS)

@@ -30,8 +30,8 @@ class Departures(ChangeGuard):
         for member, silence in self._not_handed_over(desired, present, now).items():
             if silence >= timeout:
                 return (
-                    f"member {member} is down or cut off, and may have writes to CRDT subtrees that no other member"
-                    " has: start it first, or give up these writes with `coord member remove|replace --force`"
+                    f"member {member} is down or cut off, and may have writes to CRDT subtrees that no other member "
+                    "has: start it first, or discard these writes with `coord member remove|replace --force`"
                 )
             if now - self._waiting.get((self._raft.term, desired.index), inf) >= self._change_timeout:
                 return (

@@ -200,7 +200,7 @@ def _with_leader(cluster: _Cluster) -> Diagnosis:
     failures = f"{tolerated or 'no'} further failure{'s' * (tolerated > 1)}"
     remedies = []
     if stopped := cluster.voters - cluster.running:
-        remedies.append(f"start {_named(stopped)}; `coord member replace` replaces a member that is lost for good")
+        remedies.append(f"start {_named(stopped)}; `coord member replace` replaces a member that is permanently lost")
     if cut_off := (cluster.voters & cluster.running) - following:
         remedies.append(f"the leader does not hear from {_named(cut_off)}: check the network, the process and its log")
     if cluster.recovering:
@@ -222,7 +222,7 @@ def _without_leader(cluster: _Cluster) -> Diagnosis:
         is_any_enough = 0 < missing < len(stopped) and not (cluster.recovering or cluster.newest.outgoing_voters)
         remedies.append(f"start {f'at least {missing} of ' if is_any_enough else ''}{_named(stopped)}")
         if any(status.last_index for status in cluster.statuses.values()):
-            remedies.append(f"only if a majority is lost for good: {_RECOVER}")
+            remedies.append(f"only if a majority is permanently lost: {_RECOVER}")
         else:
             remedies.append("in a new cluster, give each member the same --members, and its own --id")
     elif not remedies and 2 * len(cluster.recovering) > len(cluster.voters):

@@ -59,7 +59,7 @@ async def _run(directory: Path) -> None:
                 await Demo(cluster, client, pool).play()
             return
         raise Failure(
-            f"given up after {DEMO_TIMEOUT:g} s: the step after the last printed line did not finish", ExitCode.NO
+            f"timed out after {DEMO_TIMEOUT:g} s: the step after the last printed line did not finish", ExitCode.NO
         )
 
 
@@ -93,7 +93,7 @@ class Demo:
         token = pool.token
         suspended = await self._end_leading_worker("kill -STOP", SIGSTOP)
         pool.processes[suspended].send_signal(SIGCONT)
-        self._print(f"kill -CONT {suspended}, which writes on with token {token}")
+        self._print(f"kill -CONT {suspended}, which continues to write with token {token}")
         await _until(lambda: token in pool.refused)
         self._print(f"the late write with token {token} was refused")
 

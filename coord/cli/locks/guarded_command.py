@@ -35,7 +35,7 @@ class GuardDied(Failure):
     """The guard process has died, and so the command was killed."""
 
     def __init__(self) -> None:
-        super().__init__("the process that guards the command was killed, and the command with it", ExitCode.LOST)
+        super().__init__("the process that guards the command was killed, so the command was killed too", ExitCode.LOST)
 
 
 @dataclass(frozen=True, slots=True)

@@ -73,8 +73,8 @@ class LockOptions:
             return min(DEFAULT_KILL_AFTER, granted_timeout * KILL_AFTER_SHARE)
         if self.requested_kill_after > most:
             raise click.UsageError(
-                f"--kill-after {self.requested_kill_after:g} is too long: in a session of {granted_timeout:g} s there"
-                f" is time for {most:g} s; ask for a longer --session-timeout"
+                f"--kill-after {self.requested_kill_after:g} is too long: a session of {granted_timeout:g} s allows "
+                f"at most {most:g} s; ask for a longer --session-timeout"
             )
         return self.requested_kill_after
 

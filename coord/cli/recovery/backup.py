@@ -77,5 +77,5 @@ def _summary(done: BackupResult) -> str:
     if not done.size:
         return f"nothing new: {where} was saved before"
     if done.whole is None:
-        return f"saved what is new, {done.size:,} bytes: {where}"
-    return f"saved all, {done.size:,} bytes ({done.whole.value}): {where}"
+        return f"saved an incremental backup, {done.size:,} bytes: {where}"
+    return f"saved a full backup, {done.size:,} bytes ({done.whole.value}): {where}"

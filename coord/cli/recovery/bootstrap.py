@@ -123,9 +123,9 @@ class Plan:
             click.echo(json.dumps(document))
             return
         click.echo(
-            f"member {self.new.member} of the new cluster {restored.cluster.id:016x} is in {self.data}:"
-            f" {len(machine.znodes):,} znodes,\n"
-            f"{restored.ended:,} sessions and leases ended, zxids go on from {restored.log_id.index:#x}"
+            f"member {self.new.member} of the new cluster {restored.cluster.id:016x} is in {self.data}: "
+            f"{len(machine.znodes):,} znodes,\n{restored.ended:,} sessions and leases ended, zxids continue from "
+            f"{restored.log_id.index:#x}"
         )
         self._print_other_commands([*command_line, *(["--drop-invalid"] if self.drops_invalid else [])], bootstrap_time)
 
@@ -142,7 +142,7 @@ class Plan:
         """Print the commands that create the other members."""
         others = sorted(self.new.members.keys() - {self.new.member})
         if others:
-            click.echo("the others, each from the same files, with its own --data:")
+            click.echo("create the other members from the same files, each with its own --data:")
         listed = ",".join(f"{member}={address}" for member, address in sorted(self.new.members.items()))
         for member in others:
             line = ["--id", str(member), "--members", listed, "--bootstrap-time", bootstrap_time, "--data"]

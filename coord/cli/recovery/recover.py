@@ -28,9 +28,9 @@ from coord_protocol.printable import printable
 def recover(plan: Plan, *, directories: tuple[Path, ...], yes: bool) -> None:
     """Create the data directory of one member of a new cluster from the directories of the remaining members.
 
-    Use this when a majority is lost for good. Name all remaining directories, or copies of them; their servers must be
-    stopped. The most up-to-date directory is used, and none is changed. The command reports what may be lost, and asks
-    for confirmation. Then run it for the other members of the new cluster, as described in `coord restore --help`.
+    Use this when a majority is permanently lost. Name all remaining directories, or copies of them; their servers must
+    be stopped. The most up-to-date directory is used, and none is changed. The command reports what may be lost, and
+    asks for confirmation. Then run it for the other members of the new cluster, as described in `coord restore --help`.
     Members of the old cluster that come back are refused.
 
     Only the log is recovered: CRDT subtrees lack the unmerged writes.
@@ -86,14 +86,14 @@ def _report_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machi
         click.echo(warning, err=True)
     if lost.is_complete and warnings:
         click.echo(
-            "A majority is here, so no recovery is needed: start these members again, and replace the others. That"
-            " keeps their unmerged writes.",
+            "These directories are a majority, so no recovery is needed: start these members again, and replace the "
+            "others. That keeps their unmerged writes.",
             err=True,
         )
     elif lost.is_complete:
         click.echo(
-            "A majority is here, so nothing that was acknowledged is missing, and no recovery is needed: start these"
-            " members again, and replace the others.",
+            "These directories are a majority, so nothing that was acknowledged is missing, and no recovery is "
+            "needed: start these members again, and replace the others.",
             err=True,
         )
     else:

@@ -22,7 +22,7 @@ from coord.storage.store import Store
 @click.option("--id", "member", type=click.IntRange(min=1), default=1, show_default=True, help="Id of the server.")
 @yes_option
 def repair(*, directory: Path, member: int, yes: bool) -> None:
-    """Let a server without other members go on from the intact beginning of its damaged log.
+    """Let a server without other members continue from the intact beginning of its damaged log.
 
     Everything after the damage is lost, although it was acknowledged to clients. If there is a backup that is newer,
     use `coord restore` instead. The damaged files are kept until the server starts again.
@@ -44,10 +44,10 @@ def repair(*, directory: Path, member: int, yes: bool) -> None:
         if others:
             listed = ", ".join(map(str, others))
             raise BootstrapError(
-                f"member {member} restores what it has lost from members {listed} when it starts; if most of them are"
-                " gone for good, use `coord recover`"
+                f"member {member} restores its lost data from members {listed} when it starts; if most of them are "
+                "permanently lost, use `coord recover`"
             )
         if not yes:
-            click.confirm("Go on without what is lost?", abort=True, err=True)
+            click.confirm("Continue without the lost data?", abort=True, err=True)
         with closing(Store.open(files, MemberId(member))) as store:
             store.write([Persist(token=1, hard_state=None, truncate_from=None, batches=[], integrity=Integrity.INTACT)])

@@ -21,7 +21,7 @@ from coord.tree.commands import describe
 @directories_argument
 @yes_option
 def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
-    """Have stopped members start again without the command at INDEX of the log.
+    """Let stopped members restart without the command at INDEX of the log.
 
     Use this when every member of a cluster ends with "cannot apply entry INDEX". Run it for the data directory of each
     member, with the same INDEX, and then start them all. The skipped entry has no effect, and was never acknowledged to
@@ -45,6 +45,6 @@ def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
             print_lines([f"{directory}: member {identity.member}, entry {index}: {describe(command)}"])
             opened.append(files)
         if not yes:
-            click.confirm("Start these members without it from now on?", abort=True, err=True)
+            click.confirm("Skip this entry on these members from now on?", abort=True, err=True)
         for files in opened:
             write_skipped(files, {*read_skipped(files), index})

@@ -32,7 +32,9 @@ address_argument = click.argument(
 )
 wait_option = click.option("--no-wait", is_flag=True, help="Return when the change has started.")
 force_option = click.option(
-    "--force", is_flag=True, help="Also if the old member is down: writes to CRDT subtrees that only it has are lost."
+    "--force",
+    is_flag=True,
+    help="Continue even if the old member is down. CRDT writes that only this member has are lost.",
 )
 
 
@@ -41,7 +43,7 @@ def member() -> None:
     """List, add, remove and replace members while the cluster serves.
 
     Only one change can run at a time. A new member first receives the state, and becomes a voter automatically when it
-    has caught up. If the new member never connects, the change is given up and nothing is lost.
+    has caught up. If the new member never connects, the change is aborted and nothing is lost.
 
     Changes are only for operators. The server's user and root are operators on the server's machine. Elsewhere, set
     COORD_AUTH=digest:super:PASSWORD.
@@ -67,9 +69,9 @@ def list_members(cluster: ClusterOptions, *, as_json: bool) -> None:
     if preferred := describe_preferred(statuses, leader):
         click.echo(preferred)
     if status.change.doing:
-        print_lines([f"under way: {status.change.doing}"])
+        print_lines([f"in progress: {status.change.doing}"])
     elif status.change.failure:
-        print_lines([f"the last change was given up: {status.change.failure}"])
+        print_lines([f"the last change was aborted: {status.change.failure}"])
 
 
 def _survey(cluster: ClusterOptions) -> list[StatusAnswer]:
@@ -81,7 +83,7 @@ def _survey(cluster: ClusterOptions) -> list[StatusAnswer]:
 
 
 def _table(status: ServerStatus, leader: int | None) -> PlainTable:
-    shown = PlainTable("member", "part", "members reach it at", "clients at")
+    shown = PlainTable("member", "part", "peer address", "client address")
     shown.add_number_columns("priority", "lag")
     for number, known in status.members.items():
         is_leader = number == leader
@@ -134,7 +136,7 @@ def replace(cluster: ClusterOptions, *, old: int, new: int, address: str, no_wai
 
     Start NEW with an empty data directory and --join, as for `coord member add`. OLD may be down: see --force.
     """
-    done = f"member {new} has taken the place of member {old}"
+    done = f"member {new} has replaced member {old}"
     _change(cluster, [JoiningMember(new, address, is_learner=False)], [old], no_wait=no_wait, force=force, done=done)
 
 
@@ -172,7 +174,7 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
     if (leader := diagnosis.leader) is None:
         raise Failure(f"{diagnosis.summary}; see `coord status`", ExitCode.UNREACHABLE)
     if to == leader:
-        click.echo(f"member {leader} leads already")
+        click.echo(f"member {leader} is already the leader")
         return
     # Prefer an address that the user has named, because the user's operator rights always hold there. These addresses
     # come first in `answers`.
@@ -238,4 +240,4 @@ async def _wait(client: Client) -> None:
             shown.update(Text(printable(f"{status.change.doing}{so_far} …")))
             await trio.sleep(POLL_INTERVAL)
     if status.change.failure:
-        raise Failure(f"given up: {status.change.failure}", ExitCode.NO)
+        raise Failure(f"the change was aborted: {status.change.failure}", ExitCode.NO)

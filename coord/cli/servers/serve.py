@@ -126,7 +126,7 @@ def run_server(
         log_to_stderr(settings.id, settings.log_level, settings.log_format)
         require_import(settings, [*translation.directories, settings.data])
         if translation.ignored:
-            log.info("ignores settings that only tune ZooKeeper or Java: %s", ", ".join(translation.ignored))
+            log.info("ignoring settings that only tune ZooKeeper or Java: %s", ", ".join(translation.ignored))
         for warning in translation.warnings:
             log.warning("%s", warning)
         warn_of_readable_secrets(settings, toml, translation)

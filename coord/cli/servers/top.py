@@ -53,7 +53,7 @@ def top(cluster: ClusterOptions, *, once: bool, svg: Path | None, interval: floa
     """
     if svg is not None and not svg.absolute().parent.is_dir():
         raise click.BadParameter(
-            f"{svg.parent} is no directory; make it, or save the image elsewhere", param_hint="--svg"
+            f"{svg.parent} is not a directory; create it, or save the image elsewhere", param_hint="--svg"
         )
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="replace")  # a terminal without Unicode shows question marks

@@ -134,7 +134,7 @@ def _write(cluster: ClusterOptions, changes: list[Change], tally: Tally, *, miss
         remedy = "`coord load --dry-run` shows what is left"
         message = f"{error.message}\n{tally.done:,} of {len(changes):,} changes are known to be written; {remedy}"
         if any(change.old and change.new_acl for change in changes):
-            message += "\nchanged ACLs are written first, so they may be in force already"
+            message += "\nchanged ACLs are written first, so they may already apply"
         if error.exit_code == ExitCode.NOT_PERMITTED and any(change.new_acl for change in changes):
             message += "\nthe ACLs in the file also apply to this load: use credentials that they allow to write"
         raise Failure(message, error.exit_code) from None

@@ -83,7 +83,7 @@ def _about(model: ClusterView, contender: QueuedZnode) -> list[Line]:
     if detail is not None and detail.data_bytes:
         lines.append([("  its data is ", LABEL), (_shown(detail.data) or f"{count(detail.data_bytes)} bytes long", "")])
     if lease.meta:
-        lines.append([("  the lease says ", LABEL), (_shown(lease.meta), "")])
+        lines.append([("  lease metadata ", LABEL), (_shown(lease.meta), "")])
     return lines if len(lines) > 1 else []
 
 

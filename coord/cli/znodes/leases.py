@@ -36,7 +36,7 @@ def parse_id(text: str) -> int:
     except ValueError:
         number = 0
     if not 0 < abs(number) <= _MAX_ID:
-        raise ValueError(f"{text!r} is no id: expected a hexadecimal number like 0x1a2b, or a decimal one")
+        raise ValueError(f"{text!r} is not an id: expected a hexadecimal number like 0x1a2b, or a decimal one")
     return number
 
 

@@ -47,7 +47,7 @@ def rm(
     if recursive and version is not None:
         raise click.UsageError("--version is for a single znode, not for -r")
     if "/" in paths:
-        raise click.UsageError("the root cannot be removed; name what is below it")
+        raise click.UsageError("the root cannot be removed; name its children instead")
     if recursive and not yes and not sys.stdin.isatty():
         raise click.UsageError("-r requires --yes without a terminal")
     total = _count(cluster, paths) if recursive and (not yes or sys.stderr.isatty()) else 0

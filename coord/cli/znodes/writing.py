@@ -165,7 +165,7 @@ def create(
             "runs with `coord lock`; programs hold one with coord_client, in a session or under a lease"
         )
     if container and (ttl is not None or sequence):
-        raise click.UsageError("a container ends with its children, not by a --ttl, and has no number")
+        raise click.UsageError("a container is deleted after its last child: it cannot have a --ttl or be sequential")
     if path.endswith("/") and not sequence:
         path = path.rstrip("/") or "/"
     data = _value_of(value, file) or b""

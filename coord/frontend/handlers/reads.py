@@ -386,7 +386,7 @@ class Reads:
             case AddWatchMode.PERSISTENT_RECURSIVE:
                 self._watches.add_recursive(caller.connection, request.path)
             case _:
-                raise MarshallingError(request.path, f"no watch has mode {request.mode}")
+                raise MarshallingError(request.path, f"unknown watch mode {request.mode}")
         return self._ok(xid, ErrorResponse(0))
 
     def _remove_watches(self, caller: Caller, xid: int, frame: bytes) -> bytes:
@@ -434,7 +434,7 @@ class Reads:
     def _check_length(self, size: int, request: str) -> None:
         """Refuse a request as soon as its answer is longer than clients accept."""
         if size > self._max_reply:
-            raise ReplyTooLarge(f"a {request} with a longer answer", f"limits.max_frame_bytes = {self._max_reply}")
+            raise ReplyTooLarge(f"a {request} whose reply is too large", f"limits.max_frame_bytes = {self._max_reply}")
 
     def _maybe_long(self, caller: Caller, path: str, reply: bytes) -> bytes:
         """Return the reply, and report it if it is longer than clients accept by default. A client that does not accept
@@ -458,7 +458,7 @@ def _watcher_type(request: CheckWatchesRequest | RemoveWatchesRequest) -> Watche
     try:
         return WatcherType(request.type)
     except ValueError:
-        raise MarshallingError(request.path, f"no watch is of type {request.type}") from None
+        raise MarshallingError(request.path, f"unknown watch type {request.type}") from None
 
 
 def _work_of(opcode: OpCode, znode: Znode | None) -> int:

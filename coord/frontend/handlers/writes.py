@@ -154,7 +154,7 @@ def _multi_in_steps(check_path: CheckPath, caller: Caller, frame: bytes) -> Gene
             case CheckVersionRequest():
                 operation = commands.check(*_NO_SESSION, request.path, request.version)
             case _:
-                raise MarshallingError(detail=f"{type(request).__name__} has no place in a multi")
+                raise MarshallingError(detail=f"{type(request).__name__} is not allowed in a multi")
         check_path(caller, request.path)
         operations.append((opcode, operation))
         work += max(1, len(request.acl)) if isinstance(request, CreateRequest | CreateTTLRequest) else 1

@@ -8,7 +8,7 @@ long for one. With a session timeout of T, these limits apply:
   a session       waits until 2T/3 after its last confirmed message. ZooKeeper's clients leave a silent server at the
                   same time. They would stay longer at this server, because it answers their pings for another T/3.
 
-An election must disconnect no client, so short timeouts get more patience: see `ELECTION_TIMEOUTS`.
+An election must disconnect no client, so a client with a short timeout may wait longer: see `ELECTION_TIMEOUTS`.
 
 In an *outage*, the server has known no leader for longer than an election takes. Waiting is then useless. A handshake
 is refused at once, as ZooKeeper does it, and a client with a session is disconnected as soon as it may get no more

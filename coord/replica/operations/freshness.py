@@ -38,7 +38,7 @@ class FreshnessRequests(Subsystem):
         self._current_at = NEVER
         """Latest time at which this server is known to have had all committed writes."""
         self._awaited: tuple[int, float] = 0, NEVER
-        """An index, and the value of `_current_at` once that index is applied."""
+        """A log index, and the time up to which a state with that index is known to be current."""
         self.handlers: Mapping[int, Handler] = {OpCode.FRESHNESS: self._check}
 
     def _check(self, request: Request, reply: Reply) -> None:

@@ -71,7 +71,7 @@ class MemberRequests(Subsystem):
         leader = check_leader(raft, self._machine)
         others = [voter for voter in raft.configuration.voters if voter != raft.member]
         if target == raft.member:
-            raise RequestRefused(Code.CHANGE_REFUSED, f"member {target} leads already")
+            raise RequestRefused(Code.CHANGE_REFUSED, f"member {target} is already the leader")
         if not others:
             raise RequestRefused(Code.CHANGE_REFUSED, f"member {raft.member} is the only voter; add another member")
         if target and target not in others:

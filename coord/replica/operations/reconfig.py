@@ -64,7 +64,7 @@ def _joining(text: str) -> Joining:
 
 def _leaving(text: str) -> int:
     if not _is_number(text):
-        raise _refusal(f"{text[:100]!r} leaves: the number of a member was expected")
+        raise _refusal(f"{text[:100]!r} cannot be removed: expected a member id")
     return int(text)
 
 

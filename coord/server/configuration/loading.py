@@ -132,7 +132,7 @@ def _explain(group: cattrs.ClassValidationError, kind: Any, raw: Any, prefix: st
     for error in group.exceptions:
         if isinstance(error, ForbiddenExtraKeysError):
             known = ", ".join(types)
-            sentences += [f"{prefix}{key}: no such key; known are {known}" for key in sorted(error.extra_fields)]
+            sentences += [f"{prefix}{key}: no such key; expected one of {known}" for key in sorted(error.extra_fields)]
             continue
         notes: list[Any] = getattr(error, "__notes__", [])
         name = next((note.name for note in notes if isinstance(note, cattrs.AttributeValidationNote)), "?")
@@ -169,7 +169,7 @@ def _text(value: Any) -> str:
 
 def _list(value: Any) -> list[Any]:
     if not isinstance(value, list):
-        raise TypeError("a list of text")
+        raise TypeError("a list of strings")
     return value
 
 

@@ -38,8 +38,9 @@ from coord.tree.feature_levels import FEATURE_LEVELS
 log = logging.getLogger("coord.server")
 
 DATA_LOSS_WARNING = (
-    "this member may have lost data that it acknowledged: it restores the data from the other members, and has no vote"
-    " until then. If most members are gone for good, use `coord recover`; if there never were others, `coord repair`"
+    "this member may have lost data that it acknowledged: it restores the data from the other members, and has no "
+    "vote until then. If most members are permanently lost, use `coord recover`; for a single server, use `coord "
+    "repair`"
 )
 
 
@@ -59,9 +60,9 @@ class EventLines:
             case MembersKnown(membership):
                 self._membership_log.on_membership(membership)
             case DiskRoom(has_room=True):
-                log.info("the disk of %s has room again", self._directory)
+                log.info("the disk of %s has free space again", self._directory)
             case DiskRoom():
-                log.warning("the disk of %s is nearly full: make room", self._directory)
+                log.warning("the disk of %s is nearly full: free some space", self._directory)
             case BecameLeader(term):
                 self._leader_term = term
                 log.info("became leader at term %d", term)
@@ -133,7 +134,7 @@ def _log_cluster_event(event: Event) -> None:
             full = ", ".join(map(str, members))
             log.warning("refusing writes that need space: the disks of members %s are full", full)
         case DiskFull():
-            log.info("accepting all writes again: a majority has room")
+            log.info("accepting all writes again: a majority has free disk space")
         case ElectionStarted(term, pre, _):
             log.info("%s started for term %d", "pre-vote" if pre else "election", term)
         case Voted(term, candidate):
@@ -142,7 +143,7 @@ def _log_cluster_event(event: Event) -> None:
             log.info("truncated uncommitted entries %d to %d, which conflict with the leader's log", first, last)
         case IntegrityChanged(integrity):
             if integrity is Integrity.INTACT:
-                log.info("restored all lost data: this member has its vote back")
+                log.info("restored all lost data: this member can vote again")
             else:
                 log.warning("%s", DATA_LOSS_WARNING)
         case PeerRecovers(term, peer):
@@ -182,8 +183,8 @@ def _log_alert(alert: Alert) -> None:
             )
         case RunningOut(path, what):
             log.warning(
-                "%s has used up half of its %s: after 2147483647 they are negative, as in ZooKeeper; have the"
-                " clients go on below another znode in time",
+                "%s has used up half of its %s: after 2147483647 they are negative, as in ZooKeeper; move the "
+                "clients to another znode before then",
                 path,
                 what,
             )

@@ -65,7 +65,7 @@ class MembershipLog:
                     self._member,
                 )
             else:
-                log.info("has joined before: --join is not needed any more")
+                log.info("this member has already joined: --join is not needed any more")
         elif settings.members:
             is_alone = configuration.members == (self._member,) and not any(one.address for one in configuration.infos)
             if is_alone and len(settings.members) > 1:

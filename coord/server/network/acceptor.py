@@ -133,4 +133,6 @@ class _Listener:
             self._acceptor.admit(sock, PEER_ADDRESS, self._tls_setting)
         else:
             sock.close()
-            log.warning("refused user %s on the socket for operators: only root and the server's user may", user)
+            log.warning(
+                "refused user %s on the socket for operators: only root and the server's user may connect", user
+            )

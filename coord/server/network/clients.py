@@ -212,7 +212,7 @@ class ClientSockets:
         self.dropped_connections += 1
         if client.output.size > self._limits.max_output_bytes:
             log.warning(
-                "disconnected the client at %s: it left more unread than limits.max_output_bytes = %d",
+                "disconnected the client at %s: its unread replies exceed limits.max_output_bytes = %d",
                 client.address,
                 self._limits.max_output_bytes,
             )
@@ -224,7 +224,10 @@ class ClientSockets:
         """Close the connections that have timed out or do not read their output. Return the time of the next call."""
         if now >= self._unread.check_at:
             for client in self._unread.take_stalled(now):
-                text = "disconnected the client at %s: it left %d bytes unread, and all together more than %s = %d"
+                text = (
+                    "disconnected the client at %s: it left %d bytes unread, and the unread replies of all clients "
+                    "exceed %s = %d"
+                )
                 limit = self._limits.max_total_output_bytes
                 log.warning(text, client.address, client.output.size, "limits.max_total_output_bytes", limit)
                 self.lose(client)

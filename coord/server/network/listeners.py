@@ -28,7 +28,7 @@ NAME_RETRY: Final = 0.5  # seconds between two look-ups of that name
 
 _FLAGS = {
     "clients": "client",
-    "clients under TLS": "tls-client",
+    "TLS clients": "tls-client",
     "members": "peer",
     "HTTP": "admin",
     "metrics": "metrics",
@@ -40,7 +40,9 @@ class CannotListen(PicklableError):
     """An address cannot be used for listening. The message names the address and says what to do."""
 
     def __init__(self, what: str, address: Address, error: OSError) -> None:
-        remedy = "stop what listens there" if error.errno == errno.EADDRINUSE else "check the host and the port"
+        remedy = (
+            "stop the process that listens there" if error.errno == errno.EADDRINUSE else "check the host and the port"
+        )
         super().__init__(
             f"cannot listen for {what} on {address}: {describe(error)}; {remedy}, or choose another address with"
             f" --{_FLAGS[what]}"
@@ -86,7 +88,7 @@ async def listen(settings: Settings, resources: ExitStack) -> Listeners:
         return None if address is None else resources.enter_context(await _listen(what, address))
 
     clients = resources.enter_context(await _listen("clients", settings.client))
-    tls_clients = await on("clients under TLS", settings.tls.client)
+    tls_clients = await on("TLS clients", settings.tls.client)
     members = await on("members", settings.listens_to_members)
     metrics = await on("metrics", settings.metrics)
     try:
@@ -94,7 +96,7 @@ async def listen(settings: Settings, resources: ExitStack) -> Listeners:
     except CannotListen as error:
         if settings.admin_required:
             raise
-        log.warning("continues without its admin address: %s", error)
+        log.warning("continuing without the admin address: %s", error)
         admin = None
     return Listeners(
         clients,
@@ -138,6 +140,6 @@ async def _wait_for_name(what: str, address: Address) -> None:
         if trio.current_time() > deadline:
             raise CannotListen(what, address, socket.gaierror(answer.problem))
         if answer.problem != logged:
-            log.warning("waits up to %g s to listen for %s on %s: %s", NAME_TIMEOUT, what, address, answer.problem)
+            log.warning("waiting up to %g s to listen for %s on %s: %s", NAME_TIMEOUT, what, address, answer.problem)
             logged = answer.problem
         await trio.sleep(NAME_RETRY)

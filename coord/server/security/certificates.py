@@ -40,7 +40,7 @@ def context_of(
     except OSError as error:
         reason = "expected a private key in PEM, without a password"
         if isinstance(error, ssl.SSLError) and error.reason == "KEY_VALUES_MISMATCH":
-            reason = f"it does not belong to {table}.cert = {str(cert)!r}; give the two that were made together"
+            reason = f"it does not belong to {table}.cert = {str(cert)!r}; give a matching certificate and key"
         raise _unusable(f"{table}.key", key, error, reason) from error
     if ca is not None:
         _trust(context, f"{table}.ca", ca)

@@ -130,13 +130,13 @@ def _parts(data: bytes) -> Iterator[tuple[int, bytes, bytes]]:
     while start < len(data):
         tag, length = data[start], int.from_bytes(data[start + 1 : start + 2])
         if tag & 0x1F == 0x1F or length == 0x80:
-            raise ValueError("a tag of several bytes, or a value without a length: not in the subject of a certificate")
+            raise ValueError("a certificate's subject cannot contain a multi-byte DER tag or a value without a length")
         begin = start + 2
         if length > 0x80:
             begin += length - 0x80
             length = int.from_bytes(data[start + 2 : begin])
         end = begin + length
         if end > len(data):
-            raise ValueError("a value that ends behind what it is part of")
+            raise ValueError("a DER value is longer than its container")
         yield tag, data[begin:end], data[start:end]
         start = end

@@ -35,8 +35,8 @@ def warn_if_open(address: Address, credentials: Credentials) -> None:
     address."""
     if not credentials.is_required and not ipaddress.ip_address(address.host.partition("%")[0]).is_loopback:
         log.warning(
-            "accepts links from members on %s without authentication: any process that reaches this port can read and "
-            "change all data; give all members the same peer_secret_file, or peer_tls.ca, cert and key%s",
+            "accepting links from members on %s without authentication: any process that reaches this port can read "
+            "and change all data; give all members the same peer_secret_file, or peer_tls.ca, cert and key%s",
             address,
             ", and set peer_auth_required = true" if credentials.keys or credentials.tls else "",
         )
@@ -61,7 +61,7 @@ def _secrets(settings: Settings) -> list[str]:
     secrets = [line for line in map(str.strip, text.splitlines()) if line]
     if (path is not None and not secrets) or any(len(secret) < MIN_SECRET_LENGTH for secret in secrets):
         raise ConfigError(
-            f"{name}: expected secrets of at least {MIN_SECRET_LENGTH} characters, one a line; make one with "
+            f"{name}: expected secrets of at least {MIN_SECRET_LENGTH} characters, one per line; make one with "
             "`openssl rand -hex 32`"
         )
     return secrets

@@ -65,8 +65,8 @@ def describe(validity: CertificateStatus, now: float) -> str:
     name, end = f"the certificate {validity.subject!r}", _date(validity.not_after_s)
     days = (validity.not_after_s - now) / DAY
     if days < 0:
-        return f"{name} has expired at {end}"
-    verb = "expires in" if needs_attention(validity, now) else "is good for"
+        return f"{name} expired at {end}"
+    verb = "expires in" if needs_attention(validity, now) else "is valid for"
     return f"{name} {verb} {days:.{0 if days >= 2 else 1}f} days ({end})"
 
 

@@ -184,7 +184,7 @@ def snapshot_contains_later_changes(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Frozen, "next_piece", refresh)
 
 
-@bug(scenarios.DAMAGED_SNAPSHOTS, "equal state at equal index", Stop("DamagedState", "is not what a server writes"))
+@bug(scenarios.DAMAGED_SNAPSHOTS, "equal state at equal index", Stop("DamagedState", "is malformed"))
 def damaged_snapshot_is_loaded(patch: pytest.MonkeyPatch) -> None:
     """As in ZOOKEEPER-1644: recovery does not check the newest snapshot, and the member cannot start."""
     intact_head = snapshot_files.intact_head

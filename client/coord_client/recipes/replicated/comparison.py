@@ -34,7 +34,7 @@ def find_difference(original: Any, copy: Any) -> str | None:
         difference = find_difference(part, copied_parts[place]) if place in copied_parts else " is lost"
         if difference is not None:
             return f"{place}{difference}"
-    return None if len(parts) == len(copied_parts) else " gets more parts"
+    return None if len(parts) == len(copied_parts) else " gains additional items"
 
 
 def _parts_of(value: Any) -> dict[str, Any] | None:

@@ -128,7 +128,7 @@ class Machine:
         encode, decode = self._rules.codec
         copy = decode(data)
         if not self._rules.is_plain_data:
-            return None if encode(copy) == data else "the codec gives a decoded state other bytes than the original"
+            return None if encode(copy) == data else "decoding the state and encoding it again gives different bytes"
         difference = find_difference(self.state, copy)
         return difference and f"{type(self.state).__name__}{difference}"
 

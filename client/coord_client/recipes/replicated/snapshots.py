@@ -113,7 +113,9 @@ class Snapshots:
         except ReplicaStopped:
             raise
         except CoordError as error:
-            log.warning("%s: could not save a snapshot, so the log grows until a later one: %s", self._path, error)
+            log.warning(
+                "%s: could not save a snapshot, so the log grows until a later snapshot succeeds: %s", self._path, error
+            )
 
     async def _replace(self, previous: _Head, position: int, data: bytes, fence: Check) -> None:
         if position <= previous.position:  # this replica is behind the replica that has saved `previous`

@@ -29,7 +29,7 @@ def check_configuration(path: Path) -> tuple[list[Finding], Settings | None]:
     except ConfigError as error:
         remedy = f"correct {path}"
         return [bad("configuration", line, remedy) for line in str(error).splitlines()], None
-    findings = [ok("configuration", f"{path}: all keys are known, and fit together")]
+    findings = [ok("configuration", f"{path}: all settings are known and consistent")]
     if settings.join is None:
         findings += [check_voters(len(settings.voters))]
     findings += [
@@ -47,11 +47,12 @@ def check_voters(count: int) -> Finding:
     """Judge the number of voters: a single voter survives no failure, and an even number gains nothing."""
     survived = (count - 1) // 2
     if count == 1:
-        return warn("voters", "only one: the cluster is down when it is", "run three, on three machines")
+        return warn("voters", "only one voter: its failure stops the cluster", "run three, on three machines")
     if count % 2 == 0:
         return warn(
             "voters",
-            f"{count} survive the loss of {survived}, like {count - 1}, but each write waits for one more",
+            f"{count} voters tolerate the loss of {survived}, as do {count - 1}, but each write waits for one more "
+            "voter",
             f"run {count - 1} or {count + 1}",
         )
     return ok("voters", f"{count}, of which {count - survived} must run")
@@ -61,7 +62,7 @@ def _check_plausibility(settings: Settings) -> Iterator[Finding]:
     warnings = implausible_settings(settings)
     yield from (warn(each.table, each.text, each.remedy) for each in warnings)
     if all(each.table != "timing" for each in warnings):
-        yield ok("timing", "heartbeat, election, tick and sessions are in proportion")
+        yield ok("timing", "the heartbeat, election, tick and session timeouts are consistent")
 
 
 def _check_secrets(settings: Settings) -> Iterator[Finding]:
@@ -94,7 +95,7 @@ def _check_addresses(settings: Settings) -> Iterator[Finding]:
         yield warn(
             "addresses",
             f"other members connect to {own}, but this one listens on {settings.peer}",
-            "the same port in `peer` and [members], unless something forwards it",
+            "use the same port in `peer` and [members], unless the port is forwarded",
         )
 
 

@@ -34,13 +34,13 @@ def check_machine() -> Iterator[Finding]:
     if not __debug__:
         yield bad("python", f"{version} with -O, which removes checks that keep data safe", "start it without -O")
     else:
-        yield ok("python", f"{version}, checks are on")
+        yield ok("python", f"{version}, assertions are enabled")
     cores = usable_cores()
     if cores < 2:
         yield warn(
             "processors",
-            "only one: a server and its disk share it, and other programs delay both",
-            "give it two, or expect elections when the machine is busy",
+            "only one core: the server shares it with its disk I/O and with other programs",
+            "give the server two cores, or expect elections when the machine is busy",
         )
     else:
         yield ok("processors", f"{cores}")
@@ -85,7 +85,7 @@ def _check_filesystem(place: Path) -> Finding:
         return warn(
             "file system",
             f"{kind}: data is lost when the machine restarts, but a member must not forget its vote",
-            "put `data` on a disk; this is for tests",
+            "put `data` on a disk, unless this is a test",
         )
     if kind in NETWORK_FILE_SYSTEMS:
         return warn(
@@ -100,7 +100,7 @@ def _check_space(place: Path) -> Finding:
     space = os.statvfs(place)
     free, total = space.f_bavail * space.f_frsize, max(space.f_blocks * space.f_frsize, 1)
     message = f"{free / (1 << 30):,.1f} GiB free of {total / (1 << 30):,.1f}"
-    remedy = "a full disk stops the server: make room, or move `data`"
+    remedy = "a full disk stops the server: free some space, or move `data`"
     if free < LOW_SPACE:
         return bad("disk space", message, remedy)
     return warn("disk space", message, remedy) if free < total * LOW_SPACE_SHARE else ok("disk space", message)
@@ -122,11 +122,11 @@ def _check_disk(place: Path) -> Finding:
 
 def judge_syncs(check: str, what: str, p50: float, p99: float) -> Finding:
     """Judge the latency of disk syncs. `what` describes the syncs; `p50` and `p99` are in milliseconds."""
-    message = f"{what}: median {p50:.2f} ms, one in a hundred takes {p99:.2f} ms"
+    message = f"{what}: median {p50:.2f} ms, 99th percentile {p99:.2f} ms"
     if p99 >= STALLED_SYNC_MS:
         return bad(
             check,
-            f"{message}: while a leader waits so long, its followers may elect another",
+            f"{message}: a sync of this length on the leader can cause an election",
             "give the log a disk of its own, or raise timing.election on all members",
         )
     return judge_median_sync(check, message, p50)

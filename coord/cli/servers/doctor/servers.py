@@ -221,7 +221,11 @@ def _check_versions(probes: Sequence[Probe]) -> Iterator[Finding]:
         reported = "; ".join(f"{probe.address} runs {probe.version}" for probe in probes if probe.version is not None)
         yield warn("versions", reported, "finish the upgrade, so that all members run the same release")
     elif versions and versions[0].startswith("coord ") and versions[0] != f"coord {__version__}":
-        yield warn("versions", f"servers run {versions[0]}, this is {__version__}", "upgrade the older of them")
+        yield warn(
+            "versions",
+            f"the servers run {versions[0]}, but this command is version {__version__}",
+            "upgrade the older of them",
+        )
     elif versions:
         yield ok("versions", f"{versions[0]} everywhere")
     elif any(probe.round_trip is not None for probe in probes):
@@ -239,7 +243,9 @@ def _check_quorum(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
     newest = max(led, key=lambda status: (status.term, status.applied_index))
     if any(status.leader != diagnosis.leader for status in led):
         reported = ", ".join(f"member {status.member}: {status.leader}" for status in led)
-        remedy = "ask again, as an election may be under way; if it stays, see the links between the members"
+        remedy = (
+            "ask again, as an election may be under way; if the problem persists, check the links between the members"
+        )
         yield bad("leader", f"members report different leaders ({reported})", remedy)
     else:
         yield ok("leader", f"member {diagnosis.leader} in term {newest.term}")
