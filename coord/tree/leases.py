@@ -23,9 +23,10 @@ from itertools import islice
 from operator import lt
 from typing import Final, NamedTuple, TypeVar
 
+from sortedcontainers import SortedList
+
 from coord.tree.acl import SUPER, Identity
 from coord.tree.sizes import compact
-from coord.tree.sorted_ids import SortedIds
 from coord_protocol.extensions import LeaseInfo
 
 _Item = TypeVar("_Item")
@@ -231,8 +232,8 @@ class Leases:
         self.imported: set[int] = set()
         """Ids of the sessions in `table` that were imported from ZooKeeper. They keep their passwords and timeouts."""
 
-        self._ids = {"session": SortedIds(), "lease": SortedIds()}
-        """The keys of `table` by kind. Derived."""
+        self._ids: dict[str, SortedList[int]] = {"session": SortedList(), "lease": SortedList()}
+        """The keys of `table` by kind, so that a listing can continue after any id without a scan. Derived."""
 
         self.bound_ms = NEVER_MS
         """Lower bound of all deadlines, by the lease clock. Not replicated: members may have different bounds."""
@@ -272,7 +273,7 @@ class Leases:
         """Yield the leases with ids above `lease_id`, in ascending order. `kind` is "session", "lease", or "" for
         both. With the `lease_id` 0 the result begins at the lowest id, which may be negative."""
         start = lease_id or -(1 << 63)
-        ids = merge(*(ids.after(start) for its_kind, ids in self._ids.items() if kind in ("", its_kind)))
+        ids = merge(*(ids.irange(start + 1) for its_kind, ids in self._ids.items() if kind in ("", its_kind)))
         return map(self.table.__getitem__, ids)
 
     def count(self) -> LeaseCount:

@@ -8,9 +8,7 @@ import pytest
 from coord.frontend import pages, visibility
 from coord.replica.event_log import KEPT
 from coord.replica.status import MAX_SUBTREES
-from coord.tree import sorted_ids
 from coord.tree.commands import MAX_META_BYTES, MAX_NAME_LENGTH
-from coord.tree.sorted_ids import SortedIds
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     FIRST_EXTENSION,
@@ -123,15 +121,3 @@ def test_page_ends_when_its_acl_checks_become_expensive(monkeypatch: pytest.Monk
     )
 
     assert (info.znodes, info.older_znodes) == (["/7/a", "/8/a", "/9/a"], 7)
-
-
-def test_sorted_ids_behave_like_a_sorted_set(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sorted_ids, "CHUNK", 3)
-    ids, expected, random = SortedIds(), set[int](), Random(1)
-
-    for _ in range(1000):
-        id_, start = random.randrange(40), random.randrange(-1, 41)
-        (ids.remove if id_ in expected else ids.add)(id_)
-        expected ^= {id_}
-
-        assert list(ids.after(start)) == sorted(other for other in expected if other > start)

@@ -1,7 +1,5 @@
 """Policies: the nearest one applies, and they follow every change of their znodes."""
 
-from time import perf_counter
-
 import pytest
 from msgspec.structs import replace
 
@@ -10,7 +8,7 @@ from coord.tree.policies import Policies, SubtreeKind
 from coord.tree.snapshots import Loader, freeze
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
-from coord_protocol.policies import POLICY_PATH, parse_policy
+from coord_protocol.policies import POLICY_PATH, parse_policy, subtrees_containing
 from tests.tree.world import Client, World, creating, setting
 
 LINEARIZABLE = b"reads=linearizable"
@@ -136,9 +134,19 @@ def test_invalid_text_from_before_there_were_policies_is_ignored(world: World, c
     assert Policies(znodes, allows_types=True).reads == {}
 
 
-def test_policies_are_not_searched_for_paths_that_no_znode_has(world: World, client: Client) -> None:
-    """Each step copies the path, which a client may have made a megabyte long."""
+def test_policies_are_not_searched_for_paths_that_no_znode_has(
+    world: World, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each step of a search copies a part of the path, which a client may have made a megabyte long."""
     client.create(f"{POLICY_PATH}/config", LINEARIZABLE)
-    begin = perf_counter()
-    assert not any(needs_quorum(world, path) for path in ("/" * 1_000_000, "/config/" + "a" * 1_000_000, "a" * 4000))
-    assert perf_counter() - begin < 0.1
+    searched: list[str] = []
+
+    def record(path: str) -> list[str]:
+        searched.append(path)
+        return subtrees_containing(path)
+
+    monkeypatch.setattr("coord.tree.policies.subtrees_containing", record)
+
+    assert not any(needs_quorum(world, path) for path in ("/" * 1_000_000, "/config/" + "a" * 1_000_000, "/a" * 1000))
+    assert needs_quorum(world, "/config/a")
+    assert searched == ["/config/a"]

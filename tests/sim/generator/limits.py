@@ -129,7 +129,6 @@ SMALLEST: Final = {
     "tree.outcomes.STEP": 1,
     "tree.outcomes.STEP_BYTES": 1,
     "tree.sizes.MAX_PENDING_PARENTS": 1,
-    "tree.sorted_ids.CHUNK": 1,
     "tree.snapshots.MAX_COPIED_LEASES": 1,
     "tree.snapshots.MAX_COPIED_ZNODES": 1,
     "tree.snapshots.MAX_LEASES": 1,
