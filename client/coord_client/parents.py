@@ -6,7 +6,7 @@ from typing import Protocol
 
 from coord_client.session import Session
 from coord_client.transaction import Check, Create, Op, OpResult
-from coord_protocol.errors import BadArguments, NoAuth, NodeExists, NoNode
+from coord_protocol.errors import NoAuth, NodeExists, NoNode
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
 
@@ -41,24 +41,19 @@ async def create_in_containers(
     A refused write takes as long as a successful write. So after one refusal, reads find all missing parents. Pass
     `is_parent_missing` if a create of this znode has just failed with `NoNode`: the reads then come first.
 
-    If the servers do not know `Create.automatic`, the parents become persistent znodes too. An ordinary container is
+    ZooKeeper has no `Create.automatic`, so there the parents become persistent znodes too. An ordinary container is
     not used, because it would be deleted with any data that an application has stored in it.
     """
     parents = await _missing_parents(client, create.path) if is_parent_missing else []
-    has_automatic = client.session.has_extensions
     while True:
         creates = [*(Create(parent, acl=acl, automatic=True) for parent in parents), create]
-        if not has_automatic:
+        if not client.session.has_extensions:
             creates = [one._replace(automatic=False) for one in creates]
         try:
             return str((await client.multi([*creates, *more]))[len(parents)])
         except NoNode as error:
             if error.op_index != 0 or Check(parent_of(create.path)) in more:  # creating it would defeat the check
                 raise
-        except BadArguments:
-            if not creates[0].automatic:
-                raise
-            has_automatic = False  # some members have an earlier release
         except NodeExists as error:
             if not parents or error.op_index != 0:  # otherwise another client has created a parent in the meantime
                 raise

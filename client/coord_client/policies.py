@@ -132,21 +132,7 @@ async def _set_policy(client: BaseClient, full: str, new: Policy, acl: Sequence[
         await _require_no_conflict(client.session, full, new)
     if (new.type is not None or new.is_chain) and await client.exists(path) is None:
         await until_answered(lambda: client.ensure_path(path, acl=acl))
-    while True:
-        # Read the feature level before the write: the cluster may raise the level just after it has refused the write.
-        level = (await read_status(client.session)).feature_level
-        try:
-            return await _replace(client, full, new, deadline)
-        except BadArguments:
-            if level.in_force >= level.known:
-                raise
-        if anyio.current_time() >= deadline:
-            raise ExtensionError(
-                path,
-                f"the cluster stays at feature level {level.in_force} until all members have run this release, and does"
-                f" not accept {new} yet: start or upgrade the other members; `coord status` lists them",
-            )
-        await anyio.sleep(PAUSE)
+    await _replace(client, full, new, deadline)
 
 
 async def clear_policy(client: BaseClient, full: str, timeout: float) -> bool:

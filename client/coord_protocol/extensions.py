@@ -37,7 +37,7 @@ from coord_protocol.errors import CoordError, ExtensionError, MarshallingError, 
 from coord_protocol.jute import Custom, Record, boolean, buffer, int32, int64, pathname, ustring
 from coord_protocol.policies import DataType
 from coord_protocol.records import RequestAclsField, StatField
-from coord_protocol.requests import OpCode, OptionalFlag
+from coord_protocol.requests import OpCode
 
 EXTENSIONS_VERSION: Final = 1000
 STATUS_ONLY_VERSION: Final = -EXTENSIONS_VERSION
@@ -47,17 +47,6 @@ FIRST_EXTENSION: Final = 1000
 
 EXTENSIONS_PATH: Final = "/zookeeper/ext"
 LEASE_SECRET_BYTES: Final = 16
-
-_CURSOR: Final = Struct(">q")
-
-
-def _decode_cursor(frame: bytes, offset: int) -> tuple[int, int]:
-    return (_CURSOR.unpack_from(frame, offset)[0], offset + _CURSOR.size) if offset < len(frame) else (0, offset)
-
-
-Cursor = Annotated[int, Custom(_CURSOR.pack, _decode_cursor)]
-"""Position at which a paged list continues; 0 for its first page. The request for a first page may end before this
-field."""
 
 
 class StatusRequest(Record):
@@ -119,11 +108,11 @@ class LeaseRevokeRequest(Record):
 
 class LeaseInfoRequest(Record):
     """Ask for a lease or session, with one page of its znodes. `before` is `LeaseInfo.older_znodes` of the previous
-    page."""
+    page, or 0 for the first page."""
 
     lease_id: int64
-    before: Cursor
-    omits_znodes: OptionalFlag
+    before: int64
+    omits_znodes: boolean
 
 
 class LeaseInfo(Record):
@@ -156,11 +145,11 @@ class LeaseInfo(Record):
 
 class LeaseListRequest(Record):
     """List one page of leases. `kind` is "lease", "session", or "" for both. `after` is the last id of the previous
-    page."""
+    page, or 0 for the first page."""
 
     kind: ustring
-    after: Cursor
-    omits_znodes: OptionalFlag
+    after: int64
+    omits_znodes: boolean
 
 
 class LeaseListResponse(Record):
@@ -174,7 +163,7 @@ class ChildrenPageRequest(Record):
     """List one page of a znode's children, the newest first. `before` is `ChildrenPage.older` of the previous page."""
 
     path: pathname
-    before: Cursor
+    before: int64
 
 
 class ChildrenPage(Record):
@@ -289,13 +278,13 @@ class ChangeMembersRequest(Record):
     begun.
 
     `version`: index of the configuration to change; -1 for any. `needs_hand_over`: whether to give up the change if a
-    leaving member cannot hand over its writes to CRDT subtrees; None for older clients, whose record ends before it.
+    leaving member cannot hand over its writes to CRDT subtrees.
     """
 
     joining: list[JoiningMember]
     leaving: list[int32]
     version: int64
-    needs_hand_over: OptionalFlag
+    needs_hand_over: boolean
 
 
 class TransferLeadershipRequest(Record):

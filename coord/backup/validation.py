@@ -1,8 +1,8 @@
 """Remove from a saved state what a server would not have accepted in a request.
 
-A server checks each request, and then relies on its state. But ZooKeeper has other rules, an earlier release of coord
-had fewer rules, and a backup with valid checksums may be forged. So every state passes `validate` before a new cluster
-starts from it. The rules are the server's own functions. A state that this release has built passes unchanged.
+A server checks each request, and then relies on its state. But ZooKeeper has other rules, and a backup with valid
+checksums may be forged. So every state passes `validate` before a new cluster starts from it. The rules are the
+server's own functions. A state that this release has built passes unchanged.
 
     an invalid path                    the znode is dropped, with its descendants
     data that fits in no request       the data is dropped
@@ -102,7 +102,6 @@ class _Validation:
         self.dropped: list[Dropped] = []
         self._accepted = Tree()
         """The system znodes that were accepted so far, as if an operator had created them in a new cluster."""
-        self._accepted.allow_types(is_allowed=machine.tree.allows_types)
 
     def check_znodes(self) -> None:
         """Check the path, the ACL and the size of each znode."""

@@ -88,7 +88,7 @@ def answer(command: click.Command, shell: str, words: Sequence[str]) -> str:
     """Return the reply to a completion request from one of `SCRIPTS`. `words` are the arguments that the script
     passes."""
     if shell not in SCRIPTS or not words:
-        return ""  # called by the script of an older release
+        return ""  # the caller is not one of the scripts
     line, replaced = words[0], words[-1]
     *args, incomplete = split_line(line)[0][1:] if shell == "bash" else words
     items = _completions(command, args, incomplete)

@@ -97,8 +97,7 @@ class LocalCluster:
         self.processes: dict[int, trio.Process] = {}
         """Processes by member id. `kill` and `stop` remove a member; a member that has ended by itself stays."""
         self.environments: dict[int, Mapping[str, str]] = {}
-        """Additional environment variables by member id, for example to run another release in a test. If there are any
-        when the first member starts, the cluster gets no peer secret, because the other release may not support one."""
+        """Additional environment variables by member id, for example to run another release in a test."""
         self._client_ports = dict(enumerate(client_ports, 1))
         self._peer_ports = dict(enumerate(peer_ports, 1))
         self._network = network
@@ -250,11 +249,11 @@ class LocalCluster:
 
     @cached_property
     def _secret(self) -> str:
-        """Secret with which the members authenticate each other, or "" for none. It is chosen at the first start.
+        """Secret with which the members authenticate each other. It is chosen at the first start.
 
         Without a secret, other processes on this machine could pose as members.
         """
-        return "" if self.environments else os.environ.get("COORD_PEER_SECRET") or token_hex(32)
+        return os.environ.get("COORD_PEER_SECRET") or token_hex(32)
 
     def _take(self, member: int) -> trio.Process:
         self._paused.discard(member)

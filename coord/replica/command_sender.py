@@ -161,7 +161,7 @@ class CommandSender:
 
     def _check_and_accept(self, sender: MemberId, forwarded: bytes) -> Iterator[None]:
         try:
-            block, reason = yield from admit(forwarded, sender)
+            block, reason = yield from admit(forwarded, sender, self._machine.feature_levels.known)
         except Inadmissible as error:
             raise MalformedMessage(str(error)) from error
         if reason:

@@ -31,7 +31,7 @@ class DiskFull(msgspec.Struct, frozen=True, gc=False):
 
 
 class FeatureLevelRaised(msgspec.Struct, frozen=True, gc=False):
-    """All members support this feature level, and it is in force from now on (`coord.tree.feature_levels`)."""
+    """This feature level is active from now on (`coord.tree.feature_levels`)."""
 
     level: int
 

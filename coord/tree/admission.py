@@ -3,7 +3,8 @@
 A server encodes its clients' requests with the functions of `coord.tree.commands`, which enforce the limits. A leader
 cannot know whether the member that forwards a command did so: that machine may be compromised, or may run another
 release. All members apply what is in the log, and apply it again after each restart. So the leader decodes forwarded
-commands, and admits them only if the same functions encode their values to the same bytes.
+commands. It admits a rare command if the body has valid values for its type (`coord.tree.command_bodies`), and any
+other command if the same functions encode its values to the same bytes.
 """
 
 import struct
@@ -14,9 +15,10 @@ import msgspec
 
 from coord.crdt.delta import decode_delta
 from coord.tree import commands
-from coord.tree.chain import MAX_DURATION_MS
+from coord.tree.command_bodies import InitCluster, MemberStatement, RaiseFeatureLevel
 from coord.tree.commands import (
     BLOCK_HEAD,
+    BODIES,
     EXTRAS,
     HEAD,
     MAX_BLOCK_BYTES,
@@ -24,8 +26,6 @@ from coord.tree.commands import (
     OPCODE,
     CommandKind,
 )
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
-from coord.tree.members import decode_change, encode_change
 from coord.tree.outcomes import STEP_BYTES
 from coord_protocol.errors import CoordError
 
@@ -38,7 +38,8 @@ _MAX_NUMBER: Final = (1 << 63) - 1
 _unpack_head: Final = struct.Struct("<BI16xii").unpack_from
 """Unpacks a command's `HEAD` without the session and the epoch, which may have any value."""
 
-_ON_PATHS: Final = frozenset({CommandKind.CREATE, CommandKind.DELETE, CommandKind.SET_DATA})
+_WITH_DATA: Final = frozenset({CommandKind.CREATE, CommandKind.SET_DATA})
+_ON_PATHS: Final = _WITH_DATA | {CommandKind.DELETE}
 _IN_MULTI: Final = _ON_PATHS | {CommandKind.CHECK}
 
 
@@ -58,13 +59,15 @@ class Inadmissible(CoordError):
     """A member forwarded bytes that are not a well-formed block of that member's commands."""
 
 
-def admit(block: bytes, sender: int) -> Generator[None, None, tuple[bytes, str]]:
+def admit(block: bytes, sender: int, level: int) -> Generator[None, None, tuple[bytes, str]]:
     """Check a block that `sender` forwarded. Return the block to write to the log, and the error that was found, or "".
 
     A command that no server of this release would create is replaced by `commands.refused`. The client of that command
     then gets an error, and the later commands are applied normally. Raises `Inadmissible` if `block` is not a block of
     `sender`. The check takes 0.5 µs for a set_data, but 15 µs for a create with an ACL. So it pauses after every
     `STEP_BYTES`.
+
+    `level` is the highest feature level that the leader supports.
     """
     try:
         member, incarnation, first_seq, count, length = BLOCK_HEAD.unpack_from(block)
@@ -76,10 +79,10 @@ def admit(block: bytes, sender: int) -> Generator[None, None, tuple[bytes, str]]
         raise _inadmissible(block, sender, "its header is invalid")
     reason = ""
     try:
-        found = yield from _check_commands(block, BLOCK_HEAD.size, len(block), sender)
+        found = yield from _check_commands(block, BLOCK_HEAD.size, len(block), sender, level)
     except _ERRORS as error:
         reason = f"{type(error).__name__}: {error}"[:200]
-        encoded = yield from _with_refusals(block, sender)
+        encoded = yield from _with_refusals(block, sender, level)
         found = len(encoded)
         block = commands.block(member, incarnation, first_seq, encoded)
     if found != count or not count:
@@ -94,7 +97,7 @@ def _inadmissible(block: bytes, sender: int, reason: str) -> Inadmissible:
     )
 
 
-def _with_refusals(block: bytes, sender: int) -> Generator[None, None, list[bytes]]:
+def _with_refusals(block: bytes, sender: int, level: int) -> Generator[None, None, list[bytes]]:
     """Return the block's commands. Each command that is not admitted is replaced by `commands.refused`."""
     encoded = []
     offset = BLOCK_HEAD.size
@@ -107,7 +110,7 @@ def _with_refusals(block: bytes, sender: int) -> Generator[None, None, list[byte
         if size < HEAD.size or end > len(block):
             raise _inadmissible(block, sender, f"a command at byte {offset} is cut off")
         try:
-            yield from _check_commands(block, offset, end, sender)
+            yield from _check_commands(block, offset, end, sender, level)
             encoded.append(block[offset:end])
         except _ERRORS:
             encoded.append(commands.refused(session, epoch))
@@ -116,7 +119,7 @@ def _with_refusals(block: bytes, sender: int) -> Generator[None, None, list[byte
 
 
 def _check_commands(
-    block: bytes, offset: int, end: int, sender: int, *, is_multi: bool = False
+    block: bytes, offset: int, end: int, sender: int, level: int, *, is_multi: bool = False
 ) -> Generator[None, None, int]:
     """Return the number of commands in block[offset:end]. Raises one of `_ERRORS` if a command is not admitted."""
     count = 0
@@ -136,7 +139,7 @@ def _check_commands(
             # contain only a path and arbitrary data.
             if path_length < 0:  # the data is null, and the field holds -1 - the path's length
                 path_length = -1 - path_length
-                if body + path_length != offset:
+                if body + path_length != offset or kind not in _WITH_DATA:
                     raise ValueError(f"a path of {path_length} bytes")
             if body + path_length > offset:
                 raise ValueError(f"a path of {path_length} bytes")
@@ -146,17 +149,35 @@ def _check_commands(
         elif kind == CommandKind.MULTI and not is_multi:
             if path_length:
                 raise ValueError("a multi with a path of its own")
-            yield from _check_commands(block, body, offset, sender, is_multi=True)
+            yield from _check_commands(block, body, offset, sender, level, is_multi=True)
         elif is_multi and kind != CommandKind.CREATE:
             raise ValueError(f"kind {kind} in a multi")
+        elif kind in BODIES:
+            if path_length:
+                raise ValueError(f"kind {kind} with a path")
+            _check_body(kind, block[body:offset], sender, level)
         else:
             again = _encode_again(kind, block, body, offset, number, path_length, sender)
-            if path_length != _unpack_head(again)[-1] or not block.startswith(again[HEAD.size :], body, offset):
+            if path_length != _unpack_head(again)[-1] or block[body:offset] != again[HEAD.size :]:
                 raise ValueError(f"kind {kind} has invalid values")
         count += 1
     if offset != end:
         raise ValueError(f"{offset - end} bytes are missing")
     return count
+
+
+def _check_body(kind: int, encoded: bytes, sender: int, level: int) -> None:
+    """Check the body of a rare command. Raises one of `_ERRORS` if the command is not admitted."""
+    body = BODIES[kind].decode(encoded)
+    if body.encode() != encoded:  # msgspec accepts a repeated field, with which any body could be megabytes long
+        raise ValueError(f"kind {kind} in an encoding that no server uses")
+    match body:
+        case InitCluster():
+            raise ValueError("an identity for the cluster, which only the leader chooses")
+        case MemberStatement() if body.member != sender:
+            raise ValueError(f"{type(body).__name__} in the name of member {body.member}")
+        case RaiseFeatureLevel() if body.level > level:
+            raise ValueError(f"feature level {body.level}, but this release supports only levels up to {level}")
 
 
 def _encode_again(kind: int, data: bytes, body: int, end: int, number: int, path_length: int, sender: int) -> bytes:
@@ -173,64 +194,14 @@ def _encode_again(kind: int, data: bytes, body: int, end: int, number: int, path
             return commands.set_acl(0, 0, path, acl, 0)
         case CommandKind.CLOSE_SESSION:
             return commands.close_session(0, 0)
-        case CommandKind.ADD_AUTH:
-            scheme, offset = commands.decode_text(data, body)
-            return commands.add_auth(0, 0, scheme, commands.decode_text(data, offset)[0])
-        case CommandKind.NAME_SESSION:
-            return commands.name_session(0, 0, commands.decode_text(data, body)[0])
-        case CommandKind.LEASE_GRANT:
-            ttl_ms, offset = commands.decode_number(data, body)
-            name, offset = commands.decode_text(data, offset)
-            return commands.lease_grant(0, 0, ttl_ms, name, commands.decode_bytes(data, offset)[0])
         case CommandKind.LEASE_KEEP_ALIVE:
             return commands.lease_keep_alive(0, 0, commands.decode_numbers(data, body, end))
-        case CommandKind.LEASE_REVOKE | CommandKind.END_LEASE:
-            return commands.lease_revoke(0, 0, commands.decode_number(data, body)[0])
-        case CommandKind.CHANGE_MEMBERS:
-            return commands.change_members(0, 0, encode_change(decode_change(data[body:end])))
-        case CommandKind.CREATE_SESSION:
-            timeout_ms, offset = commands.decode_number(data, body)
-            address, offset = commands.decode_text(data, offset)
-            return commands.create_session(timeout_ms, address, commands.decode_text(data, offset)[0])
-        case CommandKind.ATTACH_SESSION:
-            session, offset = commands.decode_number(data, body)
-            timeout_ms, offset = commands.decode_number(data, offset)
-            return commands.attach_session(session, timeout_ms, commands.decode_text(data, offset)[0])
         case CommandKind.KEEP_ALIVE:
             return commands.keep_alive(list(commands.decode_pairs(data, body, end)))
-        case CommandKind.ANNOUNCE:
-            member, own, level = commands.decode_announcement(data, body, end)
-            if member != sender:
-                raise ValueError(f"an announcement of member {member}")
-            return commands.announce(member, own.client, own.peer, own.directory, level, is_published=own.is_published)
-        case CommandKind.GIVE_UP_CHANGE:
-            index, offset = commands.decode_number(data, body)
-            return commands.give_up_change(index, commands.decode_text(data, offset)[0])
-        case CommandKind.RAISE_FEATURE_LEVEL:
-            level, members = commands.decode_feature_level(data, body, end)
-            if level > LATEST_FEATURE_LEVEL:
-                raise ValueError(f"level {level}, and this release knows {LATEST_FEATURE_LEVEL}")
-            return commands.raise_feature_level(level, members)
-        case CommandKind.PRUNE:
-            return commands.prune(list(commands.decode_texts(data, body, end)))
-        case CommandKind.LIMIT_STATE:
-            return commands.limit_state(commands.decode_number(data, body)[0])
         case CommandKind.MERGE:
             delta = decode_delta(data[body:end])
             if delta.id.member != sender:
                 raise ValueError(f"a delta of member {delta.id.member}")
             return commands.plain(CommandKind.MERGE, delta.encode())
-        case CommandKind.HAND_OVER:
-            member, index, leaves_at = commands.decode_numbers(data, body, end)[:3]
-            if member != sender:
-                raise ValueError(f"a hand-over of member {member}")
-            return commands.hand_over(member, index, leaves_at)
-        case CommandKind.RENEW_READ_LEASE:
-            request = commands.decode_lease_request(data, body)
-            if request.member != sender:
-                raise ValueError(f"a request for the read lease of member {request.member}")
-            if request.duration_ms > MAX_DURATION_MS:
-                raise ValueError(f"a read lease of {request.duration_ms} ms")
-            return commands.renew_read_lease(request)
         case _:
             raise ValueError(f"kind {kind}")

@@ -8,9 +8,11 @@ Leases expire by the lease clock, like sessions. The lease clock does not advanc
 """
 
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
+
+from coord.tree.command_bodies import Int64, MemberStatement
 
 START_MS: Final = 1000
 """Time in ms for which a new chain waits for members that have not asked for a lease yet. Changing it needs a new
@@ -20,18 +22,16 @@ MAX_DURATION_MS: Final = 60_000
 """Longest read lease that the leader admits, in ms. If a holder dies, chain writes wait until its lease has expired."""
 
 
-class LeaseRequest(NamedTuple):
+class LeaseRequest(MemberStatement, frozen=True):
     """A member's request to grant or renew its read lease."""
 
-    member: int
-
-    last_index: int
+    last_index: Int64
     """Index up to which the member has applied and stored the log."""
 
-    previous_ms: int
+    previous_ms: Int64
     """Lease clock at the member's previous request; 0 for the first request of a process."""
 
-    duration_ms: int
+    duration_ms: Annotated[int, msgspec.Meta(ge=0, le=MAX_DURATION_MS)]
     """Time for which the cluster must honour the lease, from the lease clock at which it applies the request."""
 
 

@@ -13,7 +13,7 @@ commands. The body of these five commands begins with the path. If their data is
 path_length is -1 minus the length of the path. These commands are the most frequent ones, so the head has all their
 numbers.
 
-Body by kind; `text` and `bytes` are a u32 length followed by that many bytes, text in UTF-8:
+The frequent commands have packed bodies:
 
     CREATE            path · data; with EXTRAS in `number`: path · lease i64 · acl_length u32 · acl · data;
                       for modes with a TTL, the lease field holds the TTL in milliseconds
@@ -23,31 +23,16 @@ Body by kind; `text` and `bytes` are a u32 length followed by that many bytes, t
     MULTI             commands CREATE, DELETE, SET_DATA, CHECK; their session fields are ignored and returned unchanged
                       with the results
     CLOSE_SESSION     –
-    ADD_AUTH          scheme text · id text
-    NAME_SESSION      name text
-    LEASE_GRANT       ttl_ms i64 · name text · meta bytes
     LEASE_KEEP_ALIVE  ids i64 …
-    LEASE_REVOKE      id i64
-    END_LEASE         id i64, of a lease or session
-    CHANGE_MEMBERS    a `MembersChange` (`coord.tree.members`) in msgpack
-  Commands without a session (session and epoch are 0):
-    CREATE_SESSION    timeout_ms i64 · address text · name text
-    ATTACH_SESSION    session i64 · timeout_ms i64 · address text
     KEEP_ALIVE        (session i64 · epoch i64) …
-    INIT_CLUSTER      id u64 · secret bytes · one more byte if the root is closed
-    ANNOUNCE          member u32 · directory u64 · client address text · peer address text · level u32
-    GIVE_UP_CHANGE    index i64 of its CHANGE_MEMBERS · reason text
-    RAISE_FEATURE_LEVEL       level u32 · members that know it u32 …
-    PRUNE             path text …
-    MERGE             in msgpack: a `Delta` (`coord.crdt`)
-    RENEW_READ_LEASE  member u32 · last_index i64 · previous_ms i64 · duration_ms u32 (`coord.tree.chain`)
-    LIMIT_STATE       max_bytes i64
-    HAND_OVER         member i64 · index i64 · leaves_at i64
 
 An acl is (perms i32 · scheme text · id text) …. An acl of zero bytes means world:anyone:31, the ACL of nearly every
-znode. An empty list is therefore encoded as one byte, NO_ENTRIES.
+znode. An empty list is therefore encoded as one byte, NO_ENTRIES. A text is a u32 length followed by that many bytes of
+UTF-8.
 
-Decoders ignore bytes after the fields that they know, because a later release may add fields.
+The other commands have bodies in msgpack. The body of MERGE is a `Delta` (`coord.crdt`), and `BODIES` has the remaining
+types. In a command without a session, session and epoch are 0.
+
 `coord.tree.feature_levels` defines the feature level that each kind of command needs.
 """
 
@@ -57,9 +42,12 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Final
 
-from coord.tree.acl import MAX_ID_LENGTH, OPEN, Acl, is_admissible, without_passwords
+import msgspec
+
+from coord.tree import command_bodies as bodies
+from coord.tree.acl import OPEN, Acl, is_admissible, without_passwords
 from coord.tree.chain import LeaseRequest
-from coord.tree.configuration import Addresses
+from coord.tree.members import MembersChange
 from coord_protocol.errors import CoordError, MarshallingError
 from coord_protocol.records import ACL
 
@@ -98,6 +86,26 @@ class CommandKind(IntEnum):
     HAND_OVER = 43
 
 
+BODIES: Final[dict[int, type[bodies.Body]]] = {
+    CommandKind.ADD_AUTH: bodies.AddAuth,
+    CommandKind.NAME_SESSION: bodies.NameSession,
+    CommandKind.LEASE_GRANT: bodies.LeaseGrant,
+    CommandKind.LEASE_REVOKE: bodies.EndLease,
+    CommandKind.END_LEASE: bodies.EndLease,
+    CommandKind.CHANGE_MEMBERS: MembersChange,
+    CommandKind.CREATE_SESSION: bodies.CreateSession,
+    CommandKind.ATTACH_SESSION: bodies.AttachSession,
+    CommandKind.INIT_CLUSTER: bodies.InitCluster,
+    CommandKind.ANNOUNCE: bodies.Announce,
+    CommandKind.GIVE_UP_CHANGE: bodies.GiveUpChange,
+    CommandKind.RAISE_FEATURE_LEVEL: bodies.RaiseFeatureLevel,
+    CommandKind.PRUNE: bodies.Prune,
+    CommandKind.RENEW_READ_LEASE: LeaseRequest,
+    CommandKind.LIMIT_STATE: bodies.LimitState,
+    CommandKind.HAND_OVER: bodies.WritesHandedOver,
+}
+"""Type of the body of each rare command."""
+
 _KINDS_IN_MULTI: Final = frozenset({CommandKind.CREATE, CommandKind.DELETE, CommandKind.SET_DATA, CommandKind.CHECK})
 
 _GROWING: Final = frozenset(
@@ -120,10 +128,6 @@ OPCODE: Final = struct.Struct("<i")
 _EXTRAS: Final = struct.Struct("<qI")
 _NUMBER: Final = struct.Struct("<q")
 _TWO_NUMBERS: Final = struct.Struct("<qq")
-_CLUSTER_ID: Final = struct.Struct("<Q")
-_MEMBER: Final = struct.Struct("<IQ")
-_LEASE_REQUEST: Final = struct.Struct("<IqqI")
-_LEVEL: Final = struct.Struct("<I")
 _PERMS: Final = struct.Struct("<i")
 _LENGTH: Final = struct.Struct("<I")
 
@@ -153,17 +157,6 @@ MAX_BLOCK_COUNT: Final = 8192
 
 MAX_IDS: Final = 10_000
 """Maximum number of leases in one keep-alive."""
-
-# Limits of what clients may store besides znodes: every member holds these values in memory, and the lists of leases
-# show them.
-MAX_NAME_LENGTH: Final = 1024
-"""Maximum number of characters in the name of a session or lease, and in an address."""
-
-MAX_META_BYTES: Final = 64 * 1024
-"""Maximum size of a lease's metadata."""
-
-MAX_TTL_MS: Final = 366 * 24 * 3600 * 1000
-"""Maximum TTL of a session or lease: one year."""
 
 MAX_REMEMBERED_ACL_BYTES: Final = 1024
 """Maximum length of an encoded ACL whose decoded form is cached."""
@@ -375,40 +368,35 @@ def close_session(session: int, epoch: int) -> bytes:
 
 def add_auth(session: int, epoch: int, scheme: str, name: str) -> bytes:
     """Return an add_auth command. `name` is the identity, not the credential: passwords never enter the log."""
-    _check_length("identity", max(len(scheme), len(name)), MAX_ID_LENGTH)
-    return _command(CommandKind.ADD_AUTH, session, epoch, _text(scheme), _text(name))
+    return _with_body(CommandKind.ADD_AUTH, bodies.AddAuth(scheme, name), session, epoch)
 
 
 def name_session(session: int, epoch: int, name: str) -> bytes:
-    _check_length("name", len(name), MAX_NAME_LENGTH)
-    return _command(CommandKind.NAME_SESSION, session, epoch, _text(name))
+    return _with_body(CommandKind.NAME_SESSION, bodies.NameSession(name), session, epoch)
 
 
 def lease_grant(session: int, epoch: int, ttl_ms: int, name: str, meta: bytes | None) -> bytes:
-    _check_length("name", len(name), MAX_NAME_LENGTH)
-    _check_length("meta", len(meta or b""), MAX_META_BYTES)
-    _check_length("ttl_ms", ttl_ms, MAX_TTL_MS)
-    return _command(CommandKind.LEASE_GRANT, session, epoch, _NUMBER.pack(ttl_ms), _text(name), _bytes(meta or b""))
+    return _with_body(CommandKind.LEASE_GRANT, bodies.LeaseGrant(ttl_ms, name, meta or b""), session, epoch)
 
 
 def lease_keep_alive(session: int, epoch: int, ids: Sequence[int]) -> bytes:
-    _check_length("ids", len(ids), MAX_IDS)
+    if len(ids) > MAX_IDS:
+        raise MarshallingError(detail=f"a keep-alive for {len(ids)} leases: the limit is {MAX_IDS}")
     return _command(CommandKind.LEASE_KEEP_ALIVE, session, epoch, struct.pack(f"<{len(ids)}q", *ids))
 
 
 def lease_revoke(session: int, epoch: int, lease: int) -> bytes:
-    return _command(CommandKind.LEASE_REVOKE, session, epoch, _NUMBER.pack(lease))
+    return _with_body(CommandKind.LEASE_REVOKE, bodies.EndLease(lease), session, epoch)
 
 
 def end_lease(session: int, epoch: int, lease: int) -> bytes:
     """Return a command that ends any lease or session. It is refused unless the session is an operator's."""
-    return _command(CommandKind.END_LEASE, session, epoch, _NUMBER.pack(lease))
+    return _with_body(CommandKind.END_LEASE, bodies.EndLease(lease), session, epoch)
 
 
-def change_members(session: int, epoch: int, change: bytes) -> bytes:
-    """Return a change of members. `change` is the result of `encode_change`. The client's server checks the
-    permission."""
-    return _command(CommandKind.CHANGE_MEMBERS, session, epoch, change)
+def change_members(session: int, epoch: int, change: MembersChange) -> bytes:
+    """Return a change of members. The client's server checks the permission."""
+    return _with_body(CommandKind.CHANGE_MEMBERS, change, session, epoch)
 
 
 # Commands without a session
@@ -416,17 +404,13 @@ def change_members(session: int, epoch: int, change: bytes) -> bytes:
 
 def create_session(timeout_ms: int, address: str, name: str = "") -> bytes:
     """Return a command that creates a session. `address` becomes the session's identity under the scheme `ip`."""
-    _check_length("timeout_ms", timeout_ms, MAX_TTL_MS)
-    _check_length("name", max(len(address), len(name)), MAX_NAME_LENGTH)
-    return _command(CommandKind.CREATE_SESSION, 0, 0, _NUMBER.pack(timeout_ms), _text(address), _text(name))
+    return _with_body(CommandKind.CREATE_SESSION, bodies.CreateSession(timeout_ms, address, name))
 
 
 def attach_session(session: int, timeout_ms: int, address: str) -> bytes:
     """Return a command that moves a session to a new connection. Later commands of the earlier connection are
     refused."""
-    _check_length("timeout_ms", timeout_ms, MAX_TTL_MS)
-    _check_length("address", len(address), MAX_NAME_LENGTH)
-    return _command(CommandKind.ATTACH_SESSION, 0, 0, _TWO_NUMBERS.pack(session, timeout_ms), _text(address))
+    return _with_body(CommandKind.ATTACH_SESSION, bodies.AttachSession(session, timeout_ms, address))
 
 
 def keep_alive(touches: Sequence[tuple[int, int]]) -> bytes:
@@ -438,8 +422,7 @@ def keep_alive(touches: Sequence[tuple[int, int]]) -> bytes:
 def init_cluster(cluster_id: int, secret: bytes, *, closed_root: bool = False) -> bytes:
     """Return a command that sets cluster id and secret, and may close the root (`Tree.close_root`). Only the first
     such command in the log has an effect. It precedes all commands of clients."""
-    flag = b"\1" if closed_root else b""
-    return _command(CommandKind.INIT_CLUSTER, 0, 0, _CLUSTER_ID.pack(cluster_id), _bytes(secret), flag)
+    return _with_body(CommandKind.INIT_CLUSTER, bodies.InitCluster(cluster_id, secret, closed_root))
 
 
 def announce(
@@ -453,41 +436,40 @@ def announce(
 ) -> bytes:
     """Return a member's announcement: its addresses for clients and for other members (`host:port` each), the id of its
     data directory, the highest level that its release knows, and whether it publishes its client address."""
-    flag = b"\1" if is_published else b""
-    addresses = _text(client_address) + _text(peer_address)
-    return _command(CommandKind.ANNOUNCE, 0, 0, _MEMBER.pack(member, directory), addresses, _LEVEL.pack(level), flag)
+    body = bodies.Announce(member, client_address, peer_address, directory, is_published, level)
+    return _with_body(CommandKind.ANNOUNCE, body)
 
 
 def give_up_change(index: int, reason: str) -> bytes:
     """Return a command that abandons the change of members that the command at `index` requested."""
-    return _command(CommandKind.GIVE_UP_CHANGE, 0, 0, _NUMBER.pack(index), _text(reason))
+    return _with_body(CommandKind.GIVE_UP_CHANGE, bodies.GiveUpChange(index, reason))
 
 
 def raise_feature_level(level: int, members: Sequence[int]) -> bytes:
-    """Return a command that activates `level`, which `members` know. The command has no effect if the cluster has a
-    member that is not in `members` when it is applied."""
-    return _command(CommandKind.RAISE_FEATURE_LEVEL, 0, 0, struct.pack(f"<{1 + len(members)}I", level, *members))
+    """Return a command that activates `level`, which `members` know. The command has no effect unless `may_activate`
+    accepts these members when it is applied."""
+    return _with_body(CommandKind.RAISE_FEATURE_LEVEL, bodies.RaiseFeatureLevel(level, tuple(members)))
 
 
 def limit_state(max_bytes: int) -> bytes:
     """Return a command that sets the limit of the state (`Tree.max_bytes`)."""
-    return _command(CommandKind.LIMIT_STATE, 0, 0, _NUMBER.pack(max_bytes))
+    return _with_body(CommandKind.LIMIT_STATE, bodies.LimitState(max_bytes))
 
 
 def renew_read_lease(request: LeaseRequest) -> bytes:
     """Return a command that asks for a member's read lease."""
-    return _command(CommandKind.RENEW_READ_LEASE, 0, 0, _LEASE_REQUEST.pack(*request))
+    return _with_body(CommandKind.RENEW_READ_LEASE, request)
 
 
 def hand_over(member: int, index: int, leaves_at: int) -> bytes:
     """Return a member's statement that the log contains its last CRDT writes (`coord.tree.merging.HandOver`)."""
-    return _command(CommandKind.HAND_OVER, 0, 0, _NUMBER.pack(member), _TWO_NUMBERS.pack(index, leaves_at))
+    return _with_body(CommandKind.HAND_OVER, bodies.WritesHandedOver(member, index, leaves_at))
 
 
 def prune(paths: Sequence[str]) -> bytes:
     """Return a command that deletes empty containers and znodes with an expired TTL. The machine checks again that each
     znode has expired when it applies the command."""
-    return _command(CommandKind.PRUNE, 0, 0, *map(_text, paths))
+    return _with_body(CommandKind.PRUNE, bodies.Prune(tuple(paths)))
 
 
 def plain(kind: CommandKind, body: bytes) -> bytes:
@@ -495,9 +477,14 @@ def plain(kind: CommandKind, body: bytes) -> bytes:
     return _command(kind, 0, 0, body)
 
 
-def _check_length(what: str, length: int, limit: int) -> None:
-    if not 0 <= length <= limit:
-        raise MarshallingError(detail=f"{what} of {length}: at most {limit} is possible")
+def _with_body(kind: CommandKind, body: bodies.Body, session: int = 0, epoch: int = 0) -> bytes:
+    """Return a rare command. Raises `MarshallingError` if a value is out of range."""
+    try:
+        encoded = body.encode()
+        BODIES[kind].decode(encoded)  # msgspec checks values only when it decodes them
+    except (msgspec.ValidationError, OverflowError) as error:
+        raise MarshallingError(detail=f"invalid {kind.name} command: {error}") from error
+    return _command(kind, session, epoch, encoded)
 
 
 def _command(kind: CommandKind, session: int, epoch: int, *parts: bytes) -> bytes:
@@ -520,10 +507,7 @@ def _on_path(
 
 
 def _text(text: str) -> bytes:
-    return _bytes(text.encode())
-
-
-def _bytes(data: bytes) -> bytes:
+    data = text.encode()
     return _LENGTH.pack(len(data)) + data
 
 
@@ -583,15 +567,6 @@ def decode_set_acl(data: bytes, body: int, end: int, path_length: int) -> tuple[
     return data[body:middle].decode(), decode_acl(data[middle:end]) if middle < end else OPEN
 
 
-def decode_lease_request(data: bytes, offset: int) -> LeaseRequest:
-    return LeaseRequest(*_LEASE_REQUEST.unpack_from(data, offset))
-
-
-def decode_number(data: bytes, offset: int) -> tuple[int, int]:
-    """Return a number and its end offset."""
-    return _NUMBER.unpack_from(data, offset)[0], offset + _NUMBER.size
-
-
 def decode_numbers(data: bytes, offset: int, end: int) -> tuple[int, ...]:
     return struct.unpack_from(f"<{(end - offset) // _NUMBER.size}q", data, offset)
 
@@ -601,46 +576,12 @@ def decode_pairs(data: bytes, offset: int, end: int) -> Iterator[tuple[int, int]
     return _TWO_NUMBERS.iter_unpack(data[offset:end])
 
 
-def decode_text(data: bytes, offset: int) -> tuple[str, int]:
+def _decode_text(data: bytes, offset: int) -> tuple[str, int]:
     """Return a text and its end offset."""
-    raw, end = decode_bytes(data, offset)
-    return raw.decode(), end
-
-
-def decode_texts(data: bytes, offset: int, end: int) -> Iterator[str]:
-    while offset < end:
-        text, offset = decode_text(data, offset)
-        yield text
-
-
-def decode_bytes(data: bytes, offset: int) -> tuple[bytes, int]:
-    """Return bytes and their end offset."""
     start = offset + _LENGTH.size
     end = start + _LENGTH.unpack_from(data, offset)[0]
-    assert end <= len(data), "a length inside a command points past the entry batch"
-    return data[start:end], end
-
-
-def decode_cluster(data: bytes, offset: int, end: int) -> tuple[int, bytes, bool]:
-    """Return cluster id, secret, and whether the root is closed."""
-    secret, after = decode_bytes(data, offset + _CLUSTER_ID.size)
-    return _CLUSTER_ID.unpack_from(data, offset)[0], secret, data[after:end].startswith(b"\1")
-
-
-def decode_announcement(data: bytes, offset: int, end: int) -> tuple[int, Addresses, int]:
-    """Return the member, its addresses, and the highest level that it knows."""
-    member, directory = _MEMBER.unpack_from(data, offset)
-    client_address, offset = decode_text(data, offset + _MEMBER.size)
-    peer_address, offset = decode_text(data, offset)
-    is_published = data[offset + _LEVEL.size : end].startswith(b"\1")
-    addresses = Addresses(client_address, peer_address, directory, is_published)
-    return member, addresses, _LEVEL.unpack_from(data, offset)[0]
-
-
-def decode_feature_level(data: bytes, offset: int, end: int) -> tuple[int, tuple[int, ...]]:
-    """Return the feature level of a RAISE_FEATURE_LEVEL command, and the members that know that level."""
-    level, *members = struct.unpack_from(f"<{(end - offset) // _LEVEL.size}I", data, offset)
-    return level, tuple(members)
+    assert end <= len(data), "a text ends within its ACL"
+    return data[start:end].decode(), end
 
 
 def decode_acl(raw: bytes) -> Acl:
@@ -653,8 +594,8 @@ def _decode_acl(raw: bytes) -> Acl:
     end = 0 if raw == NO_ENTRIES else len(raw)
     while offset < end:
         perms = _PERMS.unpack_from(raw, offset)[0]
-        scheme, offset = decode_text(raw, offset + _PERMS.size)
-        name, offset = decode_text(raw, offset)
+        scheme, offset = _decode_text(raw, offset + _PERMS.size)
+        name, offset = _decode_text(raw, offset)
         entries.append(ACL(perms, scheme, name))
     return tuple(entries)
 

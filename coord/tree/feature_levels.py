@@ -12,6 +12,11 @@ level is not active, and members of the previous release because they do not kno
 can read every log and snapshot as long as one member runs it. After the level is raised, the previous release refuses
 the log and the snapshots (`NewerFeatureLevel`).
 
+A new cluster begins with all features of its founders, which are the members that run at its start. The leader does not
+wait for a member that has never run, if the other members are a quorum (`may_activate`). Such a member must start with
+a release that knows the active level, like a member that is added later. A restore, a recovery and an import also make
+a new cluster. The first leader's release cannot decide alone, because the other founders may run the previous release.
+
 Version numbers, and when to increase them:
 
     level       `FEATURE_LEVELS`. Add a level if a release applies entries differently, has a new command, or
@@ -25,15 +30,14 @@ Version numbers, and when to increase them:
                 reads the old format and writes the new one. The old release then refuses the directory.
     peers       `coord.transport.handshake`: protocol between members. Each link uses the newest version that
                 both ends know.
-
-A new field at the end of a command's body needs no new version number if old releases may ignore it: decoders ignore
-bytes after the fields that they know.
 """
 
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from coord.raft.configuration import Configuration
+from coord.raft.quorum import is_majority
 from coord.raft.types import MemberId
 from coord.tree.commands import AUTOMATIC, TTL_MODES, CommandKind, UnreadableLog
 from coord.version import __version__
@@ -59,21 +63,12 @@ FEATURE_LEVELS: Final[dict[int, FeatureLevel]] = {
         frozenset(
             {
                 *range(CommandKind.CREATE, CommandKind.CHANGE_MEMBERS + 1),
-                *range(CommandKind.CREATE_SESSION, CommandKind.PRUNE + 1),
+                *range(CommandKind.CREATE_SESSION, CommandKind.HAND_OVER + 1),
             }
         ),
-        frozenset(range(max(TTL_MODES) + 1)),
-    ),
-    2: FeatureLevel(
-        "CRDT and chain subtrees, and the limit of the state",
-        frozenset({CommandKind.MERGE, CommandKind.RENEW_READ_LEASE, CommandKind.LIMIT_STATE, CommandKind.HAND_OVER}),
-        frozenset({AUTOMATIC}),
+        frozenset({*range(max(TTL_MODES) + 1), AUTOMATIC}),
     ),
 }
-
-CRDT_FEATURE_LEVEL: Final = 2
-"""First feature level with CRDT and chain subtrees. From this level on, snapshots contain the state of
-`coord.tree.merging`, the chain, and the limit of the state."""
 
 FIRST_FEATURE_LEVEL: Final = 1
 """Feature level of a new log. It is also assumed for a member that has not announced its level."""
@@ -91,9 +86,23 @@ class NewerFeatureLevel(UnreadableLog):
 
     def __init__(self, where: str, level: int, known: int) -> None:
         super().__init__(
-            f"{where} is of level {level}, and this release, coord {__version__}, knows levels up to {known}:"
+            f"{where} needs feature level {level}, but coord {__version__} supports only levels up to {known}:"
             " start the release that the other members run"
         )
+
+
+def may_activate(supporters: Iterable[MemberId], have_run: Iterable[MemberId], configuration: Configuration) -> bool:
+    """Return whether a level may become active that only the members in `supporters` are known to support.
+
+    Any other member may stop at that level. So the supporters must be a quorum, and must include `have_run`: the
+    members that have ever announced themselves in this cluster.
+    """
+    supporting = set(supporters)
+    if not supporting.issuperset(have_run):
+        return False
+    if supporting.issuperset(configuration.members):
+        return True
+    return not configuration.is_joint and is_majority(configuration.voters, supporting)
 
 
 class FeatureLevels:
@@ -146,6 +155,6 @@ class FeatureLevels:
         if known >= self.in_force:
             return ""
         return (
-            f"member {member} runs a release that knows levels up to {known}, and the cluster is at level"
-            f" {self.in_force}: start the release there that the other members run, and add it again"
+            f"member {member} supports only feature levels up to {known}, but level {self.in_force} is active:"
+            " upgrade it to the release that the other members run, and add it again"
         )

@@ -31,8 +31,9 @@ from msgspec.structs import replace
 from coord.crdt.delta import decode_delta
 from coord.raft.configuration import Membership, decode_configuration
 from coord.raft.types import EntryBatch, MemberId
+from coord.tree import command_bodies as bodies
 from coord.tree.acl import SUPER
-from coord.tree.chain import Chain
+from coord.tree.chain import Chain, LeaseRequest
 from coord.tree.change_history import WATCH_HISTORY_BYTES, ChangeHistory, RecordedChange
 from coord.tree.commands import (
     BATCH_HEAD,
@@ -44,26 +45,18 @@ from coord.tree.commands import (
     CannotApply,
     CommandKind,
     UnreadableLog,
-    decode_announcement,
-    decode_bytes,
-    decode_cluster,
     decode_create,
-    decode_feature_level,
-    decode_lease_request,
-    decode_number,
     decode_numbers,
     decode_pairs,
     decode_path,
     decode_set_acl,
     decode_set_data,
-    decode_text,
-    decode_texts,
 )
-from coord.tree.configuration import configuration_text
+from coord.tree.configuration import Addresses, configuration_text
 from coord.tree.digest import StateDigest
-from coord.tree.feature_levels import CRDT_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, FeatureLevels
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels, may_activate
 from coord.tree.leases import ZNODES_NAMED, End, EndedLease, Lease, Leases, Session
-from coord.tree.members import ClusterIdentity, Members, decode_change, encode_members
+from coord.tree.members import ClusterIdentity, Members, MembersChange, encode_members
 from coord.tree.merging import HandOver, Merging
 from coord.tree.multi import Multi
 from coord.tree.origins import LastApplied, Origin
@@ -241,9 +234,8 @@ class Machine:
         self.feature_levels = FeatureLevels(self.feature_levels.known)
         self.feature_levels.put_in_force(state.level, f"the snapshot at index {state.applied_index}")
         self._enable_active_features()
-        if state.merging:
-            self.merging.restore(state.merging)
-            self.chain = state.chain
+        self.merging.restore(state.merging)
+        self.chain = state.chain
         self._count_hand_overs()
         self.tree.index_all()
         # A snapshot does not contain these indexes. Without read leases, no reply has to wait for the chain.
@@ -278,8 +270,10 @@ class Machine:
                 encode_members(self.members),
                 level,
                 [(member, last.incarnation, last.last_seq) for member, last in sorted(self.origins.items())],
-                *([self.merging.encode(), self.chain, self.tree.max_bytes] if level >= CRDT_FEATURE_LEVEL else []),
-                *sorted(self.leases.imported),
+                self.merging.encode(),
+                self.chain,
+                self.tree.max_bytes,
+                sorted(self.leases.imported),
             )
         )
 
@@ -450,26 +444,23 @@ class Machine:
     # Sessions
 
     def _create_session(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        timeout_ms, offset = decode_number(data, offset)
-        address, offset = decode_text(data, offset)
-        session = Lease(zxid, timeout_ms)
+        body = bodies.CreateSession.decode(data[offset:end])
+        session = Lease(zxid, body.timeout_ms)
         session.epoch = zxid
-        session.identities = (("ip", address),)
-        session.name = decode_text(data, offset)[0]
+        session.identities = (("ip", body.address),)
+        session.name = body.name
         return session if self.leases.add(session, self.clock_ms) else Code.QUOTA_EXCEEDED
 
     def _attach_session(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        session_id, offset = decode_number(data, offset)
-        session = self.leases.session(session_id)
+        body = bodies.AttachSession.decode(data[offset:end])
+        session = self.leases.session(body.session)
         if session is None:
             return Code.SESSION_EXPIRED
-        timeout_ms, offset = decode_number(data, offset)
-        address = decode_text(data, offset)[0]
         assert session.epoch < zxid, "each connection of a session has a higher epoch"
-        self.departed.append((session_id, session.epoch))
+        self.departed.append((session.id, session.epoch))
         session.epoch = zxid
-        self.leases.identify(session, (("ip", address),))
-        self.leases.renew(session, timeout_ms, self.clock_ms)
+        self.leases.identify(session, (("ip", body.address),))
+        self.leases.renew(session, body.timeout_ms, self.clock_ms)
         return session
 
     def _keep_alive(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
@@ -482,14 +473,15 @@ class Machine:
         return None
 
     def _add_auth(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        scheme, offset = decode_text(data, offset)
-        identity = (scheme, decode_text(data, offset)[0])
+        body = bodies.AddAuth.decode(data[offset:end])
+        identity = (body.scheme, body.name)
         if identity in session.identities or self.leases.identify(session, (*session.identities, identity)):
             return None
         return Code.QUOTA_EXCEEDED
 
     def _name_session(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        return None if self.leases.rename(session, decode_text(data, offset)[0]) else Code.QUOTA_EXCEEDED
+        body = bodies.NameSession.decode(data[offset:end])
+        return None if self.leases.rename(session, body.name) else Code.QUOTA_EXCEEDED
 
     def _close_session(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
         return self._end(session, End.CLOSED, zxid)
@@ -497,9 +489,8 @@ class Machine:
     # Leases
 
     def _lease_grant(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        ttl_ms, offset = decode_number(data, offset)
-        name, offset = decode_text(data, offset)
-        lease = Lease(zxid, ttl_ms, name=name, meta=decode_bytes(data, offset)[0])
+        body = bodies.LeaseGrant.decode(data[offset:end])
+        lease = Lease(zxid, body.ttl_ms, name=body.name, meta=body.meta)
         leases_bytes = self.leases.plain_bytes
         # Any client may grant leases, whatever the ACLs are. So leases alone must not be able to fill the state.
         if leases_bytes + lease.size > self.tree.max_bytes * LEASES_SHARE:
@@ -520,13 +511,13 @@ class Machine:
     def _lease_revoke(
         self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int
     ) -> Outcome | Steps:
-        lease = self.leases.lease(decode_number(data, offset)[0])
+        lease = self.leases.lease(bodies.EndLease.decode(data[offset:end]).lease)
         return Code.NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)
 
     def _end_lease(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome | Steps:
         if SUPER not in session.identities:
             return Code.NOT_OPERATOR
-        lease = self.leases.table.get(decode_number(data, offset)[0])
+        lease = self.leases.table.get(bodies.EndLease.decode(data[offset:end]).lease)
         return Code.NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)
 
     def _end(self, lease: Lease, how: End, zxid: int) -> Steps:
@@ -548,7 +539,7 @@ class Machine:
 
     def _prune(self, data: bytes, offset: int, end: int, zxid: int) -> Steps:
         znodes, clock_ms = self.znodes, self.clock_ms
-        paths = decode_texts(data, offset, end)
+        paths = bodies.Prune.decode(data[offset:end]).paths
         return self._remove_all((path for path in paths if path in znodes and znodes[path].is_expired(clock_ms)), zxid)
 
     def _remove_all(self, paths: Iterable[str], zxid: int) -> Steps:
@@ -576,8 +567,8 @@ class Machine:
         return self.merging.merge(self.tree, self.watches, self.history, delta, zxid, self.wall_ms)
 
     def _hand_over(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        member, index, leaves_at = decode_numbers(data, offset, end)[:3]
-        self.merging.hand_overs[member] = HandOver(min(index, zxid), leaves_at)
+        body = bodies.WritesHandedOver.decode(data[offset:end])
+        self.merging.hand_overs[body.member] = HandOver(min(body.applied_index, zxid), body.leaves_at)
         self._count_hand_overs()
         return None
 
@@ -585,29 +576,30 @@ class Machine:
         self.tree.handed_over = self.merging.handed_over(self.members.membership.configuration.members)
 
     def _renew_read_lease(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        return None if self.chain.renew(decode_lease_request(data, offset), self.clock_ms) else READ_LEASE_REFUSED
+        return None if self.chain.renew(LeaseRequest.decode(data[offset:end]), self.clock_ms) else READ_LEASE_REFUSED
 
     # The cluster
 
     def _init_cluster(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        cluster_id, secret, closed_root = decode_cluster(data, offset, end)
+        body = bodies.InitCluster.decode(data[offset:end])
         if self.cluster is None:
-            self.cluster = ClusterIdentity(cluster_id, secret)
-            if closed_root:
+            self.cluster = ClusterIdentity(body.cluster_id, body.secret)
+            if body.closed_root:
                 self.tree.close_root()
         elif not self.cluster.secret:
-            self.cluster = ClusterIdentity(self.cluster.id, secret)
+            self.cluster = ClusterIdentity(self.cluster.id, body.secret)
         return None
 
     def _announce(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        member, addresses, level = decode_announcement(data, offset, end)
-        self.feature_levels.announced[MemberId(member)] = level
-        self.members.announced[MemberId(member)] = addresses
+        body = bodies.Announce.decode(data[offset:end])
+        member = MemberId(body.member)
+        self.feature_levels.announced[member] = body.level
+        self.members.announced[member] = Addresses(body.client, body.peer, body.directory, body.is_published)
         self._show_configuration(zxid)
         return None
 
     def _limit_state(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        self.tree.max_bytes = decode_number(data, offset)[0]
+        self.tree.max_bytes = bodies.LimitState.decode(data[offset:end]).max_bytes
         return None
 
     def _configure(self, batch: EntryBatch) -> None:
@@ -642,11 +634,11 @@ class Machine:
             self.watches.fire_data_changed(CONFIG_PATH, zxid, old.acl)
 
     def _change_members(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
-        return self.members.request_change(decode_change(data[offset:end]), zxid)
+        return self.members.request_change(MembersChange.decode(data[offset:end]), zxid)
 
     def _give_up_change(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
-        index, offset = decode_number(data, offset)
-        self.members.give_up(index, decode_text(data, offset)[0])
+        body = bodies.GiveUpChange.decode(data[offset:end])
+        self.members.give_up(body.index, body.reason)
         return None
 
     # Feature levels
@@ -654,9 +646,11 @@ class Machine:
     def _raise_feature_level(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
         # The leader lists the members that know the level: a member restored from a snapshot may have missed
         # announcements.
-        level, members = decode_feature_level(data, offset, end)
-        if level > self.feature_levels.in_force and set(self.members.membership.configuration.members) <= set(members):
-            self.feature_levels.put_in_force(level, f"what follows entry {zxid}")
+        body = bodies.RaiseFeatureLevel.decode(data[offset:end])
+        supporters = map(MemberId, body.members)
+        is_supported = may_activate(supporters, self.members.announced, self.members.membership.configuration)
+        if body.level > self.feature_levels.in_force and is_supported:
+            self.feature_levels.put_in_force(body.level, f"the log after entry {zxid}")
             self._enable_active_features()
         return None
 
@@ -698,7 +692,6 @@ class Machine:
         assert max(with_session) < FIRST_WITHOUT_SESSION, "a command with a session has a low kind"
         assert min(without_session) >= FIRST_WITHOUT_SESSION, "a command without a session has a high kind"
         kinds, self.tree.modes = self.feature_levels.kinds, self.feature_levels.modes
-        self.tree.allow_types(is_allowed=CommandKind.MERGE in kinds)
         for kind, handler in with_session.items():
             self._handlers[kind] = handler if kind in kinds else _refuse
         for kind, handler_without in without_session.items():

@@ -16,8 +16,9 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from coord.raft.configuration import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
+from coord.raft.configuration import MAX_MEMBER_ID, UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
 from coord.raft.types import Index, MemberId
+from coord.tree.command_bodies import Body, Int64
 from coord.tree.configuration import Addresses, requested_text
 from coord.tree.origins import CLUSTER_SENDER
 from coord.tree.outcomes import Refusal
@@ -37,7 +38,7 @@ class ClusterIdentity:
     """Empty in a state that was imported from ZooKeeper, until the first leader has generated the secret."""
 
 
-class Joining(msgspec.Struct, frozen=True, array_like=True):
+class Joining(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """A member to add or to change. For a present member, this can change its address or its role."""
 
     member: MemberId
@@ -49,17 +50,17 @@ class Joining(msgspec.Struct, frozen=True, array_like=True):
     """`client` and `election` become the fields of the same names in `MemberInfo`. Only a `reconfig` sets them."""
 
 
-class MembersChange(msgspec.Struct, frozen=True, array_like=True):
+class MembersChange(Body, frozen=True):
     """Requested change of members."""
 
     joining: tuple[Joining, ...] = ()
     leaving: tuple[MemberId, ...] = ()
-    version: int = -1
+    version: Int64 = -1
     """Index of the configuration that the change applies to, or -1 for any."""
     is_whole: bool = False
     """Whether `joining` is the complete new list of members."""
     needs_hand_over: bool = False
-    """Whether to give up if a leaving member cannot hand over its writes to CRDT subtrees. Requires feature level 2."""
+    """Whether to give up if a leaving member cannot hand over its writes to CRDT subtrees."""
     is_reconfig: bool = False
     """Whether ZooKeeper's rules apply: the change always makes a new version, a leaving server need not be a member,
     and a joining server need not have started."""
@@ -106,32 +107,13 @@ class Desired(msgspec.Struct, frozen=True, array_like=True):
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_change = msgspec.msgpack.Decoder(MembersChange).decode
 _decode_members = msgspec.msgpack.Decoder(tuple[Membership, list[list[Any]], Desired | None, str, Index]).decode
-
-
-def _fields(change: MembersChange | Desired) -> tuple[object, ...]:
-    """Return the fields to encode. The last two flags are left out if they are false, so that the encoding and the
-    digests stay as in feature level 1."""
-    fields = msgspec.structs.astuple(change)
-    if change.is_reconfig:
-        return fields
-    return fields[:-1] if change.needs_hand_over else fields[:-2]
-
-
-def encode_change(change: MembersChange) -> bytes:
-    return _encode(_fields(change))
-
-
-def decode_change(data: bytes) -> MembersChange:
-    return _decode_change(data)
 
 
 def encode_members(members: "Members") -> bytes:
     """Encode the complete `Members`, for snapshots and digests."""
     announced = [(member, *addresses) for member, addresses in sorted(members.announced.items())]
-    desired = None if members.desired is None else _fields(members.desired)
-    return _encode((members.membership, announced, desired, members.failure, members.version))
+    return _encode((members.membership, announced, members.desired, members.failure, members.version))
 
 
 def decode_members(data: bytes) -> "Members":
@@ -276,8 +258,8 @@ def _find_problem(change: MembersChange, present: Configuration) -> str:
         return f"{len(change.joining)} members join and {len(change.leaving)} leave; the limit is {MAX_MEMBERS}"
     joining = [one.member for one in change.joining]
     for one in change.joining:
-        if one.member <= 0 or joining.count(one.member) > 1:
-            return f"member {one.member} joins: ids must be positive and unique"
+        if not 0 < one.member <= MAX_MEMBER_ID or joining.count(one.member) > 1:
+            return f"member {one.member} joins: ids must be positive, unique, and at most {MAX_MEMBER_ID}"
         if not one.address and present.info_of(one.member) is None:
             return f"member {one.member} joins without an address"
         if one.member in change.leaving:

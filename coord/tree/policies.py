@@ -41,11 +41,9 @@ class SubtreeKind(Enum):
 class Policies:
     """Index of the policies of all subtrees. `Tree` updates it after each change of a policy znode."""
 
-    def __init__(self, znodes: dict[str, Znode], *, allows_types: bool) -> None:
-        """Index the policies among `znodes`. `allows_types` is whether the active feature level has CRDT and chain
-        subtrees."""
+    def __init__(self, znodes: dict[str, Znode]) -> None:
+        """Index the policies among `znodes`."""
         self._znodes = znodes
-        self.allows_types = allows_types
         self.reads: dict[str, SubtreeConsistency] = {}
         """Read consistency by the root of the subtree. Every subtree with a policy has an entry."""
         self.stale_count = 0
@@ -80,9 +78,6 @@ class Policies:
         old_type = self.types.get(subtree)
         if old_type not in (None, policy.type) and self.closed.get(subtree, inf) > handed_over:
             return Code.NOT_EMPTY  # even if it looks empty: another server may have accepted writes
-        needs_crdt_level = policy.type is not None or policy.is_chain or policy.reads is SubtreeConsistency.ANY
-        if needs_crdt_level and not self.allows_types:
-            return Code.BAD_ARGUMENTS  # a member of the previous release does not know this policy
         if policy.type is None:
             return None if self._nests(subtree, policy) else Code.BAD_ARGUMENTS
         if root is None:

@@ -7,9 +7,8 @@ anything meanwhile. The view is then encoded piece by piece, while the machine c
 
 A piece is one msgpack array that starts with its kind. Znodes are stored as columns, which costs half as much as rows:
 
-    0  HEAD    level, applied_index, clock_ms, wall_ms, cluster or nil, members, origins, leases, znodes (how many);
-               from level 2 on, the state of `coord.tree.merging`, the chain, and the limit of the state; then the ids
-               of the imported sessions, if there are any
+    0  HEAD    level, applied_index, clock_ms, wall_ms, cluster or nil, members, origins, leases, znodes (how many),
+               the state of `coord.tree.merging`, the chain, the limit of the state, the ids of the imported sessions
     1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, znodes in order, their numbers, znodes_made] …
     2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, the siblings of CRDT registers by row,
                then a column for each number of a znode
@@ -33,14 +32,15 @@ from msgspec.structs import force_setattr
 from coord.crdt.entries import Value, is_value_of
 from coord.tree.acl import Acl, Identity, shared
 from coord.tree.chain import Chain
-from coord.tree.feature_levels import CRDT_FEATURE_LEVEL, FIRST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, NewerFeatureLevel
+from coord.tree.command_bodies import Int64
+from coord.tree.feature_levels import FIRST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, NewerFeatureLevel
 from coord.tree.leases import Lease
 from coord.tree.machine import Machine
 from coord.tree.members import ClusterIdentity, Members, decode_members, encode_members
 from coord.tree.origins import LastApplied
 from coord.tree.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
 from coord.tree.state import ReplicatedState
-from coord.tree.tree import MAX_STATE_BYTES, ROOT, SYSTEM_PATHS
+from coord.tree.tree import ROOT, SYSTEM_PATHS
 from coord.tree.znode import AUTOMATIC_EXPIRY, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
 from coord_protocol.errors import CoordError
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
@@ -72,21 +72,20 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 
 # The decoders check types and ranges: a backup may be forged, and a number that fits in no reply would stop a server.
 _Int32 = Annotated[int, msgspec.Meta(ge=MIN_INT32, le=MAX_INT32)]
-_Int64 = Annotated[int, msgspec.Meta(ge=-(2**63), le=2**63 - 1)]
 _Count = Annotated[int, msgspec.Meta(ge=0, lt=2**61)]
 """A number of items or of milliseconds, with room to grow."""
 _Expiry = Annotated[int, msgspec.Meta(ge=AUTOMATIC_EXPIRY, le=MAX_TTL_MS)]
 
 _NUMBERS: Final = {
-    "czxid": _Int64,
-    "mzxid": _Int64,
-    "pzxid": _Int64,
-    "ctime_ms": _Int64,
-    "mtime_ms": _Int64,
+    "czxid": Int64,
+    "mzxid": Int64,
+    "pzxid": Int64,
+    "ctime_ms": Int64,
+    "mtime_ms": Int64,
     "version": _Int32,
     "aversion": _Int32,
     "creates": _Count,
-    "owner": _Int64,
+    "owner": Int64,
     "expiry": _Expiry,
     "child_count": _Count,
     "renewed_ms": _Count,
@@ -104,25 +103,25 @@ class _Start(msgspec.Struct, array_like=True):
 
 class _Head(msgspec.Struct, array_like=True, tag=HEAD, forbid_unknown_fields=True):
     level: Annotated[int, msgspec.Meta(ge=FIRST_FEATURE_LEVEL)]
-    applied_index: _Int64
+    applied_index: Int64
     clock_ms: _Count
-    wall_ms: _Int64
+    wall_ms: Int64
     cluster: tuple[int, bytes] | None
     members: bytes
     origins: list[tuple[int, int, int]]
     lease_count: _Count
     znode_count: _Count
-    merging: bytes = b""
-    chain: Chain = msgspec.field(default_factory=Chain)
-    max_bytes: _Int64 = MAX_STATE_BYTES
-    imported: list[_Int64] = []
+    merging: bytes
+    chain: Chain
+    max_bytes: Int64
+    imported: list[Int64]
 
 
 _decode_start: Final = msgspec.msgpack.Decoder(_Start).decode
 _decode_level: Final = msgspec.msgpack.Decoder(int).decode
 _decode_head: Final = msgspec.msgpack.Decoder(_Head).decode
 _decode_leases: Final = msgspec.msgpack.Decoder(
-    tuple[int, list[tuple[_Int64, _Count, _Count, str, bytes, _Int64, list[Identity], list[str], list[int], int]]]
+    tuple[int, list[tuple[Int64, _Count, _Count, str, bytes, Int64, list[Identity], list[str], list[int], int]]]
 ).decode
 _ZNODE_FIELDS: Final = (
     int,
@@ -179,11 +178,11 @@ class Frozen:
             [(member, last.incarnation, last.last_seq) for member, last in machine.origins.items()],
             len(machine.leases.table),
             self._count,
+            machine.merging.encode(),
+            machine.chain.copy(),
+            machine.tree.max_bytes,
+            sorted(machine.leases.imported),
         ]
-        if machine.feature_levels.in_force >= CRDT_FEATURE_LEVEL:
-            self._head += [machine.merging.encode(), machine.chain.copy(), machine.tree.max_bytes]
-            if machine.leases.imported:
-                self._head.append(sorted(machine.leases.imported))
         copied = 0
         for lease in machine.leases.table.values():
             self._leases.append(_lease_row(lease))

@@ -6,6 +6,7 @@ from coord.tree.chain import Chain
 from coord.tree.feature_levels import FIRST_FEATURE_LEVEL
 from coord.tree.leases import Leases
 from coord.tree.members import ClusterIdentity, Members
+from coord.tree.merging import Merging
 from coord.tree.origins import LastApplied
 from coord.tree.tree import Tree
 
@@ -20,8 +21,8 @@ class ReplicatedState:
     wall_ms: int = 0
     cluster: ClusterIdentity | None = None
     members: Members = field(default_factory=Members)
-    merging: bytes = b""
-    """Result of `Merging.encode`; empty below `CRDT_FEATURE_LEVEL`."""
+    merging: bytes = field(default_factory=lambda: Merging().encode())
+    """Result of `Merging.encode`."""
     chain: Chain = field(default_factory=Chain)
     origins: dict[int, LastApplied] = field(default_factory=dict)
     leases: Leases = field(default_factory=Leases)

@@ -87,9 +87,6 @@ class Tree:
         """Index of the policies; None while /zookeeper/policy does not exist, so that such a tree does no work for
         policies. Derived."""
 
-        self.allows_types = False
-        """Whether the active feature level has CRDT and chain subtrees. Set by the machine with `allow_types`."""
-
         self.touches_chain = False
         """Whether the current command names or changes a chain znode or changes a chain policy, so that its reply must
         wait for the chain. The machine resets it after the command."""
@@ -113,21 +110,12 @@ class Tree:
         """Derive the memory, the quotas and the policies from the znodes and sizes of a loaded tree."""
         self.memory = self._count_memory()
         self.quotas = Quotas(self.znodes, self.sizes) if self.znodes[QUOTA_PATH].children else None
-        self.policies = self._new_policies() if POLICY_PATH in self.znodes else None
+        self.policies = Policies(self.znodes) if POLICY_PATH in self.znodes else None
 
     def _count_memory(self) -> int:
         size = self.sizes.below(ROOT)
         # The data of /zookeeper/ext differs between releases, and all members must refuse the same writes.
         return size.data_bytes + size.overhead_bytes - len(self.znodes[EXTENSIONS_PATH].data or b"")
-
-    def _new_policies(self) -> Policies:
-        return Policies(self.znodes, allows_types=self.allows_types)
-
-    def allow_types(self, *, is_allowed: bool) -> None:
-        """Set whether the active feature level has CRDT and chain subtrees."""
-        self.allows_types = is_allowed
-        if self.policies is not None:
-            self.policies.allows_types = is_allowed
 
     def note_access(self, path: str) -> None:
         """Record that the outcome of the current command depends on this znode, even if the command fails. This sets
@@ -307,7 +295,7 @@ class Tree:
         if self.policies is not None:
             self.touches_chain |= self.policies.changed(path, znode.data)
         elif path == POLICY_PATH:
-            self.policies = self._new_policies()
+            self.policies = Policies(self.znodes)
 
     def _removed(self, path: str, znode: Znode, parent_path: str) -> None:
         """Remove a znode from the derived values."""

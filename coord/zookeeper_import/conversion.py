@@ -17,7 +17,6 @@ from coord.backup.bootstrap import machine_without_clients
 from coord.backup.errors import BootstrapError
 from coord.raft.types import Index, LogId, Term
 from coord.storage.records import LOG_HASH_BYTES
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.leases import Lease
 from coord.tree.machine import Machine
 from coord.tree.members import ClusterIdentity
@@ -50,11 +49,8 @@ def convert(tree: OldTree, zxid: int, fingerprint: bytes) -> tuple[Machine, Virt
     """
     if zxid >> MAX_ZXID_BITS:
         raise BootstrapError(f"zxid {zxid:#x} has an impossibly high epoch: are these ZooKeeper's files?")
-    state = ReplicatedState(
-        LATEST_FEATURE_LEVEL,
-        applied_index=zxid,
-        cluster=ClusterIdentity(1, secret=b""),
-    )
+    # The state has the first feature level, so that all releases compute the same state. The first leader raises it.
+    state = ReplicatedState(applied_index=zxid, cluster=ClusterIdentity(1, secret=b""))
     own = state.tree.znodes
     state.tree.znodes = {path: old.converted or _znode(path, old) for path, old in tree.znodes.items()}
     for path, znode in state.tree.znodes.items():

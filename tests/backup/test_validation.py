@@ -22,12 +22,11 @@ from coord.storage import RealFiles
 from coord.storage.files import StoppedFiles
 from coord.tree import commands
 from coord.tree.commands import CommandKind
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.machine import Created
 from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS
 from coord.tree.snapshots import HEAD, LEASES, ZNODES
 from coord_protocol.policies import POLICY_PATH
-from tests.backup.building import MEMBERS, History, new_member, opened
+from tests.backup.building import History, new_member, opened
 from tests.tree.invariants import check_invariants
 from tests.tree.world import CONTAINER, EPHEMERAL
 
@@ -53,7 +52,6 @@ def history() -> History:
     """A cluster with each kind of policy, CRDT data of each type, quotas, and unusual ACLs."""
     history = History()
     world, client = history.world, history.client
-    world.do(commands.raise_feature_level(LATEST_FEATURE_LEVEL, list(MEMBERS)))
     client.add_auth("sasl", "not/a/principal")
     outcomes = [
         *(client.create(path) for path in ("/counter", "/max", "/register", "/set", "/chain")),
@@ -130,7 +128,6 @@ def test_no_requests_lead_to_an_invalid_state(seed: int) -> None:
     """The validation meets policies in another order than the servers did, and must still accept them all."""
     random, history = Random(seed), History()
     world, client = history.world, history.client
-    world.do(commands.raise_feature_level(LATEST_FEATURE_LEVEL, list(MEMBERS)))
     texts = [b"", b"count=3", b"kind=crdt type=counter writes=off", *_POLICIES.values()]
     entries: list[Entry] = [Sum(1, 1, 0), Element(1)]
 

@@ -70,7 +70,10 @@ def test_unfinished_upgrade_is_reported() -> None:
     follower = answer(2, level=FeatureLevelStatus(in_force=1, known=2))
 
     assert [row[4] for row in rows_of([leader, follower])] == ["3", "2"]
-    assert unfinished_upgrade([follower, leader]) == "level 1 is in force; 3 waits for member 2 to run this release"
+    assert (
+        unfinished_upgrade([follower, leader])
+        == "feature level 1 is active; level 3 starts when member 2 runs this release"
+    )
     assert unfinished_upgrade([follower, StatusAnswer(Address("x", 9))]) == ""
 
 

@@ -171,15 +171,11 @@ async def test_set_and_max_register_merge_after_a_partition(coord_world: Simulat
 
 
 @pytest.mark.ci
-async def test_new_cluster_accepts_a_policy_as_soon_as_all_members_have_run(tmp_path: Path) -> None:
+async def test_new_cluster_accepts_a_policy_before_all_members_have_run(tmp_path: Path) -> None:
     ports = free_ports(6)
     async with LocalCluster(tmp_path, ports[:3], ports[3:]) as cluster:
         await cluster.start(1, 2)
         async with connect(cluster.address(1)) as client:
-            with pytest.raises(ExtensionError, match="stays at feature level 1 until all members have run"):
-                await client.set_policy("/totals", COUNTER, timeout=0.1)
-
-            await cluster.start_soon(3)
             await client.set_policy("/totals", COUNTER, timeout=30)
 
             assert await client.counter("/totals").add(5) == 5

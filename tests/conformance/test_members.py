@@ -17,7 +17,7 @@ NEW = 4
 
 
 def change(stage: Stage, joining: list[JoiningMember], leaving: list[int], *, force: bool = False) -> int:
-    request = ChangeMembersRequest(joining, leaving, -1, None if force else True)
+    request = ChangeMembersRequest(joining, leaving, -1, not force)
     return stage.operator.ask(OpCode.CHANGE_MEMBERS, request)[0]
 
 

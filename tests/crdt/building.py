@@ -9,7 +9,6 @@ from tests.tree.world import HERE, World
 def world_of(type_: DataType) -> World:
     world = World()
     world.do(commands.announce(HERE.member, "", "", 5, LATEST_FEATURE_LEVEL))
-    world.do(commands.raise_feature_level(LATEST_FEATURE_LEVEL, [HERE.member]))
     client = world.session()
     client.create("/m")
     client.create(POLICY_PATH)

@@ -136,5 +136,5 @@ async def test_release_with_lower_level_refuses_log(tmp_path: Path) -> None:
     text = done.stderr.decode()
     assert done.returncode == 1
     assert "Traceback" not in text
-    assert f"is of level {NEXT_LEVEL}, and this release, coord " in text
-    assert f"knows levels up to {LATEST_FEATURE_LEVEL}: start the release that the other members run" in text
+    assert f"needs feature level {NEXT_LEVEL}" in text
+    assert f"levels up to {LATEST_FEATURE_LEVEL}: start the release that the other members run" in text

@@ -1,25 +1,29 @@
 """Hostile values in every field of every command.
 
 Each seed creates a machine with some znodes, quotas, sessions and leases, and applies 40 commands. Some are made by the
-functions of `coord.tree.commands` with values that a client may choose; others are valid commands with damaged bytes,
-as a member may forward them. Every command that the leader admits must be applied without an error and within
-MAX_SECONDS.
+functions of `coord.tree.commands` with values that a client may choose; others are valid commands with damaged bytes
+or with a changed msgpack structure, as a member may forward them. Every command that the leader admits must be applied
+without an error and within MAX_SECONDS. A second machine, which restarts from a snapshot, must reach the same state.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from struct import pack_into
 from time import thread_time
 from typing import Any, Final
 
+import msgspec
+
 from coord.raft.configuration import Configuration, encode_configuration
 from coord.raft.types import EntryBatch, Index, MemberId, Term
 from coord.tree import commands
 from coord.tree.admission import Inadmissible, admit
-from coord.tree.commands import CommandKind
+from coord.tree.chain import LeaseRequest
+from coord.tree.commands import BODIES, HEAD, CommandKind
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.machine import Machine, Origin
-from coord.tree.members import Joining, MembersChange, encode_change
+from coord.tree.members import Joining, MembersChange
+from coord.tree.snapshots import Loader, freeze
 from coord.tree.watches import Watches
 from coord_protocol.errors import MarshallingError
 from tests.tree.invariants import check_invariants
@@ -63,6 +67,8 @@ PIECES: Final = (
 )
 SCHEMES: Final = ("world", "ip", "digest", "sasl", "x509", "auth", "super", "")
 NUMBERS: Final = (0, 1, -1, 2, 5, 255, 256, 2**31 - 1, -(2**31), 2**40, 2**62, 2**63 - 1, -(2**63))
+VALUES: Final[Sequence[object]] = (*NUMBERS, 2**32, 2**63, 2**64 - 1, None, True, 1.0, "", "a" * 1025, b"", [[]], {})
+"""Values of all of msgpack's common types, and numbers just beyond the ranges of fields."""
 PATHS: Final = (
     "/a",
     "/a/b",
@@ -158,14 +164,14 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
         lambda: commands.give_up_change(number(), text()),
         lambda: commands.raise_feature_level(pick([0, 1, LATEST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL + 1]), [1]),
         lambda: commands.limit_state(number()),
+        lambda: commands.hand_over(MEMBER, number(), number()),
+        lambda: commands.renew_read_lease(LeaseRequest(MEMBER, number(), number(), number())),
         lambda: commands.prune([path()] * pick([0, 1, 50])),
         lambda: commands.change_members(
             *issuer,
-            encode_change(
-                MembersChange(
-                    (Joining(MemberId(pick([2, number()])), pick(["b:1", text()])),) * pick([0, 1, 1, 2, 600]),
-                    pick([(), (MemberId(number()),)]),
-                )
+            MembersChange(
+                (Joining(MemberId(pick([2, number()])), pick(["b:1", text()])),) * pick([0, 1, 1, 2, 600]),
+                pick([(), (MemberId(number()),)]),
             ),
         ),
     ]
@@ -183,42 +189,87 @@ def damaged(random: Random, command: bytes) -> bytes:
     return bytes(data)
 
 
+def with_body(command: bytes, body: bytes) -> bytes:
+    """Return the command with another body, and with the correct length."""
+    kind, _, *rest = HEAD.unpack_from(command)
+    return HEAD.pack(kind, HEAD.size + len(body), *rest) + body
+
+
+def mutations(command: bytes) -> Iterator[bytes]:
+    """Yield copies of a rare command in which one part of the body is replaced, removed or added."""
+    for body in _variants(msgspec.msgpack.decode(command[HEAD.size :])):
+        yield with_body(command, msgspec.msgpack.encode(body))
+
+
+def _variants(value: object) -> Iterator[object]:
+    yield from VALUES
+    if isinstance(value, dict):
+        yield {**value, "unknown": 0}
+        for key, item in value.items():
+            yield {other: kept for other, kept in value.items() if other != key}
+            yield from ({**value, key: variant} for variant in _variants(item))
+    elif isinstance(value, list):
+        yield value[:-1]
+        yield value * 2
+        for place, item in enumerate(value[:5]):
+            yield from ([*value[:place], variant, *value[place + 1 :]] for variant in _variants(item))
+
+
+class TwoMachines:
+    """The state machines of two members with the same log, which begins with a session, a lease and some znodes."""
+
+    def __init__(self) -> None:
+        self.machine, self._other = Machine(Watches()), Machine(Watches())
+        self._sequence = 1
+        configuration = encode_configuration(Configuration((MEMBER,)))
+        self._apply(EntryBatch(Index(1), 1, Term(1), configuration, is_configuration=True))
+        self.forward(commands.create_session(10_000, "10.0.0.1"))
+        self.session = session = self.machine.applied_index
+        self.forward(commands.lease_grant(session, session, 10_000, "", b""))
+        self.lease = self.machine.applied_index
+        for path in ("/a", "/a/b", "/zookeeper/quota/a/zookeeper_limits"):
+            self.forward(commands.create(session, session, path, b"count=10,bytes=10", [(31, "world", "anyone")], 0))
+
+    def forward(self, command: bytes) -> str:
+        """Check a command as the leader does, and apply the result. Return why it was not admitted, or ""."""
+        block, reason = admit_at_once(commands.block(MEMBER, 1, self._sequence, [command]), MEMBER)
+        self._sequence += 1
+        self._apply(batch_of(self.machine.applied_index + 1, 1, 1000, 1_700_000_000_000, [block]))
+        return reason
+
+    def _apply(self, batch: EntryBatch) -> None:
+        for machine in (self.machine, self._other):
+            machine.apply(batch, Origin(MEMBER, 1), _ignore)
+
+    def check(self) -> None:
+        """Restart the second member from its snapshot, and check that both members have the same, valid state."""
+        frozen, loader = freeze(self._other), Loader()
+        while (piece := frozen.next_piece(100, MAX_BYTES)) is not None:
+            loader.add(piece)
+        self._other = Machine(Watches())
+        self._other.adopt(loader.finish())
+        assert self.machine.digest() == self._other.digest()
+        check_invariants(self.machine)
+
+
 def apply_hostile_commands(seed: int) -> int:
     """Return the number of admitted commands. Raises any error of applying them."""
     random = Random(seed)
     hostile = Hostile(random)
-    machine = Machine(Watches(lambda *event: None))
-    configuration = encode_configuration(Configuration((MEMBER,)))
-    machine.apply(EntryBatch(Index(1), 1, Term(1), configuration, is_configuration=True), Origin(MEMBER, 1), _ignore)
-    sequence = 1
-
-    def apply(*encoded: bytes) -> str:
-        """Apply a block. Returns why it was not admitted, or ""."""
-        nonlocal sequence
-        block, reason = admit_at_once(commands.block(MEMBER, 1, sequence, encoded), MEMBER)
-        sequence += len(encoded)
-        run = batch_of(machine.applied_index + 1, len(encoded), 1000, 1_700_000_000_000, [block])
-        machine.apply(run, Origin(MEMBER, 1), _ignore)
-        return reason
-
-    apply(commands.create_session(10_000, "10.0.0.1"))
-    session = machine.applied_index
-    apply(commands.lease_grant(session, session, 10_000, "", b""))
-    lease = machine.applied_index
-    open_acl = [(31, "world", "anyone")]
-    for path in ("/a", "/a/b", "/zookeeper/quota/a/zookeeper_limits"):
-        apply(commands.create(session, session, path, b"count=10,bytes=10", open_acl, 0))
+    machines = TwoMachines()
+    machine, session = machines.machine, machines.session
     admitted = 0
     for _ in range(ROUNDS):
         try:
-            command = made(hostile, session, lease)
+            command = made(hostile, session, machines.lease)
             is_damaged = bool(random.randrange(2))
             if is_damaged:
-                command = damaged(random, command)
+                is_structured = command[0] in BODIES and len(command) < 5000 and random.randrange(4)
+                command = random.choice(list(mutations(command))) if is_structured else damaged(random, command)
             if len(command) > MAX_BYTES:
                 continue
             began = thread_time()
-            reason = apply(command)
+            reason = machines.forward(command)
         except (MarshallingError, Inadmissible):  # values that no server accepts, or a damaged length
             continue
         if reason:
@@ -228,10 +279,12 @@ def apply_hostile_commands(seed: int) -> int:
         seconds = thread_time() - began
         assert seconds < MAX_SECONDS, f"{commands.describe(command)} took {seconds:.2f} s"
         if machine.members.desired is not None and random.randrange(2):
-            apply(commands.give_up_change(machine.members.desired.index, hostile.text()))
+            machines.forward(commands.give_up_change(machine.members.desired.index, hostile.text()))
+        if not random.randrange(10):
+            machines.check()
         if machine.leases.session(session) is None:
             break
-    check_invariants(machine)
+    machines.check()
     return admitted
 
 
@@ -241,7 +294,7 @@ def _ignore(zxid: int, outcome: object) -> None:
 
 def admit_at_once(block: bytes, sender: int) -> tuple[bytes, str]:
     """Take all steps of `admit`, and return its result."""
-    steps = admit(block, sender)
+    steps = admit(block, sender, LATEST_FEATURE_LEVEL)
     while True:
         try:
             next(steps)

@@ -1,14 +1,21 @@
 """Any command from clients and members is either refused, or can be applied by all members."""
 
+from collections.abc import Sequence
 from random import Random
 
+import msgspec
 import pytest
 
+from coord.raft.types import MemberId
 from coord.tree import commands
+from coord.tree.acl import MAX_ID_LENGTH
 from coord.tree.admission import Inadmissible
 from coord.tree.chain import MAX_DURATION_MS, LeaseRequest
-from coord.tree.commands import HEAD
-from tests.fuzz.commands import admit_at_once, apply_hostile_commands
+from coord.tree.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH, MAX_TTL_MS
+from coord.tree.commands import BODIES, HEAD, CommandKind
+from coord.tree.members import Joining, MembersChange
+from coord_protocol.errors import MarshallingError
+from tests.fuzz.commands import MEMBER, TwoMachines, admit_at_once, apply_hostile_commands, mutations, with_body
 from tests.fuzz.requests import serve_hostile_requests
 from tests.tree.history import History, encoded
 from tests.tree.model import Model
@@ -67,7 +74,19 @@ def with_path_length(command: bytes, length: int) -> bytes:
         pytest.param(HEAD.pack(2, HEAD.size + 1, 9, 9, -1, 1) + b"\xff", id="path that is no text"),
         pytest.param(with_path_length(commands.keep_alive([(255, 255)]), 8), id="path length without a path"),
         pytest.param(with_path_length(commands.multi(9, 9, []), 8), id="multi with a path length"),
-        pytest.param(commands.renew_read_lease(LeaseRequest(3, 0, 0, MAX_DURATION_MS + 1)), id="long read lease"),
+        pytest.param(commands.renew_read_lease(LeaseRequest(2, 0, 0, 1)), id="read lease of another member"),
+        pytest.param(commands.hand_over(2, 0, 0), id="hand-over of another member"),
+        pytest.param(with_path_length(commands.limit_state(1), 1), id="rare command with a path length"),
+        pytest.param(with_path_length(commands.delete(9, 9, "/a", -1), -3), id="delete with null data"),
+        pytest.param(with_body(commands.prune([]), b"\x81\xa5paths\x90\x00"), id="bytes after the body"),
+        pytest.param(with_body(commands.prune([]), b"\x82" + b"\xa5paths\x90" * 2), id="repeated field"),
+        pytest.param(with_body(commands.prune([]), b"\x81\xa1x" + b"\x91" * 100_000), id="deeply nested field"),
+        pytest.param(with_body(commands.prune([]), b"\x81\xa5paths\xdd\xff\xff\xff\xff"), id="wrong length of a list"),
+        pytest.param(
+            with_body(commands.change_members(9, 9, MembersChange()), b"\x81\xa7leaving\xdd\xff\xff\xff\xff"),
+            id="wrong length of a list without a limit",
+        ),
+        pytest.param(commands.prune(["/x"]).replace(b"/x", b"/\xff"), id="text that is not UTF-8"),
     ],
 )
 def test_invalid_command_is_replaced_and_rest_of_block_is_served(command: bytes) -> None:
@@ -79,3 +98,91 @@ def test_invalid_command_is_replaced_and_rest_of_block_is_served(command: bytes)
 
     assert reason
     assert block == commands.block(3, 1, 7, [before, commands.refused(session, epoch), after])
+
+
+def example_of(kind: int) -> bytes:
+    """Return a valid command of a rare kind for new `TwoMachines`."""
+    machines = TwoMachines()
+    issuer = machines.session, machines.session
+    examples = [
+        commands.add_auth(*issuer, "digest", "bob:hash"),
+        commands.name_session(*issuer, "name"),
+        commands.lease_grant(*issuer, 1000, "name", b"meta"),
+        commands.lease_revoke(*issuer, machines.lease),
+        commands.end_lease(*issuer, machines.lease),
+        commands.change_members(*issuer, MembersChange((Joining(MemberId(2), "b:1"),), (MEMBER,))),
+        commands.create_session(1000, "10.0.0.1"),
+        commands.attach_session(machines.session, 1000, "10.0.0.1"),
+        commands.announce(MEMBER, "a:1", "a:2"),
+        commands.give_up_change(1, "reason"),
+        commands.raise_feature_level(1, [MEMBER]),
+        commands.prune(["/a"]),
+        commands.renew_read_lease(LeaseRequest(MEMBER, 1, 1000, 1000)),
+        commands.limit_state(1000),
+        commands.hand_over(MEMBER, 1, 0),
+    ]
+    return {command[0]: command for command in examples}[kind]
+
+
+@pytest.mark.parametrize("kind", sorted(BODIES.keys() - {CommandKind.INIT_CLUSTER}))
+def test_each_mutation_of_a_body_is_refused_or_applied_equally(kind: int) -> None:
+    reasons = []
+    for command in mutations(example_of(kind)):
+        machines = TwoMachines()
+        reasons.append(machines.forward(command))
+        machines.check()
+
+    assert any(reasons)
+    assert not all(reasons)
+
+
+# Pairs of a valid value and a similar invalid value.
+INT64 = [(2**63 - 1, 2**63), (-(2**63), 2**64 - 1)]
+TTL = [(0, -1), (MAX_TTL_MS, MAX_TTL_MS + 1)]
+NAME = [("é" * MAX_NAME_LENGTH, "a" * (MAX_NAME_LENGTH + 1))]
+IDENTITY = [("é" * MAX_ID_LENGTH, "a" * (MAX_ID_LENGTH + 1))]
+BOUNDS: dict[CommandKind, dict[str, Sequence[tuple[object, object]]]] = {
+    CommandKind.ADD_AUTH: {"scheme": IDENTITY, "name": IDENTITY},
+    CommandKind.NAME_SESSION: {"name": NAME},
+    CommandKind.LEASE_GRANT: {
+        "ttl_ms": TTL,
+        "name": NAME,
+        "meta": [(bytes(MAX_META_BYTES), bytes(MAX_META_BYTES + 1))],
+    },
+    CommandKind.LEASE_REVOKE: {"lease": INT64},
+    CommandKind.END_LEASE: {"lease": INT64},
+    CommandKind.CHANGE_MEMBERS: {"version": INT64},
+    CommandKind.CREATE_SESSION: {"timeout_ms": TTL, "address": NAME, "name": NAME},
+    CommandKind.ATTACH_SESSION: {"session": INT64, "timeout_ms": TTL, "address": NAME},
+    CommandKind.ANNOUNCE: {"directory": [(2**64 - 1, -1)], "level": [(0, -1), (2**32 - 1, 2**32)]},
+    CommandKind.GIVE_UP_CHANGE: {"index": INT64},
+    CommandKind.RAISE_FEATURE_LEVEL: {"level": [(0, -1)], "members": [([0], [-1]), ([2**32 - 1], [2**32])]},
+    CommandKind.PRUNE: {"paths": [([""] * 1000, [""] * 100_000)]},
+    CommandKind.RENEW_READ_LEASE: {
+        "last_index": INT64,
+        "previous_ms": INT64,
+        "duration_ms": [(0, -1), (MAX_DURATION_MS, MAX_DURATION_MS + 1)],
+    },
+    CommandKind.LIMIT_STATE: {"max_bytes": INT64},
+    CommandKind.HAND_OVER: {"applied_index": INT64, "leaves_at": INT64},
+}
+
+
+@pytest.mark.parametrize(("kind", "field"), [(kind, field) for kind, fields in BOUNDS.items() for field in fields])
+def test_leader_admits_only_values_within_their_range(kind: CommandKind, field: str) -> None:
+    example = example_of(kind)
+
+    def is_admitted(value: object) -> bool:
+        body = {**msgspec.msgpack.decode(example[HEAD.size :]), field: value}
+        return not TwoMachines().forward(with_body(example, msgspec.msgpack.encode(body)))
+
+    for valid, invalid in BOUNDS[kind][field]:
+        assert is_admitted(valid)
+        assert not is_admitted(invalid)
+
+
+@pytest.mark.parametrize("ttl_ms", [-1, MAX_TTL_MS + 1, 2**64])
+def test_server_creates_no_command_with_an_invalid_value(ttl_ms: int) -> None:
+    """The leader's own commands enter the log without another check."""
+    with pytest.raises(MarshallingError):
+        commands.lease_grant(1, 1, ttl_ms, "", b"")

@@ -20,7 +20,6 @@ from coord.storage.memory import MemoryFiles
 from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.frames import frame
-from coord_protocol.policies import policy_path
 from coord_protocol.requests import ConnectRequest
 
 BACKENDS = ("trio", "asyncio")
@@ -216,15 +215,6 @@ def test_cancelled_scope_stops_server(backend: str, seconds: float) -> None:
 
     anyio.run(main, backend=backend)
     assert what_is_open()[1] == set()
-
-
-@on_every_backend
-async def test_first_client_can_use_the_newest_level() -> None:
-    for _ in range(5):
-        async with coord.embedded() as server, connect(server.address) as client:
-            await client.ensure_path("/visits")
-            await client.ensure_path(policy_path("/visits"))
-            await client.set(policy_path("/visits"), b"kind=crdt type=counter")
 
 
 async def test_configuration_does_not_change_after_the_first_write() -> None:

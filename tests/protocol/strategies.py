@@ -36,8 +36,6 @@ def values_of(hint: Any) -> st.SearchStrategy[Any]:
         return st.sampled_from([None, False, True])
     if hint is extensions.OptionalDataType:
         return st.sampled_from([None, *DataType])
-    if hint is extensions.Cursor:
-        return NUMBERS["q"]
     if hint in (records.AclsField, records.RequestAclsField):
         return ACLS
     if get_origin(hint) is not Annotated:

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord_protocol.errors import MarshallingError
-from coord_protocol.extensions import Cursor, LeaseInfo, LeaseListResponse
+from coord_protocol.extensions import LeaseInfo, LeaseListResponse
 from coord_protocol.jute import Record, boolean, int32, pathname, ustring
 from coord_protocol.records import (
     ACL,
@@ -34,12 +34,9 @@ from coord_protocol.requests import (
 from tests.protocol.strategies import ALL_RECORDS, records_of
 
 OPTIONAL_LAST = {
-    "LeaseInfoRequest": "omits_znodes",
-    "LeaseListRequest": "omits_znodes",
     "CrdtRequest": "type",
     "ConnectRequest": "read_only",
     "ConnectResponse": "read_only",
-    "ChangeMembersRequest": "needs_hand_over",
 }
 """Records whose last field may be missing, with the name of that field."""
 
@@ -76,14 +73,13 @@ def test_any_bytes_decode_or_raise_marshalling_error(record: type[Record], frame
 
 @given(st.data(), st.sampled_from(ALL_RECORDS))
 def test_truncated_record_is_refused(data: st.DataObject, record: type[Record]) -> None:
-    """A truncated record does not decode, except before an optional last byte or the cursor of a list."""
+    """A truncated record does not decode, except before an optional last byte."""
     sent = data.draw(records_of(record))
     body = sent.encode()
     if record.__name__ in OPTIONAL_LAST and getattr(sent, OPTIONAL_LAST[record.__name__]) is not None:
         body = body[:-1]
-    cursor_at = len(body) - 8 if Cursor in record.wire_fields.values() else -1
 
-    for cut in set(range(len(body))) - {cursor_at}:
+    for cut in range(len(body)):
         with pytest.raises(MarshallingError):
             record.decode(body[:cut])
 

@@ -9,7 +9,6 @@ from coord.raft.types import MemberId
 from coord.replica.inputs import FromPeer
 from coord.replica.messages import Deltas
 from coord.tree.acl import OPEN, WRITE
-from coord.tree.feature_levels import CRDT_FEATURE_LEVEL, LATEST_FEATURE_LEVEL
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
@@ -262,16 +261,6 @@ def test_size_does_not_depend_on_the_number_of_writes(writes: int) -> None:
     assert sizes[1] <= sizes[0] + 8
     reconnected(world)
     assert agreed(world) == {b"%d" % (10 + writes)}
-
-
-@pytest.mark.parametrize("text", [b"kind=crdt type=counter", b"kind=chain"])
-def test_previous_release_prevents_crdt_and_chain_subtrees(text: bytes) -> None:
-    world = World(3, levels={1: LATEST_FEATURE_LEVEL, 2: LATEST_FEATURE_LEVEL, 3: CRDT_FEATURE_LEVEL - 1})
-    client = joined(world, 1)
-    policy = f"{POLICY_PATH}/m"
-    for path in ("/m", POLICY_PATH, policy):
-        client.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0))
-    assert client.ask(OpCode.SET_DATA, SetDataRequest(policy, text, -1))[0] == Code.BAD_ARGUMENTS
 
 
 def test_policy_ends_only_after_the_subtree_was_closed() -> None:

@@ -1,10 +1,16 @@
 """Feature levels: when the leader raises them, which commands wait for them, and which members cannot join."""
 
+from typing import Any
+
 import pytest
 
-from coord.raft.types import MemberId
+from coord.raft import Configuration, HardState, Stored
+from coord.raft.types import Index, LogId, MemberId
 from coord.replica.events import FeatureLevelRaised
+from coord.tree import commands
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL, NewerFeatureLevel
+from coord.tree.restore import restore_cluster
+from coord.tree.snapshots import freeze
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.records import OPEN_ACL_UNSAFE
@@ -82,7 +88,7 @@ def test_mixed_cluster_refuses_new_command(leader: MemberId, next_level: int) ->
     assert has_settled(world)
 
 
-@pytest.mark.parametrize(("log_bytes", "stops_at"), [(1 << 30, "what follows entry"), (500, "a snapshot")])
+@pytest.mark.parametrize(("log_bytes", "stops_at"), [(1 << 30, "the log after entry"), (500, "a snapshot")])
 def test_member_of_previous_release_cannot_be_added(log_bytes: int, stops_at: str) -> None:
     """The member announces itself when it hears from the leader, and then stops at the first entry of a higher
     level."""
@@ -99,8 +105,96 @@ def test_member_of_previous_release_cannot_be_added(log_bytes: int, stops_at: st
     world.pass_time(1.0)
 
     assert parts(world) == ([1, 2, 3], [])
-    assert failure(world) == (
-        f"member 4 runs a release that knows levels up to {LATEST_FEATURE_LEVEL},"
-        f" and the cluster is at level {LATEST_FEATURE_LEVEL + 1}:"
-        " start the release there that the other members run, and add it again"
-    )
+    assert f"member 4 supports only feature levels up to {LATEST_FEATURE_LEVEL}" in failure(world)
+
+
+def create_at(world: World, member: int, mode: CreateMode) -> int:
+    """Connect as early as possible, and return the code of a create. Only the next level has containers."""
+    client = world.client(member)
+    client.connect()
+    return client.ask(OpCode.CREATE, CreateRequest(f"/{member}", b"", OPEN_ACL_UNSAFE, mode))[0]
+
+
+def test_first_client_of_two_founders_has_all_features(next_level: int) -> None:
+    world = World(3, levels=dict.fromkeys((1, 2, 3), next_level), cut_off=[3], max_state_bytes=2_000_000)
+    while not world.leader.machine.members.membership.index:  # no client is accepted before the first configuration
+        world.pass_time(0.001)
+
+    assert create_at(world, 2, CreateMode.CONTAINER) == Code.OK
+    assert world.leader.status().max_state_bytes == 2_000_000
+
+    world.cut_off.clear()
+    world.pass_time(1.0)
+    assert in_force(world) == {next_level}
+
+
+@pytest.mark.parametrize("cut_off", [(), (3,)])
+@pytest.mark.parametrize("newer", [(1,), (2,), (1, 3), (2, 3)])
+def test_founders_of_mixed_releases_use_their_common_level(
+    newer: tuple[int, ...], cut_off: tuple[int, ...], next_level: int
+) -> None:
+    world = World(3, levels=dict.fromkeys(newer, next_level), cut_off=cut_off)
+
+    world.pass_time(1.0)
+
+    assert in_force(world) == {LATEST_FEATURE_LEVEL}
+    assert [create_at(world, member, CreateMode.PERSISTENT) for member in (1, 2)] == [Code.OK, Code.OK]
+
+
+def test_running_founder_is_awaited_until_it_announces_itself(next_level: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    announce = commands.announce
+
+    def announce_except_3(member: int, *facts: Any, **options: Any) -> bytes:
+        return commands.keep_alive([]) if member == THREE else announce(member, *facts, **options)
+
+    monkeypatch.setattr(commands, "announce", announce_except_3)
+    world = World(3, levels={1: next_level, 2: next_level})
+
+    world.pass_time(1.0)
+
+    assert in_force(world) == {LATEST_FEATURE_LEVEL}
+
+
+def test_late_member_of_previous_release_stops_and_founders_continue(next_level: int) -> None:
+    world = World(3, levels={1: next_level, 2: next_level}, cut_off=[3])
+    world.pass_time(0.3)
+
+    world.cut_off.clear()
+    with pytest.raises(NewerFeatureLevel):
+        world.pass_time(2.0)
+    del world.replicas[THREE]
+
+    assert create_at(world, 2, CreateMode.CONTAINER) == Code.OK
+
+
+def test_member_that_has_run_is_awaited_while_it_is_down(next_level: int) -> None:
+    """The leader need not know the member's level: snapshots contain only the member's addresses."""
+    world = World(3, levels={1: next_level, 2: next_level})
+    lead(world, ONE)
+
+    world.cut_off.add(THREE)
+    del world.leader.machine.feature_levels.announced[THREE]
+    world.pass_time(2.0)
+
+    assert in_force(world) == {LATEST_FEATURE_LEVEL}
+
+
+@pytest.mark.parametrize("is_final", [False, True], ids=["restore or recovery", "import"])
+def test_cluster_from_a_saved_state_gets_the_level_of_its_founders(is_final: bool, next_level: int) -> None:
+    """Member 3 has run in the old cluster, but not in the new cluster."""
+    old = World(3)
+    old.pass_time(0.3)
+    machine = old.leader.machine
+    end = LogId(Index(machine.applied_index), old.leader.raft.term)
+    start = restore_cluster(machine, end, bytes(32), Configuration((ONE, TWO, THREE)), 0, is_final=is_final).log_id
+
+    class Restored(World):
+        def initial_disk(self) -> tuple[Stored, list[bytes]]:
+            frozen = freeze(machine)
+            pieces = list(iter(lambda: frozen.next_piece(100, 10_000), None))
+            return Stored(HardState(start.term, None), [], start, start), pieces
+
+    world = Restored(3, levels={1: next_level, 2: next_level}, cut_off=[3])
+    world.pass_time(2.0)
+
+    assert create_at(world, 2, CreateMode.CONTAINER) == Code.OK

@@ -14,6 +14,7 @@ from coord.raft.types import Index, MemberId
 from coord.replica.replica import Replica
 from coord.tree import commands
 from coord.tree.acl import OPEN
+from coord.tree.command_bodies import MAX_TTL_MS
 from coord.tree.leases import LEASE_BYTES, MAX_IDENTITIES
 from coord.tree.watches import WATCH_BYTES
 from coord_protocol.errors import Code
@@ -367,9 +368,9 @@ def test_memory_of_leases_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_ttl_of_a_lease_is_limited() -> None:
     client = connected(World(), version=EXTENSIONS_VERSION)
 
-    assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(commands.MAX_TTL_MS, "", b"", 0))[0] == Code.OK
-    _, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(commands.MAX_TTL_MS + 1, "", b"", 0))
-    assert f"to {commands.MAX_TTL_MS} milliseconds" in ExtensionFailure.decode(body).text
+    assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_TTL_MS, "", b"", 0))[0] == Code.OK
+    _, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_TTL_MS + 1, "", b"", 0))
+    assert f"to {MAX_TTL_MS} milliseconds" in ExtensionFailure.decode(body).text
 
 
 def test_large_metadata_leaves_memory_for_other_leases(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,7 +8,7 @@ import pytest
 from coord.frontend import pages, visibility
 from coord.replica.event_log import KEPT
 from coord.replica.status import MAX_SUBTREES
-from coord.tree.commands import MAX_META_BYTES, MAX_NAME_LENGTH
+from coord.tree.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     FIRST_EXTENSION,

@@ -2,7 +2,7 @@
 frames."""
 
 from collections import defaultdict
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import fields, replace
 from functools import partial
 from itertools import count
@@ -140,6 +140,7 @@ class World:
         publishing: Container[int] = (),
         sasl_users: Mapping[str, str] = MappingProxyType({}),
         levels: Mapping[int, int] = MappingProxyType({}),
+        cut_off: Iterable[int] = (),
         priorities: Mapping[int, int] = MappingProxyType({}),
         stopwatch: Callable[[], float] = lambda: 0.0,
         mounts: Mapping[str, NewBackend] = MappingProxyType({}),
@@ -161,7 +162,7 @@ class World:
         self.connections = count(1)
         self.clients: dict[tuple[MemberId, ConnectionId], Client] = {}
         self.events: list[Event] = []
-        self.cut_off: set[MemberId] = set()
+        self.cut_off = set(map(MemberId, cut_off))
         """Members that reach no other one."""
         self.unheard: set[MemberId] = set()
         """Members that receive messages, but whose own are lost."""

@@ -17,17 +17,13 @@ from coord.sim.servers.server import Server
 from coord.sim.timing.clock import Timeline
 from coord.sim.trace import Trace
 from coord.storage.store import Store
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.members import Members
 from coord_protocol.requests import OpCode
 from tests.sim.checks.durability import Durable
 from tests.sim.checks.invariants import Invariants
 from tests.sim.checks.observers import CheckingObserver
-from tests.sim.faults.kinds import LEADER
+from tests.sim.faults.kinds import LEADER, NEXT_FEATURE_LEVEL
 from tests.sim.generator.swarm import Profile
-
-PREVIOUS_FEATURE_LEVEL = LATEST_FEATURE_LEVEL - 1
-"""Feature level of the previous release."""
 
 
 class Backup(NamedTuple):
@@ -71,8 +67,8 @@ class CheckedCluster:
         self._last_member = MemberId(profile.members)
         for member, server in self.servers.items():
             server.image = disks.get(member, server.image)
-            if member in profile.early:
-                server.feature_level = PREVIOUS_FEATURE_LEVEL
+            if profile.early and member not in profile.early:
+                server.feature_level = NEXT_FEATURE_LEVEL
             invariants.on_disk(server)
 
     def _observe(self, member: MemberId, store: Store) -> CheckingObserver:

@@ -32,7 +32,6 @@ from coord.sim.timing.scheduler import Scheduler, virtual_time
 from coord.sim.trace import Trace
 from coord.sim.violation import Violation
 from coord.tree.commands import CannotApply
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord_protocol.requests import OpCode
 from tests.sim.checks.chain import has_lease
 from tests.sim.checks.committed import Committed
@@ -136,9 +135,6 @@ Followers may then time out a slow leader again and again, and each election sto
 CHANGED_WITHIN = 5.0
 """Maximum seconds for completing a change of members after its operator has gone. It usually takes far less."""
 
-LEVEL_RISES_WITHIN = 0.2
-"""Seconds after the first session in which a new, healthy cluster usually activates its feature level."""
-
 POLL_INTERVAL = 0.1
 
 
@@ -207,9 +203,6 @@ class Simulation:
     scheduler: Scheduler = field(init=False)
     working: dict[int, str] = field(default_factory=dict)
     """Workloads that have not ended, by the number of their client."""
-
-    parents_may_stay: bool = False
-    """Whether a program has begun before the servers knew automatic parents."""
 
     healed_at: float = inf
 
@@ -337,9 +330,6 @@ class Simulation:
         async with connect(host) as client:
             program = Program(client, host, self.world, connect)
             self.scheduler.start_soon(program.report_sessions)
-            if self.invariants.level < LATEST_FEATURE_LEVEL:
-                await trio.sleep(LEVEL_RISES_WITHIN)
-                self.parents_may_stay |= self.invariants.level < LATEST_FEATURE_LEVEL
             await self.scheduler.run_guarded(PROGRAMS[name], program)  # an error must not close the session first
             del self.working[host.number]
             await trio.sleep_forever()
@@ -456,7 +446,7 @@ class Simulation:
         await self._wait("all members reach the same state", SETTLE_WITHIN, self._is_at_rest, self._describe_members)
         remains = [path for path in self.invariants.znodes if path.startswith(TEMPORARY) and path not in QUEUES]
         # A new cluster has what the clients of the old one were working on.
-        if remains and not self.beginning.disks and not self.parents_may_stay:
+        if remains and not self.beginning.disks:
             raise Violation("recipes leave nothing behind", str(remains))
         await self._wait("every delta is merged", self._time_to_merge(), self._is_merged, lambda: "some are still held")
         for server in self.cluster.present():

@@ -285,6 +285,9 @@ INTERRUPTED_CHANGES = scenario(
     "", 4.0, *[fault for at in times(1.0, 1.0, 3) for fault in (Add(at, 1, True, 0.0), cut(at + 0.05, LEADER, 0.7))]
 )
 UPGRADE = scenario("register", 2.5, *[Upgrade(0.5 + member / 2, member, 0.1) for member in (1, 2, 3)], early=(1, 2, 3))
+RESTART_AFTER_UPGRADE = scenario(
+    "pair", 3.0, Upgrade(1.0, 1, 0.1), Upgrade(1.3, 2, 0.1), kill(2.6, 3, 0.1), early=(1, 2), think=0.03, **SNAPSHOTS
+)
 UPGRADE_WITH_SNAPSHOTS = scenario(
     "pair",
     2.8,

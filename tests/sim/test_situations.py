@@ -24,7 +24,7 @@ ALL_SUBTREES = "texts tally stale_reads register"
     ("mixed", "situation"),
     [
         (scenario(ALL_SUBTREES, 2.0, is_lost=True), "cluster made of what was left"),
-        (scenario(ALL_SUBTREES, 2.0, Upgrade(1.0, 1, 0.1), early=(1,)), "policy refused"),
+        (scenario(ALL_SUBTREES, 2.0, Upgrade(1.0, 1, 0.1), Upgrade(1.5, 2, 0.1), early=(1, 2)), "FeatureLevelRaised"),
         (scenario(ALL_SUBTREES, 4.0, kill(1.0, 2, 9.0), kill(1.0, 3, 9.0), **FAST_ELECTIONS), "read without a quorum"),
         (scenario(ALL_SUBTREES, 3.0, priorities=(1, 1, 2), **FAST_ELECTIONS), "HigherPriorityFound"),
     ],

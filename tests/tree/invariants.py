@@ -51,7 +51,7 @@ def _check_policies(machine: Machine) -> None:
     if policies is None:
         assert POLICY_PATH not in machine.znodes, "policies that have no effect"
         return
-    index = Policies(machine.znodes, allows_types=policies.allows_types)
+    index = Policies(machine.znodes)
     assert policies.latest_close >= index.latest_close
     same = vars(policies) | {name: vars(index)[name] for name in ("version", "_last_asked", "latest_close")}
     assert same == vars(index), "the index of policies is outdated"

@@ -1,12 +1,15 @@
 """Encoding of the log. Logs on disk must stay readable, so these tests contain the expected bytes."""
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.tree import commands
+from coord.tree.chain import LeaseRequest
 from coord.tree.commands import CommandKind
 from coord.tree.machine import Created, Machine
+from coord.tree.members import Joining, MembersChange
 from coord.tree.watches import Watches
 from tests.tree.world import ANYONE, HERE, World, batch_of
 
@@ -59,52 +62,16 @@ HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
             f"06 1d000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000",
         ),
         (
-            commands.add_auth(3, 5, "ip", "é"),
-            f"07 29000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000 02000000 6970 02000000 c3a9",
-        ),
-        (
             commands.name_session(3, 5, "n"),
-            f"08 22000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000 01000000 6e",
-        ),
-        (
-            commands.lease_grant(3, 5, 1000, "n", None),
-            f"09 2e000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000 e803000000000000 01000000 6e 00000000",
+            f"08 25000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000 81 a46e616d65 a16e",
         ),
         (
             commands.lease_keep_alive(3, 5, [1, 2]),
             f"0a 2d000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000 0100000000000000 0200000000000000",
         ),
         (
-            commands.lease_revoke(3, 5, 1),
-            f"0b 25000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000 0100000000000000",
-        ),
-        (
-            commands.end_lease(3, 5, 1),
-            f"0c 25000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000 0100000000000000",
-        ),
-        (
-            commands.create_session(1000, "a", "n"),
-            f"20 2f000000 {bytes(24).hex()} e803000000000000 01000000 61 01000000 6e",
-        ),
-        (
-            commands.attach_session(3, 1000, "a"),
-            f"21 32000000 {bytes(24).hex()} 0300000000000000 e803000000000000 01000000 61",
-        ),
-        (
             commands.keep_alive([(3, 5)]),
             f"22 2d000000 {bytes(24).hex()} {HEAD_OF_SESSION_3_EPOCH_5}",
-        ),
-        (
-            commands.init_cluster(2**64 - 1, b"s"),
-            f"23 2a000000 {bytes(24).hex()} ffffffffffffffff 01000000 73",
-        ),
-        (
-            commands.announce(2, "c", "p", 7, 3),
-            f"24 37000000 {bytes(24).hex()} 02000000 0700000000000000 01000000 63 01000000 70 03000000",
-        ),
-        (
-            commands.raise_feature_level(3, [1, 2]),
-            f"26 29000000 {bytes(24).hex()} 03000000 01000000 02000000",
         ),
         (
             commands.block(1, 2, 3, [b"ab", b"c"]),
@@ -116,6 +83,47 @@ HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
 def test_encoding_on_disk_does_not_change(command: bytes, expected: str) -> None:
     """Commands in the log are versioned. If one of these encodings must change, see `coord.tree.feature_levels`."""
     assert command == bytes.fromhex(expected)
+
+
+@pytest.mark.parametrize(
+    ("command", "expected"),
+    [
+        (commands.add_auth(3, 5, "ip", "é"), {"scheme": "ip", "name": "é"}),
+        (commands.lease_grant(3, 5, 1000, "n", None), {"ttl_ms": 1000, "name": "n", "meta": b""}),
+        (commands.lease_revoke(3, 5, 1), {"lease": 1}),
+        (commands.end_lease(3, 5, 1), {"lease": 1}),
+        (
+            commands.change_members(3, 5, MembersChange((Joining(HERE.member, "a"),))),
+            {
+                "joining": [[1, "a", False, "", ""]],
+                "leaving": [],
+                "version": -1,
+                "is_whole": False,
+                "needs_hand_over": False,
+                "is_reconfig": False,
+            },
+        ),
+        (commands.create_session(1000, "a", "n"), {"timeout_ms": 1000, "address": "a", "name": "n"}),
+        (commands.attach_session(3, 1000, "a"), {"session": 3, "timeout_ms": 1000, "address": "a"}),
+        (commands.init_cluster(2**64 - 1, b"s"), {"cluster_id": 2**64 - 1, "secret": b"s", "closed_root": False}),
+        (
+            commands.announce(2, "c", "p", 7, 3),
+            {"member": 2, "client": "c", "peer": "p", "directory": 7, "is_published": False, "level": 3},
+        ),
+        (commands.give_up_change(7, "r"), {"index": 7, "reason": "r"}),
+        (commands.raise_feature_level(3, [1, 2]), {"level": 3, "members": [1, 2]}),
+        (commands.prune(["/a"]), {"paths": ["/a"]}),
+        (
+            commands.renew_read_lease(LeaseRequest(1, 2, 3, 4)),
+            {"member": 1, "last_index": 2, "previous_ms": 3, "duration_ms": 4},
+        ),
+        (commands.limit_state(7), {"max_bytes": 7}),
+        (commands.hand_over(1, 2, 3), {"member": 1, "applied_index": 2, "leaves_at": 3}),
+    ],
+)
+def test_fields_of_rare_commands_do_not_change(command: bytes, expected: dict[str, object]) -> None:
+    """The names and the order of the fields are stored on disk."""
+    assert command[commands.HEAD.size :] == msgspec.msgpack.encode(expected)
 
 
 def test_kinds_keep_their_numbers() -> None:

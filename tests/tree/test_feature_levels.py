@@ -1,8 +1,6 @@
 """Feature levels: a new feature waits until all members know its level, and the previous release stops at that
 level."""
 
-import struct
-
 import msgspec
 import pytest
 
@@ -18,7 +16,7 @@ from coord.tree.feature_levels import (
     NewerFeatureLevel,
 )
 from coord.tree.machine import Machine
-from coord.tree.members import Joining, MembersChange, encode_change
+from coord.tree.members import Joining, MembersChange
 from coord.tree.outcomes import Created, MultiFailed
 from coord.tree.snapshots import Loader, freeze
 from coord.version import __version__
@@ -43,7 +41,7 @@ def configure(world: World, *members: MemberId) -> None:
 
 
 def adding_member_3(client: Client) -> bytes:
-    return commands.change_members(client.session, client.epoch, encode_change(MembersChange((Joining(THREE, "c:1"),))))
+    return commands.change_members(client.session, client.epoch, MembersChange((Joining(THREE, "c:1"),)))
 
 
 def pieces_of(machine: Machine) -> list[bytes]:
@@ -94,15 +92,28 @@ def test_level_can_rise_within_block(next_level: int) -> None:
     assert outcomes == [Code.UNIMPLEMENTED, None, None]
 
 
-def test_level_needs_all_current_members(next_level: int) -> None:
-    """A member was added after the leader had checked the levels."""
+def test_level_needs_all_members_that_have_run(next_level: int) -> None:
+    """A member has announced itself after the leader had checked the levels."""
     here = world(next_level)
     configure(here, ONE, TWO, THREE)
+    here.do(commands.announce(3, "c:1"))
 
     here.do(commands.raise_feature_level(next_level, [1, 2]))
     assert here.machine.feature_levels.in_force == FIRST_FEATURE_LEVEL
 
     here.do(commands.raise_feature_level(next_level, [1, 2, 3]))
+    assert here.machine.feature_levels.in_force == next_level
+
+
+def test_level_needs_a_quorum(next_level: int) -> None:
+    """The members that have never run may stop at the new level."""
+    here = world(next_level)
+    configure(here, ONE, TWO, THREE)
+
+    here.do(commands.raise_feature_level(next_level, [1]))
+    assert here.machine.feature_levels.in_force == FIRST_FEATURE_LEVEL
+
+    here.do(commands.raise_feature_level(next_level, [1, 2]))
     assert here.machine.feature_levels.in_force == next_level
 
 
@@ -123,17 +134,6 @@ def test_announcements_limit_highest_level() -> None:
     assert levels.highest_for([ONE, TWO, THREE]) == FIRST_FEATURE_LEVEL
     assert levels.behind([ONE, TWO, THREE]) == [ONE, TWO, THREE]
     assert levels.behind([]) == []
-
-
-def test_unknown_fields_of_command_are_ignored() -> None:
-    here = world()
-    whole = commands.announce(2, "b:1", "b:2", 7, level=2)
-    kind, length = struct.unpack_from("<BI", whole)
-
-    here.do(struct.pack("<BI", kind, length + 3) + whole[5:] + b"new")
-
-    assert here.machine.feature_levels.announced == {TWO: 2}
-    assert here.machine.members.announced[TWO] == ("b:1", "b:2", 7, False)
 
 
 def test_level_of_removed_member_is_forgotten() -> None:
@@ -195,7 +195,7 @@ def test_previous_release_stops_at_new_level(next_level: int) -> None:
 
     with pytest.raises(
         NewerFeatureLevel,
-        match=rf"entry 2 is of level {LATEST_FEATURE_LEVEL + 1}.*coord {__version__}.*"
+        match=rf"entry 2 needs feature level {LATEST_FEATURE_LEVEL + 1}.*coord {__version__}.*"
         rf"up to {LATEST_FEATURE_LEVEL}: start the release",
     ):
         early.do(commands.raise_feature_level(next_level, [1, 2]))
@@ -207,7 +207,7 @@ def test_previous_release_refuses_newer_snapshot(next_level: int) -> None:
 
     with pytest.raises(
         NewerFeatureLevel,
-        match=rf"a snapshot is of level {LATEST_FEATURE_LEVEL + 1}, and this release, .*,"
-        rf" knows levels up to {LATEST_FEATURE_LEVEL}",
+        match=rf"a snapshot needs feature level {LATEST_FEATURE_LEVEL + 1}.*"
+        rf" levels up to {LATEST_FEATURE_LEVEL}",
     ):
         Loader().add(pieces_of(here.machine)[0])

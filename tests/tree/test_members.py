@@ -1,11 +1,10 @@
 """Changes of members that end in an unusual way."""
 
-import msgspec
 import pytest
 
-from coord.raft.configuration import Configuration, MemberInfo, Membership
+from coord.raft.configuration import MAX_MEMBER_ID, Configuration, MemberInfo, Membership
 from coord.raft.types import Index, MemberId
-from coord.tree.members import Joining, Members, MembersChange, decode_members, encode_change, encode_members
+from coord.tree.members import Joining, Members, MembersChange, decode_members, encode_members
 
 ONE, TWO, THREE, FOUR = map(MemberId, (1, 2, 3, 4))
 
@@ -37,13 +36,17 @@ def test_change_that_several_leaders_give_up_leaves_only_the_former_learners(tim
 
 
 @pytest.mark.parametrize("needs_hand_over", [False, True])
-def test_hand_over_is_encoded_only_if_it_is_needed(needs_hand_over: bool) -> None:
-    """Members of level 1 compare these bytes with their own."""
+def test_change_in_progress_survives_encoding(needs_hand_over: bool) -> None:
     members = Members(Membership(Index(1), Configuration((ONE, TWO))))
     change = MembersChange(leaving=(TWO,), needs_hand_over=needs_hand_over)
 
     assert members.request_change(change, 5) is None
 
-    assert len(msgspec.msgpack.decode(encode_change(change))) == 4 + needs_hand_over
-    assert len(msgspec.msgpack.decode(encode_members(members))[2]) == 5 + needs_hand_over
     assert decode_members(encode_members(members)) == members
+
+
+def test_member_whose_id_fits_in_no_configuration_cannot_join() -> None:
+    members = Members(Membership(Index(1), Configuration((ONE, TWO))))
+
+    assert members.request_change(MembersChange((Joining(MemberId(MAX_MEMBER_ID + 1), "c:1"),)), 5) is not None
+    assert members.desired is None

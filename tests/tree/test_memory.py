@@ -124,7 +124,6 @@ STORE_NOTHING = {
 @pytest.fixture
 def world() -> World:
     world = World()
-    world.raise_feature_level()
     world.machine.history.max_bytes = 0  # the history has a limit of its own: see `test_change_history.py`
     return world
 

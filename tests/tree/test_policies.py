@@ -79,7 +79,6 @@ KINDS = (b"reads=session", b"reads=any", LINEARIZABLE, b"kind=chain", b"kind=crd
 def test_cluster_and_clients_agree_on_nested_policies(outer: bytes, inner: bytes, is_outer_first: bool) -> None:
     """Clients use `Policy.may_contain` to explain a refusal. The cases with a CRDT subtree outside are below."""
     world = World()
-    world.raise_feature_level()
     client = world.session()
     for path in ("/a", "/a/b", POLICY_PATH, f"{POLICY_PATH}/a", f"{POLICY_PATH}/a/b"):
         client.create(path)
@@ -96,7 +95,6 @@ def test_cluster_and_clients_agree_on_nested_policies(outer: bytes, inner: bytes
 
 @pytest.mark.parametrize("inner", [LINEARIZABLE, b"kind=chain"])
 def test_crdt_subtree_contains_no_linearizable_subtree(world: World, client: Client, inner: bytes) -> None:
-    world.raise_feature_level()
     outer_path, inner_path = f"{POLICY_PATH}/config", f"{POLICY_PATH}/config/a"
     client.create(inner_path, inner)
     assert client.set_data(outer_path, b"kind=crdt type=set") == Code.BAD_ARGUMENTS
@@ -117,7 +115,6 @@ def test_snapshot_contains_policies(world: World, client: Client) -> None:
 
 def test_crdt_data_has_no_linearizable_reads(world: World, client: Client) -> None:
     """Such a policy would have no effect: other members may have accepted writes that no majority knows."""
-    world.machine.tree.allow_types(is_allowed=True)
     policy = f"{POLICY_PATH}/config"
     client.create(policy)
     client.create(f"{policy}/a", LINEARIZABLE)
@@ -127,11 +124,11 @@ def test_crdt_data_has_no_linearizable_reads(world: World, client: Client) -> No
     assert client.create(f"{policy}/a", LINEARIZABLE) == Code.BAD_ARGUMENTS
 
 
-def test_invalid_text_from_before_there_were_policies_is_ignored(world: World, client: Client) -> None:
+def test_invalid_text_in_a_loaded_state_is_ignored(world: World, client: Client) -> None:
     client.create(f"{POLICY_PATH}/config")
     znodes = world.machine.znodes
     znodes[f"{POLICY_PATH}/config"] = replace(znodes[f"{POLICY_PATH}/config"], data=b"mine")
-    assert Policies(znodes, allows_types=True).reads == {}
+    assert Policies(znodes).reads == {}
 
 
 def test_policies_are_not_searched_for_paths_that_no_znode_has(

@@ -159,7 +159,6 @@ def test_not_even_an_operator_stores_what_has_no_meaning(world: World, owner: Cl
 @pytest.mark.parametrize("mode", [EPHEMERAL, CONTAINER, TTL, AUTOMATIC])
 @pytest.mark.parametrize("path", MEANINGFUL)
 def test_no_client_can_make_a_system_znode_disappear_later(world: World, owner: Client, path: str, mode: int) -> None:
-    world.raise_feature_level()
 
     assert owner.create(path, MEANINGFUL[path], mode=mode, ttl_ms=1000 if mode == TTL else 0) == Code.BAD_ARGUMENTS
     assert owner.create(path, MEANINGFUL[path], lease=owner.grant()) == Code.BAD_ARGUMENTS
@@ -183,7 +182,6 @@ def test_acls_of_system_znodes_belong_to_the_administrator_of_the_root(
 
 
 def test_only_operators_add_system_znodes_to_a_full_state(world: World, owner: Client, tenant: Client) -> None:
-    world.raise_feature_level()
     world.do(commands.limit_state(1))
 
     assert tenant.create(f"{QUOTA}/own") == owner.create(QUOTA) == Code.QUOTA_EXCEEDED

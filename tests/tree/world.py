@@ -7,7 +7,6 @@ from typing import Final
 from coord.raft.types import EntryBatch, Index, MemberId, Term
 from coord.tree import commands
 from coord.tree.acl import Acl
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord.tree.leases import Lease
 from coord.tree.machine import Machine, Origin, Outcome
 from coord.tree.snapshots import Loader, freeze
@@ -60,10 +59,6 @@ class World:
         blocks = [commands.block(*HERE, self._next_seq, encoded)] if encoded else []
         self._next_seq += len(encoded)
         return batch_of(self.machine.applied_index + 1, max(1, len(encoded)), self.clock_ms, self.wall_ms, blocks)
-
-    def raise_feature_level(self) -> None:
-        """Activate all features of this release."""
-        self.do(commands.raise_feature_level(LATEST_FEATURE_LEVEL, [HERE.member]))
 
     def restart_from_snapshot(self) -> None:
         """Replace the machine by one that has loaded a snapshot of it."""

@@ -202,7 +202,7 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         help="All members of the new cluster, as for `coord serve`.  [default: only this one]",
     )  # fmt: skip
     @click.option(
-        "--bootstrap-time", "--founded", type=Parsed("TIME", parse_bootstrap_time),
+        "--bootstrap-time", type=Parsed("TIME", parse_bootstrap_time),
         help="The same current time for all members, such as the time that the command for the first member printed.",
     )  # fmt: skip
     @click.option(

@@ -14,6 +14,7 @@ from coord.frontend.handlers.writes import WriteHandler
 from coord.frontend.request import BODY, Caller, RequestRefused
 from coord.frontend.sessions.passwords import is_password_of, password_of
 from coord.tree import commands
+from coord.tree.command_bodies import MAX_TTL_MS
 from coord.tree.leases import MAX_LEASES_BYTES, Lease
 from coord.tree.machine import Machine
 from coord.tree.outcomes import Outcome
@@ -52,10 +53,10 @@ class LeaseWrites:
 
     def _grant(self, caller: Caller, frame: bytes) -> bytes:
         request = LeaseGrantRequest.decode(frame, BODY)
-        if not MIN_TTL_MS <= request.ttl_ms <= commands.MAX_TTL_MS:
+        if not MIN_TTL_MS <= request.ttl_ms <= MAX_TTL_MS:
             raise RequestRefused(
                 Code.EXTENSION_ERROR,
-                f"ttl_ms {request.ttl_ms}: expected {MIN_TTL_MS} to {commands.MAX_TTL_MS} milliseconds",
+                f"ttl_ms {request.ttl_ms}: expected {MIN_TTL_MS} to {MAX_TTL_MS} milliseconds",
             )
         if request.lease_id:
             raise RequestRefused(

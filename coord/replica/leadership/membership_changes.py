@@ -136,13 +136,13 @@ class MembershipChanges:
         self._newcomers = {member: one for member, one in self._newcomers.items() if member in awaiting}
         for member in awaiting:
             voters = tuple(sorted({*present.voters, member}))
-            if self._are_ready([member], now) and self._is_running(member) and self._has_quorum(voters):
+            if self._are_ready([member], now) and self.is_running(member) and self._has_quorum(voters):
                 learners = tuple(learner for learner in present.learners if learner != member)
                 infos = [replace(info, awaits_vote=False) if info.member == member else info for info in present.infos]
                 self._raft.change_members(Configuration(voters, learners=learners, infos=tuple(infos)), now)
                 return
 
-    def _is_running(self, member: MemberId) -> bool:
+    def is_running(self, member: MemberId) -> bool:
         """Return whether the member is this leader, or has answered it within the last election timeout."""
         raft = self._raft
         assert isinstance(raft.role, Leader)
@@ -155,7 +155,7 @@ class MembershipChanges:
         """Return whether these voters could commit an entry now."""
         role = self._raft.role
         assert isinstance(role, Leader)
-        return is_majority(voters, set(filter(self._is_running, voters))) and role.can_decide(voters)
+        return is_majority(voters, set(filter(self.is_running, voters))) and role.can_decide(voters)
 
     def _advance(self, desired: Desired, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the next step towards the requested members. Return the command that gives up the change, or None."""
@@ -193,7 +193,7 @@ class MembershipChanges:
         """Return the new members that have not started, if a `reconfig` may complete without them now."""
         if not desired.is_reconfig or not self._has_waited(now):
             return []
-        running = list(filter(self._is_running, newcomers))
+        running = list(filter(self.is_running, newcomers))
         if not self._are_ready(running, now) or not self._has_quorum(desired.voters):
             return []
         return [member for member in newcomers if member not in running]

@@ -57,7 +57,7 @@ class Proposer:
         assert raft.is_leader, "only a leader proposes"
         self._machine = machine
         self._changes = MembershipChanges(config, raft, machine, snapshots, surroundings)
-        self._upgrades = Upgrades(raft, machine)
+        self._upgrades = Upgrades(raft, machine, self._changes.is_running)
         self._state_limit = StateLimit(machine, config.limits.max_state_bytes)
         self._expiry = Expiry(machine, now, config.timing.prune)
         self._clock = machine.clock_ms / 1000
@@ -94,7 +94,7 @@ class Proposer:
         self._is_lease_due = self._lease_deadline(now) <= now
         found = (
             self._changes.tick(now, guard),
-            self._upgrades.tick(),
+            self._upgrades.tick(now),
             self._state_limit.tick(),
             self._expiry.tick(now, int(self._clock * 1000)),
         )

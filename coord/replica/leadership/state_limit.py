@@ -5,7 +5,6 @@ state (`Tree.max_bytes`), and each leader changes the limit to its own setting.
 """
 
 from coord.tree import commands
-from coord.tree.commands import CommandKind
 from coord.tree.machine import Machine
 
 
@@ -24,7 +23,7 @@ class StateLimit:
         limit = self._machine.tree.max_bytes
         if limit == self._max_bytes:
             self._replacing = None
-        elif limit != self._replacing and CommandKind.LIMIT_STATE in self._machine.feature_levels.kinds:
+        elif limit != self._replacing:
             self._replacing = limit
             return commands.limit_state(self._max_bytes)
         return None

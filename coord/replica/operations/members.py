@@ -19,9 +19,8 @@ from coord.replica.operations.freshness import check_leader
 from coord.replica.operations.reconfig import change_of
 from coord.replica.subsystem import Subsystem
 from coord.tree import commands
-from coord.tree.commands import CommandKind
 from coord.tree.configuration import requested_text
-from coord.tree.members import Joining, MembersChange, encode_change
+from coord.tree.members import Joining, MembersChange
 from coord.tree.outcomes import Outcome, Refusal
 from coord.tree.tree import CONFIG_PATH
 from coord_protocol.errors import Code
@@ -59,9 +58,9 @@ class MemberRequests(Subsystem):
 
         asked = ChangeMembersRequest.decode(request.frame, BODY)
         joining = [Joining(MemberId(one.member), one.address or "", one.is_learner) for one in asked.joining]
-        change = MembersChange(tuple(joining), tuple(map(MemberId, asked.leaving)), asked.version)
-        if asked.needs_hand_over:
-            change = self._with_hand_over(change)
+        change = MembersChange(
+            tuple(joining), tuple(map(MemberId, asked.leaving)), asked.version, needs_hand_over=asked.needs_hand_over
+        )
         reply.propose(_command_of(change, request.caller), on_outcome)
 
     def _transfer(self, request: Request, reply: Reply) -> None:
@@ -94,7 +93,7 @@ class MemberRequests(Subsystem):
     def _reconfig(self, request: Request, reply: Reply) -> None:
         if not self._is_reconfig_on:
             raise RequestRefused(Code.RECONFIG_DISABLED)
-        change = self._with_hand_over(change_of(ReconfigRequest.decode(request.frame, BODY)))
+        change = replace(change_of(ReconfigRequest.decode(request.frame, BODY)), needs_hand_over=True)
         if not request.caller.is_operator:
             # ZooKeeper checks the version first, and one of kazoo's tests relies on that.
             is_old = change.version not in (ANY_VERSION, self._machine.members.version)
@@ -122,10 +121,6 @@ class MemberRequests(Subsystem):
                     text = requested_text(members.shown, members.announced)
                     reply.succeed(GetDataResponse(text, self._machine.znodes[CONFIG_PATH].stat()).encode())
 
-    def _with_hand_over(self, change: MembersChange) -> MembersChange:
-        """Make a change wait until the leaving members have handed over their data, if all members support that."""
-        return replace(change, needs_hand_over=CommandKind.HAND_OVER in self._machine.feature_levels.kinds)
-
 
 def _command_of(change: MembersChange, caller: Caller) -> bytes:
-    return commands.change_members(caller.session, caller.epoch, encode_change(change))
+    return commands.change_members(caller.session, caller.epoch, change)

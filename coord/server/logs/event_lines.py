@@ -119,7 +119,7 @@ def _log_cluster_event(event: Event) -> None:
         case ClusterKnown(cluster_id):
             log.info("this is cluster %016x", cluster_id)
         case FeatureLevelRaised(level):
-            log.info("all members know level %d, which is in force now: %s", level, FEATURE_LEVELS[level].text)
+            log.info("feature level %d is active: %s", level, FEATURE_LEVELS[level].text)
         case SnapshotTaken(index, size):
             log.info("snapshot saved at index %d, %d bytes", index, size)
         case SnapshotInstalled(index, before):

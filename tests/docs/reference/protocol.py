@@ -46,7 +46,6 @@ WIRE_TYPES: Final[dict[Any, str]] = {
     values.AclsField: "vector of [`ACL`](#permissions)",
     values.RequestAclsField: "vector of [`ACL`](#permissions)",
     requests.OptionalFlag: "boolean, optional",
-    extensions.Cursor: "long, optional",
     extensions.OptionalDataType: "byte, optional",
 }
 JSON_TYPES: Final = {bool: "boolean", int: "integer", float: "number", str: "string", NoneType: "null"}

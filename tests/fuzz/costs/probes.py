@@ -310,7 +310,7 @@ PROBES: Final[dict[str, Probe]] = {
     # An accepted reconfig refuses the next ones until it is done, so this probe has an old version.
     "reconfig": _operator_asks((OpCode.RECONFIG, requests.ReconfigRequest("", "9", "", 0)), code=Code.BAD_VERSION),
     "changeMembers": _operator_asks(
-        (OpCode.CHANGE_MEMBERS, extensions.ChangeMembersRequest([], [9], -1, None)), code=Code.CHANGE_REFUSED
+        (OpCode.CHANGE_MEMBERS, extensions.ChangeMembersRequest([], [9], -1, False)), code=Code.CHANGE_REFUSED
     ),
     "transferLeadership": _operator_asks(
         (OpCode.TRANSFER_LEADERSHIP, extensions.TransferLeadershipRequest(0)), code=Code.CHANGE_REFUSED

@@ -10,6 +10,7 @@ from typing import Final
 from coord.replica.leadership.expiry import MAX_CHECKED_ZNODES
 from coord.replica.status import MAX_SUBTREES
 from coord.tree import commands
+from coord.tree.command_bodies import MAX_TTL_MS
 from coord.tree.leases import Lease
 from coord.tree.outcomes import MultiFailed, Outcome
 from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS
@@ -101,7 +102,7 @@ class Scene:
         self.apply(own.create(f"{POLICY_PATH}/listed-{number}", b"reads=any") for number in range(MAX_SUBTREES))
 
     def new_session(self) -> Session:
-        (session,) = self.apply([commands.create_session(commands.MAX_TTL_MS, "10.1.2.3")])
+        (session,) = self.apply([commands.create_session(MAX_TTL_MS, "10.1.2.3")])
         assert isinstance(session, Lease)
         return Session(session.id)
 

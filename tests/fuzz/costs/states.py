@@ -10,6 +10,7 @@ from coord.crdt.delta import Delta, DeltaId
 from coord.crdt.entries import Element
 from coord.tree import commands
 from coord.tree.acl import MAX_ID_LENGTH
+from coord.tree.command_bodies import MAX_TTL_MS
 from coord.tree.commands import CommandKind
 from coord.tree.leases import Lease
 from coord_protocol.errors import Code
@@ -32,7 +33,7 @@ from tests.fuzz.costs.scene import (
 
 State = Callable[[Scene, int], None]
 
-_YEAR_MS: Final = commands.MAX_TTL_MS
+_YEAR_MS: Final = MAX_TTL_MS
 _MAX_CONNECTIONS: Final = 3000
 
 

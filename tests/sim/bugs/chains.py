@@ -9,6 +9,7 @@ from math import inf
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from coord.backends.chain.backend import ChainBackend
 from coord.backends.chain.member import ChainMember
@@ -119,7 +120,7 @@ def _shorten_leases_in_the_log(patch: pytest.MonkeyPatch, share: float) -> None:
     renew = Chain.renew
 
     def shortened(self: Chain, request: LeaseRequest, clock_ms: int) -> bool:
-        return renew(self, request._replace(duration_ms=int(share * request.duration_ms)), clock_ms)
+        return renew(self, replace(request, duration_ms=int(share * request.duration_ms)), clock_ms)
 
     patch.setattr(Chain, "renew", shortened)
 

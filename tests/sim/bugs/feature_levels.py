@@ -30,7 +30,7 @@ def level_rises_when_a_majority_knows_it(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(FeatureLevels, "highest_for", highest_for_most)
 
 
-@bug(scenarios.RESTARTS_FROM_SNAPSHOTS, "equal state at equal index")
+@bug(scenarios.RESTART_AFTER_UPGRADE, "equal state at equal index")
 def snapshot_has_no_level(patch: pytest.MonkeyPatch) -> None:
     """A member that starts from a snapshot refuses commands that the others apply."""
     forget_when_adopting(patch, lambda machine: machine.feature_levels.put_in_force(1, ""))
@@ -55,4 +55,4 @@ def members_announce_themselves_once(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.UPGRADE, "a level that all members support becomes active")
 def level_never_rises(patch: pytest.MonkeyPatch) -> None:
     """After an upgrade, the features of the new release stay disabled."""
-    patch.setattr(Upgrades, "tick", lambda self: None)
+    patch.setattr(Upgrades, "tick", lambda self, now: None)

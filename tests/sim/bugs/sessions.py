@@ -21,6 +21,7 @@ from coord.frontend.sessions.read_only import ReadOnlyMode
 from coord.replica.command_sender import CommandSender
 from coord.replica.leadership.proposer import Proposer
 from coord.tree import commands
+from coord.tree.command_bodies import EndLease
 from coord.tree.leases import Lease, Leases
 from coord.tree.machine import Machine
 from coord_protocol.frames import PING_XID
@@ -322,8 +323,8 @@ def expiry_is_not_reported(patch: pytest.MonkeyPatch) -> None:
 def znodes_outlive_their_lease(patch: pytest.MonkeyPatch) -> None:
     """A client that revokes its lease keeps the lock for ever."""
 
-    def revoke(self: Machine, data: bytes, offset: int, *_: int) -> None:
-        lease = self.leases.lease(commands.decode_number(data, offset)[0])
+    def revoke(self: Machine, data: bytes, offset: int, end: int, *_: int) -> None:
+        lease = self.leases.lease(EndLease.decode(data[offset:end]).lease)
         if lease is not None:
             lease.znodes.clear()
             self.leases.remove(lease)

@@ -9,16 +9,17 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 from unittest.mock import ANY
 
-from coord.backup.bootstrap import machine_without_clients
 from coord.raft.types import EntryBatch
 from coord.sim.violation import Violation
 from coord.tree.commands import BATCH_HEAD
 from coord.tree.machine import Machine
 from coord.tree.outcomes import MultiFailed, Outcome
+from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_client.recipes.log import layout
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
+from tests.sim.faults.kinds import NEXT_FEATURE_LEVEL
 
 
 class Change(NamedTuple):
@@ -61,7 +62,7 @@ class Committed:
         self._batches = batches
         self._applied = 0
         """Number of entry batches that `_machine` has applied."""
-        self._machine = machine or machine_without_clients()
+        self._machine = machine or Machine(Watches(), NEXT_FEATURE_LEVEL)
         self._znodes = self._machine.znodes = self._machine.tree.znodes = _RecordedZnodes(self._machine.znodes)
         self._machine.tree.index_all()
         self._changes: list[Change] = []

@@ -44,7 +44,6 @@ from coord.sim.violation import Violation
 from coord.storage.errors import DamagedDirectory
 from coord.storage.store import Store
 from coord.tree.change_history import ChangeHistory
-from coord.tree.feature_levels import CRDT_FEATURE_LEVEL
 from coord.tree.machine import Machine, OnOutcome, Origin
 from coord.tree.members import Members
 from coord.tree.outcomes import MAX_EVENTS_PER_STEP, Outcome
@@ -105,8 +104,7 @@ class Invariants:
         self.members = Members()
         self.znodes: dict[str, Znode] = {}
         self.policies: Policies | None = None
-        self.level = 0
-        """Members, znodes, policies and feature level in the newest state."""
+        """Members, znodes and policies in the newest state."""
         self._pauses_batches = pauses_batches
         self._book = book
         self._timeline = timeline
@@ -423,12 +421,7 @@ class Invariants:
 
     def _on_new_state(self, machine: Machine) -> None:
         """Record the newest state that any member has reached."""
-        self.members, self.znodes, self.level = machine.members, machine.znodes, machine.feature_levels.in_force
-        policies = self.policies = machine.tree.policies
-        if self.level < CRDT_FEATURE_LEVEL and policies and (policies.types or policies.chains or policies.stale_count):
-            raise Violation(
-                "a policy is refused until all members support it", f"{sorted(policies.reads)} at level {self.level}"
-            )
+        self.members, self.znodes, self.policies = machine.members, machine.znodes, machine.tree.policies
         table = machine.leases.table
         ended = [lease for lease in self.living if lease not in table]
         if ended or len(table) != len(self.living):

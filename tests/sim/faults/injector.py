@@ -9,11 +9,11 @@ from coord.raft.types import Index, MemberId
 from coord.replica.inputs import HandOver
 from coord.sim.servers.process import Process
 from coord.sim.servers.server import Server
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from tests.sim.cluster import Backup, CheckedCluster
 from tests.sim.faults.damage import corrupt, damage_log, lose_writes
 from tests.sim.faults.kinds import (
     LEADER,
+    NEXT_FEATURE_LEVEL,
     BreakClient,
     BreakLink,
     ChangeRate,
@@ -256,9 +256,7 @@ class FaultInjector:
                 self._timeline.after(fault.lasts, server.start)
                 self._damage_snapshot(server)
             case Upgrade():
-                server = self._servers[MemberId(fault.member)]
-                _upgrade(server)
-                self._timeline.after(fault.lasts, server.start)
+                self._upgrade(self._servers[MemberId(fault.member)], fault.lasts)
             case ChangeRate():
                 _change_rate(self._server(fault.member), fault.rate)
             case SetWall():
@@ -284,6 +282,16 @@ class FaultInjector:
                 self._operator.enqueue(fault, self._timeline.now)
             case _:
                 assert_never(fault)
+
+    def _upgrade(self, server: Server, lasts: float) -> None:
+        """Install the artificial next release, unless a member has never run. The leader would not wait for that
+        member, which would then stop at the next level."""
+        if not self._cluster.invariants.members.announced.keys() >= self._servers.keys():
+            return
+        server.feature_level = NEXT_FEATURE_LEVEL
+        if server.process is not None:
+            server.kill(loses_power=False)
+        self._timeline.after(lasts, server.start)
 
     def _inject_into_links(self, fault: LinkFault) -> None:
         match fault:
@@ -442,13 +450,6 @@ def _has_log_of(process: Process, raft: Raft) -> bool:
     is_committed = end <= min(other.commit_index, raft.commit_index)
     # A leader may have committed entries that its own disk has not stored yet.
     return other.log.durable_index >= end and (is_committed or other.log.has(end, raft.log.term_at(end)))
-
-
-def _upgrade(server: Server) -> None:
-    """Install this release instead of the previous one. A running process is killed, and must be started again."""
-    server.feature_level = LATEST_FEATURE_LEVEL
-    if server.process is not None:
-        server.kill(loses_power=False)
 
 
 def _change_rate(server: Server, rate: float) -> None:

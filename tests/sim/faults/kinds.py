@@ -8,7 +8,11 @@ is injected.
 from dataclasses import dataclass
 from typing import TypeAlias
 
+from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from tests.sim.faults.moves import Move
+
+NEXT_FEATURE_LEVEL = LATEST_FEATURE_LEVEL + 1
+"""Feature level of an artificial next release, which adds no feature."""
 
 LEADER = 0
 """Used instead of a member id: the leader at the time of the fault, or the first running member if there is no leader.
@@ -224,7 +228,7 @@ class DamageSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class Upgrade:
-    """Kill a member that runs the previous release, and restart it with the current one. `Retire` covers graceful
+    """Kill a member that runs this release, and restart it with `NEXT_FEATURE_LEVEL`. `Retire` covers graceful
     stops."""
 
     at: float

@@ -143,7 +143,7 @@ class Operator:
         present, new = cluster.configuration.voters, [one.member for one in joining if not one.is_learner]
         gone = {*leaving, *[one.member for one in joining if one.is_learner]}
         cluster.wanted_voters = tuple([MemberId(voter) for voter in {*present, *new} if voter not in gone])
-        request = ChangeMembersRequest(list(joining), list(leaving), -1, None)  # forced: see `mark_unmerged`
+        request = ChangeMembersRequest(list(joining), list(leaving), -1, False)  # forced: see `mark_unmerged`
         while True:
             await client.connected()
             call = client.send(OpCode.CHANGE_MEMBERS, request)

@@ -57,7 +57,6 @@ SCALED: Final = (
     "transport.codec.MAX_FRAME_BYTES",
     "tree.admission.MAX_COMMAND_BYTES",
     "tree.commands.MAX_BLOCK_BYTES",
-    "tree.commands.MAX_META_BYTES",
     "tree.leases.MAX_LEASES_BYTES",
     "tree.leases.MAX_SESSIONS_BYTES",
     "tree.watches.MAX_WATCH_BYTES",

@@ -56,7 +56,7 @@ SOLITARY_SHARE = 0.5
 """Share of the calm seeds with several members that have these faults."""
 
 UPGRADE_SHARE = 0.3
-"""Share of the other seeds, except `CRDT` and `CHAIN`, in which a cluster is upgraded to this release while other
+"""Share of the other seeds, except `CRDT` and `CHAIN`, in which a cluster is upgraded to the next release while other
 faults happen."""
 
 MOVING_SHARE = 0.5
@@ -85,7 +85,7 @@ Odd seeds have the timeouts of `CRDT`, even seeds the timeouts of `CHAIN`."""
 
 MIXED_LOST = range(700, 740)
 MIXED_UPGRADED = range(740, 770)
-"""Parts of `MIXED` in which the cluster is lost, or is upgraded while clients try to set the policies."""
+"""Parts of `MIXED` in which the cluster is lost, or is upgraded."""
 
 MIXED_WORKLOADS = ("texts", "tally", "stale_reads") * 2 + ("register",) * 3
 
@@ -109,7 +109,7 @@ MAX_SEGMENT_BYTES = 16 << 20
 
 CREATED_WITHIN = 1.5
 """Seconds without faults in seeds with CRDT or chain subtrees, so that these are created before most of the
-faults. Only `MIXED_UPGRADED` has upgrades: the subtrees can only be created after them."""
+faults. Only `MIXED_UPGRADED` has upgrades."""
 
 CHAIN_FAULTS = (*("cut followers", "roll back") * 2, "isolate", "freeze", "slow disk", "fill disk")
 """Kinds of faults that break a link of the chain, or make a lease holder lag."""
@@ -157,7 +157,7 @@ class Profile(ClusterProfile):
     """Whether all servers lose power in the middle of the faults, and a new cluster is restored from some disks."""
 
     early: tuple[int, ...] = ()
-    """Members that run the previous release until they are upgraded. The other members run this release."""
+    """Members that run this release until they are upgraded. If there are any, the others run the next release."""
 
     has_chain: bool = False
     """Whether the keys of the workload `register` are replicated along a chain."""

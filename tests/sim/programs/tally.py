@@ -147,7 +147,7 @@ async def rounds(program: Program) -> None:
     while not world.is_stopping:
         await trio.sleep(world.think_time())
         is_added = await _add(program, ROUND, world.rounds)
-        # The other errors come from clients that change the policy at the same time, and from an old feature level.
+        # The other errors come from clients that change the policy at the same time.
         with suppress(*REFUSALS, BadArguments, BadVersion, NodeExists, NoNode, NotEmpty):
             if not is_added:
                 await _begin_round(program)
@@ -203,7 +203,7 @@ async def texts(program: Program) -> None:
 
 
 async def create_subtree(program: Program, root: str, policy: Policy) -> None:
-    """Create a znode with a policy. Servers refuse the policy until all members support it."""
+    """Create a znode with a policy."""
     client, data = program.client, str(policy).encode()
     while not program.world.is_stopping:
         try:
@@ -211,8 +211,6 @@ async def create_subtree(program: Program, root: str, policy: Policy) -> None:
                 if await client.exists(path) is None:
                     with suppress(NodeExists):
                         await client.create(path, content)
-        except BadArguments:
-            program.world.cluster.trace.mark("policy refused")
         except EXPECTED:
             pass
         else:
