@@ -66,7 +66,8 @@ def current_task() -> object:
 
 def is_cancelled_by_asyncio() -> bool:
     """Return whether the running task handles a cancellation by asyncio, which anyio's deadlines do not show."""
-    return running_trio() is None and asyncio.current_task().cancelling() > 0
+    task = asyncio.current_task() if running_trio() is None else None
+    return task is not None and task.cancelling() > 0
 
 
 def current_clock() -> Callable[[], float]:

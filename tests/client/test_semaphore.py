@@ -155,7 +155,7 @@ def test_semaphore_needs_at_least_one_permit() -> None:
     @on_both_backends
     async def story() -> None:
         async with client_of(InlineServer()) as client:
-            with pytest.raises(LocalProtocolError, match="0 permits"):
+            with pytest.raises(LocalProtocolError, match="at least 1 permit"):
                 Semaphore(client, PATH, 0)
 
     story("trio")
