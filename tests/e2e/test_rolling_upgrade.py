@@ -41,6 +41,7 @@ def next_release(directory: Path) -> dict[str, str]:
     return {"PYTHONPATH": str(directory)}
 
 
+@pytest.fixture
 def last_release() -> str:
     """Return the tag of the newest release before this commit. Skips the test if there is no such tag."""
     tag = git("describe", "--tags", "--abbrev=0", "--match=v[0-9]*", "HEAD^").stdout.decode().strip()
@@ -109,8 +110,8 @@ async def test_upgrade_to_next_level(tmp_path: Path) -> None:
 
 @pytest.mark.needs("git")
 @pytest.mark.slow
-async def test_upgrade_from_last_release(tmp_path: Path) -> None:
-    earlier = unpacked(last_release(), tmp_path / "earlier")
+async def test_upgrade_from_last_release(last_release: str, tmp_path: Path) -> None:
+    earlier = unpacked(last_release, tmp_path / "earlier")
     command = [
         sys.executable,
         "-c",
