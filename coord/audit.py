@@ -8,17 +8,18 @@ from collections import OrderedDict
 from collections.abc import Callable
 from functools import partial
 from itertools import count
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from coord.frontend.clock import TurnClock
 from coord.frontend.connection import SLOT_BYTES
 from coord.frontend.operations import Operation
 from coord.frontend.reply import Observer, RequestListener
 from coord.frontend.request import Caller
+from coord.limits import Limit
 from coord.replica.events import Audited
 from coord.tree.machine import Machine
 
-MAX_UNDECIDED_BYTES: Final = 64 * 1024 * 1024
+MAX_UNDECIDED_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 64 * 1024 * 1024
 """Memory limit in bytes for the requests that wait for their replies. Above it, the oldest requests are reported
 without a reply."""
 

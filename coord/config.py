@@ -5,8 +5,9 @@ descriptions for operators. `coord.server.configuration.settings` has the other 
 """
 
 from dataclasses import dataclass, field, replace
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
+from coord.limits import Limit
 from coord.raft.config import Config as RaftConfig
 from coord.tree.change_history import WATCH_HISTORY_BYTES
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
@@ -14,32 +15,34 @@ from coord.tree.tree import MAX_STATE_BYTES
 from coord.tree.watches import MAX_WATCH_BYTES
 from coord_protocol.status import OperatorSocketAddress, SettingWarning
 
-MAX_FRAME_BYTES = 1_048_575  # ZooKeeper's jute.maxbuffer default (0xfffff), as clients expect
+MAX_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1_048_575
+"""ZooKeeper's jute.maxbuffer default (0xfffff), as clients expect."""
 
 # Upper limit for `max_frame_bytes`. A command is up to twice as long as its request and is never split between entry
 # batches, and members accept entry batches of up to 64 MiB (`coord.raft.types.MAX_BATCH_BYTES`).
-LARGEST_FRAME_BYTES = 16 * 1024 * 1024
+LARGEST_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 16 * 1024 * 1024
 
 # Size limit of an entry batch. A batch is sent in one piece, and the leader checks it in one turn.
-MAX_BATCH_BYTES = 512 * 1024
+MAX_BATCH_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 * 1024
 
 # Memory limit for the commands of this server's clients that are not applied yet: about 8,000 small commands. Above
 # this limit the server stops reading from clients until the log catches up. A new request waits until all these
 # commands are applied, which takes about 50 ms.
-MAX_OUTSTANDING_BYTES = 5 * 1024 * 1024
+MAX_OUTSTANDING_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 5 * 1024 * 1024
 
-MAX_WAITING_BYTES = 256 * 1024 * 1024  # 250 requests of the maximum length
+MAX_WAITING_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=20_000)]] = 256 * 1024 * 1024
+"""250 requests of the maximum length."""
 
 # A snapshot begins when this many bytes of the log were applied since the previous snapshot. If the previous snapshot
 # is larger than that, its size is the limit. So the log on disk has at most twice that size, plus a segment of 64 MiB
 # at each end, plus the entries that are written while a snapshot is being saved.
-SNAPSHOT_LOG_BYTES = 64 * 1024 * 1024
+SNAPSHOT_LOG_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 64 * 1024 * 1024
 
 # Bytes of the log before the newest snapshot that stay in memory. A follower that lags by no more than this receives
 # the missing entries instead of a snapshot.
 RETAINED_LOG_BYTES = 16 * 1024 * 1024
 
-PIECE_BYTES = 256 * 1024
+PIECE_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024
 """Approximate size of a piece of a snapshot, and of the chunks that are read and sent: a millisecond of work."""
 
 

@@ -6,11 +6,13 @@ cheaper than sorting every value into histogram buckets.
 
 from collections import deque
 from math import ceil, inf
-from typing import Final
+from typing import Annotated, Final
 
+from coord.limits import Limit
 from coord_protocol.status import DurationStatistics
 
-NEWEST_KEPT: Final = 512  # number of recent values: enough for a 99th percentile, and sorted in 40 µs
+NEWEST_KEPT: Final[Annotated[int, Limit(smallest=2)]] = 512
+"""Number of recent values: enough for a 99th percentile, and sorted in 40 µs."""
 
 
 class Durations:

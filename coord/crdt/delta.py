@@ -6,22 +6,23 @@ from typing import Annotated, Final, NamedTuple, TypeAlias
 import msgspec
 
 from coord.crdt.entries import Entry
+from coord.limits import Limit
 
-MAX_ENTRIES: Final = 50_000
+MAX_ENTRIES: Final[Annotated[int, Limit(smallest=4)]] = 50_000
 """Maximum number of znodes in a delta, which is merged as one command. A full delta still takes writes to the znodes
 that it contains."""
 
-MAX_ADDITIONS: Final = 50_000
+MAX_ADDITIONS: Final[Annotated[int, Limit(smallest=4)]] = 50_000
 """Maximum number of additions in a delta whose clients may lack the reply. A delta is decoded in one turn."""
 
-MAX_BYTES: Final = 8 * 1024 * 1024
+MAX_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 8 * 1024 * 1024
 """Maximum bytes of a delta with several writes. A command that is too long for the log would never be merged."""
 
-MAX_UNACKNOWLEDGED: Final = 1000
+MAX_UNACKNOWLEDGED: Final[Annotated[int, Limit(smallest=2)]] = 1000
 """Maximum number of unacknowledged additions of one client: additions that it has sent, counted from the oldest one
 whose reply it lacks."""
 
-MAX_CLIENTS: Final = 100_000
+MAX_CLIENTS: Final[Annotated[int, Limit(smallest=16)]] = 100_000
 """Number of connections whose last additions the state remembers. An addition that a client sends again counts twice if
 this many other connections add between the merges of its two copies."""
 

@@ -16,13 +16,14 @@ from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import msgspec
 
+from coord.limits import Limit
 from coord_protocol.errors import CoordError
 from coord_protocol.policies import DataType
 
 MAX_TOTAL: Final = (1 << 62) - 1
 """Highest total of an entry. An integer in msgpack has 64 bits."""
 
-MAX_SIBLINGS: Final = 32
+MAX_SIBLINGS: Final[Annotated[int, Limit(smallest=4)]] = 32
 """Maximum number of concurrent texts in a register, as the member that accepts a write sees it."""
 
 _ONLY_ADDITIONS: Final = (

@@ -13,15 +13,16 @@ once.
 """
 
 from collections import deque
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
 from coord.frontend.connection import SLOT_BYTES, Slot
+from coord.limits import Limit
 from coord.tree import commands
 from coord.tree.machine import OnOutcome, Outcome
 
-MAX_SEALED_BYTES: Final = 512 * 1024
+MAX_SEALED_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 * 1024
 """Bytes of commands after which no more are sealed in a turn. A megabyte takes 10 ms to encode, send and write."""
 
 

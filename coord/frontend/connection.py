@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
@@ -22,26 +22,27 @@ from coord.frontend.inputs import ConnectionId, KerberosExchange
 from coord.frontend.operations import Operation
 from coord.frontend.reply_encoding import EncodeOutcome
 from coord.frontend.request import Caller
+from coord.limits import Limit
 from coord.tree.machine import OnOutcome
 
-MAX_LARGE_BYTES = 1024 * 1024
+MAX_LARGE_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 1024 * 1024
 """Bytes of large replies that a client is sent before it must read them. A request of thirty bytes can ask for a
 megabyte. If all requests of one packet were answered in the same turn, the replies could take gigabytes."""
 
-SMALL_BYTES = 512
+SMALL_BYTES: Final[Annotated[int, Limit(smallest=64)]] = 512
 """Length up to which a reply does not count as large. The small replies to one packet take a megabyte or two."""
 
-MAX_QUEUED_BYTES = 1024 * 1024
+MAX_QUEUED_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 1024 * 1024
 """Limit for the total weight of a connection's requests that wait for earlier replies: see `Slot.weight`."""
 
-MAX_UNSENT_BYTES = 32 * 1024 * 1024
+MAX_UNSENT_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 32 * 1024 * 1024
 """Bytes of large replies that a client has not read, above which the client is disconnected. Only reads behind a write
 can reach this limit, if other clients enlarge the znodes while the reads wait: these reads cannot be postponed."""
 
-MAX_ANSWERED_BYTES = 4 * 1024 * 1024
+MAX_ANSWERED_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 4 * 1024 * 1024
 """Bytes of the replies to the reads behind a single write, above which the client is disconnected."""
 
-LONG_WRITE_BYTES = 4096
+LONG_WRITE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 4096
 """Length in bytes above which a write counts as long. The reads behind a long write are weighed as if they returned the
 written data."""
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from struct import error as struct_error
-from typing import Final
+from typing import Annotated, Final
 
 from coord.frontend import reply_encoding
 from coord.frontend.backend import Backend
@@ -40,10 +40,11 @@ from coord.frontend.reply import Handler, Reply, ReplyContext
 from coord.frontend.request import Request
 from coord.frontend.router import LONG_READ_BYTES, Router
 from coord.frontend.sessions.keep_alives import KeepAlives
+from coord.limits import Limit
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER
 
-LONG_MULTI_BYTES: Final = 32 * 1024
+LONG_MULTI_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 32 * 1024
 """Length in bytes above which a multi is decoded in steps. Decoding a shorter multi takes up to 5 ms."""
 
 HOW_TO_BECOME_OPERATOR: Final = (

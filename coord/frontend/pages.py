@@ -8,19 +8,20 @@ skipped. A path may be listed twice. A delete in a multi that fails counts as a 
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 from coord.frontend.request import Caller
 from coord.frontend.visibility import Viewer
+from coord.limits import Limit
 from coord.tree.leases import Lease
 from coord.tree.machine import Machine
 from coord.tree.tree import ROOT
 from coord_protocol.extensions import ChildrenPage, LeaseInfo, LeaseListResponse
 
-MAX_PAGE_ITEMS: Final = 1000
+MAX_PAGE_ITEMS: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of leases and paths in one page: about 5 ms of work for leases, less for paths."""
 
-MAX_PAGE_CHARACTERS: Final = 128 * 1024
+MAX_PAGE_CHARACTERS: Final[Annotated[int, Limit(smallest=1)]] = 128 * 1024
 """Total length of names, metadata and paths at which a page ends. With four bytes for each character and one more
 lease, a page is still shorter than the 1 MiB that all clients accept."""
 

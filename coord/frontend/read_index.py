@@ -12,8 +12,10 @@ The index may be uncommitted (`coord.raft.reads`). If the leader changes before 
 from collections import deque
 from collections.abc import Callable
 from math import inf
+from typing import Annotated, Final
 
 from coord.frontend.budget import Budget
+from coord.limits import Limit
 from coord.raft import Index, Raft
 
 Waiter = Callable[[Index], None]
@@ -24,7 +26,7 @@ Waiter = Callable[[Index], None]
 RETRY_AFTER = 0.25
 
 
-_STEP = 8
+_STEP: Final[Annotated[int, Limit(smallest=1)]] = 8
 """Number of waiters called between two checks of the budget. The number is small, because one waiter may release all
 waiting writes of a connection."""
 

@@ -7,21 +7,22 @@ nothing is mounted, a request costs one test of `Router.has_mounts`.
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from coord.frontend.backend import Backend
 from coord.frontend.operations import Operation
 from coord.frontend.request import BODY
+from coord.limits import Limit
 from coord.tree.machine import Machine
 from coord.tree.outcomes import STEP
 from coord.tree.policies import Policies, SubtreeKind
 from coord_protocol.paths import is_valid_path
 
-MAX_CACHED_ROUTES: Final = 4096
-MAX_CACHED_REQUEST_BYTES: Final = 256
+MAX_CACHED_ROUTES: Final[Annotated[int, Limit(smallest=1)]] = 4096
+MAX_CACHED_REQUEST_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 256
 """Length of the longest read whose route is cached under the request's own bytes."""
 
-LONG_READ_BYTES: Final = 32 * 1024
+LONG_READ_BYTES: Final[Annotated[int, Limit(smallest=256)]] = 32 * 1024
 """Length in bytes above which a read is routed in steps. A shorter multiRead takes up to 8 ms."""
 
 _OPCODE: Final = BODY - 4

@@ -8,15 +8,16 @@ see everything.
 """
 
 from collections.abc import Mapping
-from typing import Final, Self
+from typing import Annotated, Final, Self
 
 from coord.frontend.request import Caller
+from coord.limits import Limit
 from coord.tree.acl import READ, Identity, permits
 from coord.tree.tree import ROOT
 from coord.tree.znode import Znode
 from coord_protocol.paths import parent_of
 
-MAX_CHECKED_ENTRIES: Final = 4000
+MAX_CHECKED_ENTRIES: Final[Annotated[int, Limit(smallest=1)]] = 4000
 """Number of checked ACL entries after which no more paths are added to a reply: a few milliseconds of work."""
 
 

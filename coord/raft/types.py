@@ -7,9 +7,11 @@ always the last index of a batch.
 """
 
 from enum import IntEnum
-from typing import NewType
+from typing import Annotated, Final, NewType
 
 import msgspec
+
+from coord.limits import Limit
 
 MemberId = NewType("MemberId", int)
 Term = NewType("Term", int)
@@ -23,8 +25,9 @@ NO_ROUND = Round(0)  # rounds begin at 1
 MAX_NUMBER = (1 << 63) - 1  # terms, indexes, rounds: they are stored in signed 64-bit fields (zxid, jute long)
 MAX_BATCH_COUNT = (1 << 32) - 1  # an unsigned 32-bit field in messages and in the write-ahead log
 # 64 MiB: one turn of a leader that is overloaded with requests of 1 MiB; far above any normal turn.
-MAX_BATCH_BYTES = 64 << 20
-MAX_BATCHES = 4096  # entry batches in one Append; with more, their number would limit the speed, not their size
+MAX_BATCH_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 64 << 20
+MAX_BATCHES: Final[Annotated[int, Limit(smallest=1)]] = 4096
+"""Entry batches in one Append; with more, their number would limit the speed, not their size."""
 
 
 class EntryBatch(msgspec.Struct, frozen=True, gc=False):

@@ -3,13 +3,15 @@ two turns."""
 
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from typing import Annotated, Final
 
 from coord.frontend.budget import Budget
+from coord.limits import Limit
 from coord.raft.types import EntryBatch
 from coord.replica.integrity.state_comparison import StateComparison
 from coord.tree.machine import Machine, OnOutcome, Origin
 
-MAX_ENDED = 500
+MAX_ENDED: Final[Annotated[int, Limit(smallest=1)]] = 500
 """Number of ended sessions and leases that may accumulate within a batch. Handling them takes less than 1 ms."""
 
 

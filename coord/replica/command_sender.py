@@ -7,13 +7,14 @@ members forward. `coord.frontend.command_queue` explains why a command that is s
 from collections import deque
 from collections.abc import Iterator
 from math import inf
-from typing import NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from coord.config import ReplicaConfig
 from coord.frontend.budget import Budget
 from coord.frontend.clock import TurnClock
 from coord.frontend.command_queue import CommandQueue
 from coord.frontend.sessions.passwords import SECRET_BYTES
+from coord.limits import Limit
 from coord.raft import EntryBatch, MalformedMessage, MemberId, Raft
 from coord.replica.events import ContentRefused, PeerRefused
 from coord.replica.leadership.proposer import Proposer
@@ -27,11 +28,11 @@ from coord.tree.admission import Inadmissible, admit
 from coord.tree.machine import Machine
 from coord.tree.origins import CLUSTER_SENDER
 
-MAX_EARLY_BLOCKS = 1000
+MAX_EARLY_BLOCKS: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of blocks from other members that a new leader keeps until it can propose. Further blocks are dropped, and
 their members send them again later."""
 
-MAX_UNCHECKED_BYTES = 64 * 1024 * 1024
+MAX_UNCHECKED_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 64 * 1024 * 1024
 """Length of the forwarded blocks that may wait behind a long block until the leader has checked it. Further blocks are
 dropped, and their members send them again later."""
 

@@ -11,9 +11,10 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from coord.frontend.visibility import Viewer
+from coord.limits import Limit
 from coord.raft.ready import (
     BecameFollower,
     BecameLeader,
@@ -30,10 +31,10 @@ from coord.tree.leases import End, EndedLease
 from coord.tree.znode import Znode
 from coord_protocol.status import EventKind, ServerEvent
 
-KEPT: Final = 50
+KEPT: Final[Annotated[int, Limit(smallest=1)]] = 50
 """Number of kept events about members. The same number of events about sessions and leases is kept."""
 
-MAX_QUOTED: Final = 200
+MAX_QUOTED: Final[Annotated[int, Limit(smallest=1)]] = 200
 """Maximum length of a name or path in an event. Clients choose these texts, and all events must fit into one reply."""
 
 SHORTEST_ABSENCE_MS: Final = 500

@@ -1,10 +1,12 @@
 """The status of one member: the document that `coord status`, `coord top` and the metrics are made from."""
 
 from dataclasses import replace
+from typing import Annotated, Final
 
 from coord.config import ReplicaConfig
 from coord.frontend.frontend import Frontend
 from coord.frontend.visibility import Viewer
+from coord.limits import Limit
 from coord.raft import MemberId, Raft
 from coord.raft.candidate import Candidate
 from coord.raft.configuration import MemberInfo
@@ -27,7 +29,7 @@ from coord_protocol.status import (
     TimingStatus,
 )
 
-MAX_SUBTREES = 20
+MAX_SUBTREES: Final[Annotated[int, Limit(smallest=1)]] = 20
 """Number of subtrees in a status. There may be thousands of policies, and monitoring asks each second."""
 
 

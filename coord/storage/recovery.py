@@ -28,8 +28,9 @@ In these cases only the leader can detect that this member lacks entries that it
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import Annotated, Final, NamedTuple
 
+from coord.limits import Limit
 from coord.raft.stored import Stored
 from coord.raft.types import EntryBatch, HardState, Index, LogId, MemberId, Term
 from coord.storage.errors import CorruptLog, NewerFormat, foreign_member
@@ -58,7 +59,8 @@ from coord.storage.records import (
 )
 from coord.storage.skipped import read_skipped, without_skipped
 
-WINDOW_BYTES = 1024 * 1024  # bytes per read: large enough that the cost of system calls does not matter
+WINDOW_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=512)]] = 1024 * 1024
+"""Bytes per read: large enough that the cost of system calls does not matter."""
 ZEROS = bytes(WINDOW_BYTES)
 
 

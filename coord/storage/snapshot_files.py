@@ -19,11 +19,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from errno import ENOSPC
 from hashlib import sha256
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 
 from coord.config import PIECE_BYTES
+from coord.limits import Limit
 from coord.raft.types import BEGINNING, LogId
 from coord.replica.snapshots.disk_work import (
     BeginReceive,
@@ -72,7 +73,7 @@ SNAPSHOT_NAME = re.compile(r"\d{20}\.snap")
 PART_NAME = re.compile(r"\d{20}\.part")
 DRAFT_NAME = "draft.tmp"
 
-SYNC_BYTES = 4 * 1024 * 1024
+SYNC_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 4 * 1024 * 1024
 """Number of bytes between two syncs. Frequent syncs keep the final sync short, and delay the log's syncs less."""
 
 

@@ -69,9 +69,11 @@ then visits all of its blocks for each later write to it and each sync: 5 % of t
 """
 
 from collections.abc import Callable
+from typing import Annotated, Final
 
 import msgspec
 
+from coord.limits import Limit
 from coord.raft.ready import Persist
 from coord.raft.types import HardState, Index, LogId, MemberId, Term
 from coord.storage.files import Files
@@ -98,10 +100,13 @@ from coord.storage.recovery import Recovered, SegmentStart, cut_off
 
 # Size of a segment: several seconds of writes at full speed. Changing to a new segment takes a millisecond.
 SEGMENT_BYTES = 64 * 1024 * 1024
-ROOM_CHECK_BYTES = 1024 * 1024  # bytes written between two checks of the free space; a check takes 2 µs
+ROOM_CHECK_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 1024 * 1024
+"""Bytes written between two checks of the free space; a check takes 2 µs."""
 OTHER_RECORDS_BYTES = 2 * SECTOR_BYTES  # allowance for a batch's head, its padding and its small records
-ZERO_AHEAD_BYTES = 256 * 1024  # see "Preallocation": 64 KiB and 1 MiB were not faster overall
-MIN_ZEROS_BYTES = 16 * 1024  # minimum length of one write of zeros; see "Preallocation"
+ZERO_AHEAD_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=512)]] = 256 * 1024
+"""See "Preallocation": 64 KiB and 1 MiB were not faster overall."""
+MIN_ZEROS_BYTES: Final[Annotated[int, Limit(smallest=512)]] = 16 * 1024
+"""Minimum length of one write of zeros; see "Preallocation"."""
 
 
 class Position(msgspec.Struct, frozen=True, gc=False):

@@ -31,12 +31,13 @@ All numbers except the check are big-endian. A field without a stated length tak
 import struct
 from collections.abc import Sequence
 from struct import Struct
-from typing import Annotated, TypeAlias, assert_never
+from typing import Annotated, Final, TypeAlias, assert_never
 from zlib import crc32
 
 import msgspec
 
 from coord.crdt.delta import DeltaId, Part
+from coord.limits import Limit
 from coord.raft.codec import MalformedMessage, decode_message, encode_message
 from coord.raft.messages import Append, Message
 from coord.raft.types import MAX_NUMBER, Index, LogId, Term
@@ -75,9 +76,11 @@ PRIORITY_REPORT = 77
 PING = 78
 PONG = 79
 
-MAX_FRAME_BYTES = 64 << 20  # messages of one turn: a few entry batches of at most 512 KiB, or forwarded blocks
+MAX_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 64 << 20
+"""Messages of one turn: a few entry batches of at most 512 KiB, or forwarded blocks."""
 
-MAX_CHUNK_BYTES = 1 << 20  # four times the requested length; limits the memory that another member can make us use
+MAX_CHUNK_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1 << 20
+"""Four times the requested length; limits the memory that another member can make us use."""
 
 _LENGTH = Struct(">I")
 _CHECK = Struct("<I")

@@ -19,8 +19,9 @@ import ipaddress
 import re
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
-from typing import Final
+from typing import Annotated, Final
 
+from coord.limits import Limit
 from coord_protocol.records import ACL, MAX_ACL_ENTRIES, OPEN_ACL_UNSAFE
 
 Acl = tuple[ACL, ...]
@@ -53,8 +54,8 @@ _REMEMBERED_ACLS: Final = 1024
 
 # ACLs with more entries or longer ids than these limits are neither shared nor cached: the caches would hold memory for
 # ACLs that no znode has.
-_MAX_REMEMBERED_ENTRIES: Final = 8
-_MAX_REMEMBERED_LENGTH: Final = 256
+_MAX_REMEMBERED_ENTRIES: Final[Annotated[int, Limit(smallest=1)]] = 8
+_MAX_REMEMBERED_LENGTH: Final[Annotated[int, Limit(smallest=1)]] = 256
 
 ENTRY_BYTES: Final = 250
 """Memory of an ACL entry in bytes, without the characters of its id (measured)."""

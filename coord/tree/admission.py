@@ -9,11 +9,12 @@ other command if the same functions encode its values to the same bytes.
 
 import struct
 from collections.abc import Generator
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
 from coord.crdt.delta import decode_delta
+from coord.limits import Limit
 from coord.tree import commands
 from coord.tree.command_bodies import InitCluster, MemberStatement, RaiseFeatureLevel
 from coord.tree.commands import (
@@ -29,7 +30,7 @@ from coord.tree.commands import (
 from coord.tree.outcomes import STEP_BYTES
 from coord_protocol.errors import CoordError
 
-MAX_COMMAND_BYTES: Final = 33 * 1024 * 1024
+MAX_COMMAND_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 33 * 1024 * 1024
 """Maximum length of a command in bytes. It suffices for the longest request that a server can be configured to
 accept."""
 

@@ -15,20 +15,21 @@ All other changes can refer to memory that the batch does not contain, and are c
 from bisect import bisect_right
 from collections import deque
 from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
+from coord.limits import Limit
 from coord.raft.types import EntryBatch
 from coord.tree.sizes import ZNODE_BYTES, overhead_of
 from coord.tree.znode import Znode
 from coord_protocol.records import EventType
 
-WATCH_HISTORY_BYTES: Final = 64 * 1024 * 1024
+WATCH_HISTORY_BYTES: Final[Annotated[int, Limit(smallest=5000)]] = 64 * 1024 * 1024
 """Default memory limit of the history: about 100,000 changes of small znodes."""
 
-SEGMENT_BYTES: Final = 512 * 1024
+SEGMENT_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 512 * 1024
 """Memory of the changes that the history forgets at once. One change at a time would move the whole list each time."""
 
 _DATA_COPIES: Final = 2

@@ -40,10 +40,11 @@ import struct
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
 from functools import lru_cache
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
+from coord.limits import Limit
 from coord.tree import command_bodies as bodies
 from coord.tree.acl import OPEN, Acl, is_admissible, without_passwords
 from coord.tree.chain import LeaseRequest
@@ -151,14 +152,14 @@ NO_ENTRIES: Final = b"\0"
 MAX_DESCRIBED_BYTES: Final = 200
 """Maximum length of a path in an error message."""
 
-MAX_BLOCK_BYTES: Final = 512 * 1024
-MAX_BLOCK_COUNT: Final = 8192
+MAX_BLOCK_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 * 1024
+MAX_BLOCK_COUNT: Final[Annotated[int, Limit(smallest=1)]] = 8192
 """Maximum total length and number of the commands in a block. A block with a single command may be longer."""
 
-MAX_IDS: Final = 10_000
+MAX_IDS: Final[Annotated[int, Limit(smallest=1)]] = 10_000
 """Maximum number of leases in one keep-alive."""
 
-MAX_REMEMBERED_ACL_BYTES: Final = 1024
+MAX_REMEMBERED_ACL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 1024
 """Maximum length of an encoded ACL whose decoded form is cached."""
 
 

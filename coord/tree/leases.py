@@ -21,10 +21,11 @@ from enum import StrEnum
 from heapq import heappop, heappush, heapreplace, merge
 from itertools import islice
 from operator import lt
-from typing import Final, NamedTuple, TypeVar
+from typing import Annotated, Final, NamedTuple, TypeVar
 
 from sortedcontainers import SortedList
 
+from coord.limits import Limit
 from coord.tree.acl import SUPER, Identity
 from coord.tree.sizes import compact
 from coord_protocol.extensions import LeaseInfo
@@ -51,28 +52,28 @@ def grace_ms(ttl_ms: int) -> int:
     return min(ttl_ms // 10, MAX_GRACE_MS)
 
 
-MAX_SESSIONS_BYTES: Final = 256 * 1024 * 1024
+MAX_SESSIONS_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024 * 1024
 """Memory limit for all sessions: about 400,000 sessions. More clients are not supported."""
 
-MAX_LEASES_BYTES: Final = 256 * 1024 * 1024
+MAX_LEASES_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024 * 1024
 """Memory limit for all plain leases, with their names and metadata. It is separate from the limit for sessions, because
 clients can leave leases behind for a year, and such leases must not prevent new sessions."""
 
-SMALL_BYTES: Final = 2048
+SMALL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2048
 """Memory up to which a session or lease counts as small. Larger ones, with long names or metadata, may fill only half
 of `MAX_SESSIONS_BYTES` or `MAX_LEASES_BYTES`. So a few clients cannot prevent all other clients from having sessions
 and leases."""
 
-MAX_IDENTITIES: Final = 16
+MAX_IDENTITIES: Final[Annotated[int, Limit(smallest=1)]] = 16
 """Maximum number of identities of a session. A permission check compares each identity with each entry of the ACL."""
 
-MAX_HEAP_ENTRIES_PER_STEP: Final = 500
+MAX_HEAP_ENTRIES_PER_STEP: Final[Annotated[int, Limit(smallest=1)]] = 500
 """Number of entries of the heap of deadlines that are handled between two pauses: a millisecond of work."""
 
-MAX_SORTED: Final = 5000
+MAX_SORTED: Final[Annotated[int, Limit(smallest=1)]] = 5000
 """Number of paths that are sorted between two pauses: a millisecond of work."""
 
-SPARE_DEADLINES: Final = 1000
+SPARE_DEADLINES: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of entries that the heap of deadlines may have beyond two for each lease, before it is rebuilt."""
 
 LEASE_BYTES: Final = 600
@@ -210,7 +211,7 @@ class EndedLease(NamedTuple):
     """Paths of the first `ZNODES_NAMED` deleted znodes."""
 
 
-ZNODES_NAMED: Final = 2
+ZNODES_NAMED: Final[Annotated[int, Limit(smallest=1)]] = 2
 """Number of paths that an `EndedLease` keeps, to identify the lease in log messages."""
 
 

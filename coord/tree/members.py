@@ -11,11 +11,12 @@ A new leader continues from `desired`, so a change survives the loss of its lead
 
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
+from coord.limits import Limit
 from coord.raft.configuration import MAX_MEMBER_ID, UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
 from coord.raft.types import Index, MemberId
 from coord.tree.command_bodies import Body, Int64
@@ -24,7 +25,7 @@ from coord.tree.origins import CLUSTER_SENDER
 from coord.tree.outcomes import Refusal
 from coord_protocol.errors import Code
 
-MAX_MEMBERS = 255
+MAX_MEMBERS: Final[Annotated[int, Limit(smallest=12)]] = 255
 """Maximum number of members, including learners. A configuration of this size is still a small log entry."""
 
 

@@ -14,10 +14,11 @@ Test for an error with `type(outcome) is Code`.
 """
 
 from collections.abc import Generator
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
+from coord.limits import Limit
 from coord.tree.leases import Lease
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
@@ -62,13 +63,13 @@ Outcome = Code | None | Znode | Created | Lease | list[int] | MultiDone | MultiF
 Steps = Generator[None, None, Outcome]
 """A generator that applies a long command: it yields at each pause, and returns the outcome."""
 
-STEP: Final = 32
+STEP: Final[Annotated[int, Limit(smallest=1)]] = 32
 """Number of a multi's operations, or of deleted znodes, between two pauses: less than a millisecond of work."""
 
-STEP_BYTES: Final = 16 * 1024
+STEP_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 16 * 1024
 """Length in bytes of the commands between two pauses: at most 480 commands, which take one or two milliseconds. A
 typical turn of 64 clients has no pause, which saves 10 µs."""
 
-MAX_EVENTS_PER_STEP: Final = 1000
+MAX_EVENTS_PER_STEP: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of watch events between two pauses: also about a millisecond. One change may cause an event for each of 10,000
 clients."""

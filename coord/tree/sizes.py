@@ -17,10 +17,11 @@ of a process for the znodes is at most twice this figure.
 from collections import defaultdict
 from collections.abc import Mapping
 from sys import getsizeof
-from typing import Any, Final, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 
+from coord.limits import Limit
 from coord.tree.acl import OPEN, Acl, memory_of
 from coord.tree.znode import Znode
 from coord_protocol.paths import parent_of
@@ -35,7 +36,7 @@ DATA_BYTE: Final = 1 << _BITS
 ZNODE: Final = 1 << 2 * _BITS
 """Values of one byte of data and of one znode in the sums. A byte of overhead has the value 1."""
 
-MAX_PENDING_PARENTS: Final = 200
+MAX_PENDING_PARENTS: Final[Annotated[int, Limit(smallest=1)]] = 200
 """Number of parents whose changes may wait for `propagate`: a millisecond of work at the greatest depth."""
 
 _SPARSE_ENTRY_BYTES: Final = 128

@@ -30,6 +30,7 @@ import msgspec
 from msgspec.structs import force_setattr
 
 from coord.crdt.entries import Value, is_value_of
+from coord.limits import Limit
 from coord.tree.acl import Acl, Identity, shared
 from coord.tree.chain import Chain
 from coord.tree.command_bodies import Int64
@@ -52,18 +53,18 @@ HEAD: Final = 0
 LEASES: Final = 1
 ZNODES: Final = 2
 
-MAX_LEASES: Final = 500
+MAX_LEASES: Final[Annotated[int, Limit(smallest=1)]] = 500
 """Maximum number of leases in a piece. If each lease has a few znodes, such a piece takes about as long as a piece of
 znodes."""
 
-MAX_COPIED_LEASES: Final = 2000
-MAX_COPIED_ZNODES: Final = 25_000
+MAX_COPIED_LEASES: Final[Annotated[int, Limit(smallest=1)]] = 2000
+MAX_COPIED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 25_000
 """Number of leases and znodes that one call of `Frozen.copy_some` copies: a millisecond or two of work."""
 
 ZNODES_LIKE_A_LEASE: Final = 50
 """Number of znodes that take as long to copy as one lease."""
 
-MAX_PARENTS: Final = 2000
+MAX_PARENTS: Final[Annotated[int, Limit(smallest=1)]] = 2000
 """Number of parents that one call of `Loader.finish_some` completes: a millisecond of work."""
 
 _LeaseRow = tuple[int, int, int, str, bytes, int, tuple[Identity, ...], Sequence[str], Sequence[int], int]

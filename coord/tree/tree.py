@@ -7,10 +7,11 @@ by the same string objects, so a path is held in memory once.
 from collections import OrderedDict
 from collections.abc import Mapping
 from itertools import islice
-from typing import Final
+from typing import Annotated, Final
 
 from msgspec.structs import replace
 
+from coord.limits import Limit
 from coord.tree.acl import CLOSED, OPEN, READ_ONLY, Acl
 from coord.tree.alerts import Alert, RunningOut, WritesRefused
 from coord.tree.policies import Policies
@@ -27,7 +28,7 @@ CONFIG_PATH: Final = "/zookeeper/config"
 SYSTEM_PATHS: Final = frozenset({ROOT, SYSTEM_ROOT, QUOTA_PATH, CONFIG_PATH, EXTENSIONS_PATH})
 """Znodes that always exist and cannot be deleted."""
 
-SAMPLED_ZNODES: Final = 10_000
+SAMPLED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 10_000
 """Number of znodes that `Tree.data_bytes` samples: a millisecond of work."""
 
 MAX_STATE_BYTES: Final = 2 * 1024**3

@@ -28,8 +28,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import islice
-from typing import Final, NamedTuple, NewType
+from typing import Annotated, Final, NamedTuple, NewType
 
+from coord.limits import Limit
 from coord.tree.acl import OPEN, Acl
 from coord.tree.outcomes import MAX_EVENTS_PER_STEP
 from coord.tree.znode import Znode
@@ -66,7 +67,7 @@ _TABLES_OF: Final = {
 _NO_WATCHERS: dict[int, None] = {}
 
 
-MAX_WATCH_BYTES: Final = 512 * 1024 * 1024
+MAX_WATCH_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 512 * 1024 * 1024
 """Default memory limit for the watches of all connections: about 800,000 watches with short paths."""
 
 WATCH_BYTES: Final = 500
@@ -77,7 +78,7 @@ RESERVED_WATCH_BYTES: Final = 16 * 1024
 watches. So one client cannot block the locks of all other clients. An equal share for each connection would not bound
 the total, because earlier connections keep their larger shares."""
 
-MAX_DROPPED: Final = 1000
+MAX_DROPPED: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Maximum number of watches of closed connections that one call of `drop_some` removes: a millisecond of work."""
 
 

@@ -11,11 +11,12 @@ znodes. It does not scan a msgspec struct with `gc=False`.
 """
 
 import struct
-from typing import Final, NewType
+from typing import Annotated, Final, NewType
 
 import msgspec
 from msgspec.structs import force_setattr
 
+from coord.limits import Limit
 from coord.tree.acl import Acl
 from coord_protocol.records import STAT_STRUCT, Stat
 
@@ -49,7 +50,7 @@ MAX_TTL_MS: Final = 2**40 - 1  # about 34 years, as in ZooKeeper
 
 # Longest reply that `Znode.body` caches. The cache saves 0.65 µs, a fifth of a pipelined read (measured), but it keeps
 # a second copy of the data. For longer data, copying the reply outweighs this saving.
-MAX_CACHED_DATA_BYTES: Final = 4096
+MAX_CACHED_DATA_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 4096
 
 
 def wrap32(number: int) -> int:

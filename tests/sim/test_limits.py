@@ -1,6 +1,7 @@
 """Tests that the simulator draws each limit of the server, and that a drawn limit takes effect."""
 
 import ast
+import re
 from importlib import import_module
 from pathlib import Path
 from random import Random
@@ -26,6 +27,17 @@ def sources() -> dict[str, ast.Module]:
     ]
     names = [".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__") for path in paths]
     return {name: ast.parse(path.read_bytes()) for name, path in zip(names, paths, strict=True)}
+
+
+def test_each_annotated_limit_is_found() -> None:
+    """The simulator would miss a limit outside of `SIMULATED`, or a limit whose annotation has another form."""
+    annotated = {
+        f"{'.'.join(path.relative_to(ROOT / 'coord').with_suffix('').parts)}.{name}"
+        for path in ROOT.glob("coord/**/*.py")
+        for name in re.findall(r"^(\w+): [^=\n]*\bLimit\(", path.read_text(encoding="utf-8"), re.MULTILINE)
+    }
+
+    assert annotated == {*SCALED, *SMALLEST}
 
 
 def test_limit_is_replaced_exactly_in_the_modules_that_import_it(sources: dict[str, ast.Module]) -> None:

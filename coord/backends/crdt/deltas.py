@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from operator import itemgetter
 from struct import Struct
-from typing import Final, NamedTuple, TypeAlias
+from typing import Annotated, Final, NamedTuple, TypeAlias
 
 import msgspec
 
@@ -27,6 +27,7 @@ from coord.crdt.delta import (
     encode,
 )
 from coord.crdt.entries import ENTRY_OF, Entry, Unsupported, Write
+from coord.limits import Limit
 from coord.raft.log import COMMITTED
 from coord.replica.core import Core
 from coord.tree.machine import Machine
@@ -35,11 +36,11 @@ from coord.tree.outcomes import STEP
 from coord.tree.watches import ChangeKind
 from coord_protocol.policies import DataType, subtrees_containing
 
-MAX_UNACKNOWLEDGED_CHARACTERS: Final = 256 * 1024
+MAX_UNACKNOWLEDGED_CHARACTERS: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024
 """Limit for the total path length of one client's unacknowledged additions. Each addition stores the whole list
 again."""
 
-MAX_REBUILT: Final = 200
+MAX_REBUILT: Final[Annotated[int, Limit(smallest=2)]] = 200
 """Number of small entries that one turn adds to a new view: about 5 ms of work."""
 
 _KEY: Final = Struct(">cIQQ")

@@ -20,10 +20,11 @@ merge (`coord.tree.merging`).
 from collections import defaultdict
 from dataclasses import dataclass, field, replace
 from math import inf
-from typing import Final
+from typing import Annotated, Final
 
 from coord.backends.crdt.deltas import DeltaStore
 from coord.crdt.delta import DeltaId, Part, encode
+from coord.limits import Limit
 from coord.raft import MalformedMessage, MemberId
 from coord.replica.core import Core
 from coord.replica.messages import Deltas
@@ -40,8 +41,8 @@ INTERVAL: Final = 0.2
 MERGED: Final = (1 << 62) - 1
 """The value that a member acknowledges instead of a position if the log contains the delta."""
 
-MAX_PART_CHANGES: Final = 300
-MAX_PART_BYTES: Final = 256 * 1024
+MAX_PART_CHANGES: Final[Annotated[int, Limit(smallest=2)]] = 300
+MAX_PART_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024
 """Number and size of the changes at which a message ends, so that the receiver takes a few milliseconds for it."""
 
 

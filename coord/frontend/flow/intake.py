@@ -13,7 +13,7 @@ While more than `MAX_UNREAD_BYTES` of a connection's requests wait, the hub read
 """
 
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Annotated, Final
 
 from coord.frontend.budget import Budget
 from coord.frontend.connection import AT_A_COST, NOT_YET, OPEN, Connection, Pause, Phase, Served
@@ -23,14 +23,15 @@ from coord.frontend.flow.backlog import Backlog
 from coord.frontend.flow.output import Output
 from coord.frontend.inputs import Received
 from coord.frontend.sessions.keep_alives import KeepAlives
+from coord.limits import Limit
 from coord_protocol.frames import LENGTH, PING_XID, REQUEST_HEADER, frame
 from coord_protocol.requests import OpCode
 
-MAX_UNREAD_BYTES: Final = 256 * 1024
+MAX_UNREAD_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 256 * 1024
 """Bytes of one client's requests that may wait in its inbox: four reads from its socket. The rest stays in the
 socket."""
 
-_SLICE_BYTES: Final = 2048
+_SLICE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2048
 """Bytes of requests after which the time budget is checked. It is also checked after each expensive request."""
 
 _PING: Final = frame(REQUEST_HEADER.pack(PING_XID, OpCode.PING))

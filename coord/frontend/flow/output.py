@@ -7,14 +7,15 @@ The output of a connection is *held* instead of sent in two cases:
 """
 
 from collections import deque
-from typing import NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from coord.frontend.clock import TurnClock
 from coord.frontend.connection import MAX_LARGE_BYTES, SMALL_BYTES, Connection, Pause, Phase
 from coord.frontend.gates import Gates
 from coord.frontend.inputs import NO_REPLIES, ConnectionId, Replies
+from coord.limits import Limit
 
-MAX_CHUNKS = 300
+MAX_CHUNKS: Final[Annotated[int, Limit(smallest=1)]] = 300
 """Limit for the connections that receive data in one turn, and for the connections that are closed in one turn. Each
 connection needs a system call of up to 20 µs."""
 

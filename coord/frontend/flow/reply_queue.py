@@ -11,7 +11,7 @@ connection.
 """
 
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Annotated, Final
 
 from coord.frontend import reply_encoding
 from coord.frontend.clock import TurnClock
@@ -36,12 +36,13 @@ from coord.frontend.flow.output import Output
 from coord.frontend.handlers.reads import ReplyTooLarge
 from coord.frontend.operations import Operation
 from coord.frontend.request import Caller, RequestRefused, explained
+from coord.limits import Limit
 from coord.tree.machine import Machine, OnOutcome, Outcome
 from coord.tree.outcomes import MAX_EVENTS_PER_STEP
 from coord.tree.watches import TooManyWatches
 from coord_protocol.errors import Code, MarshallingError, TooManyItems
 
-COUNTED_BYTES: Final = 8192
+COUNTED_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 8192
 """Pending requests are counted against `limits.max_waiting_bytes` in steps of this many bytes."""
 
 Encode = Callable[[int, int], bytes]

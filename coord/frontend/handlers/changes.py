@@ -10,10 +10,11 @@ changes, and the number of the following recorded changes that the client has pa
 members.
 """
 
-from typing import Final
+from typing import Annotated, Final
 
 from coord.frontend import reply_encoding
 from coord.frontend.request import BODY, Caller, RequestRefused
+from coord.limits import Limit
 from coord.tree.acl import READ, Acl, permits
 from coord.tree.change_history import RecordedChange
 from coord.tree.machine import Machine
@@ -25,13 +26,13 @@ from coord_protocol.extensions import ChangeRecord, ChangesPage, ReadChangesRequ
 from coord_protocol.paths import is_valid_path, join, parent_of
 from coord_protocol.records import EventType
 
-MAX_PAGE_WORK: Final = 10_000
+MAX_PAGE_WORK: Final[Annotated[int, Limit(smallest=30)]] = 10_000
 """Work at which a page ends: one or two milliseconds. A unit of work is one comparison of paths, or one ACL entry."""
 
-MAX_PAGE_BYTES: Final = 512 * 1024
+MAX_PAGE_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 * 1024
 """Length of the paths and data in a page, unless the page has only one change."""
 
-MAX_COMPARED_ZNODES: Final = 2000
+MAX_COMPARED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 2000
 """Size of the largest subtree whose zxids are compared with a position that is older than the history."""
 
 _WORK_PER_CHANGE: Final = 20

@@ -9,26 +9,27 @@ all takes 75 ms, over several turns.
 from collections.abc import Iterable, Sequence
 from struct import Struct
 from sys import getsizeof
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 from weakref import WeakValueDictionary
 
+from coord.limits import Limit
 from coord.tree.tree import ROOT
 from coord.tree.znode import Znode
 from coord_protocol.jute import encode_texts
 
-MAX_CACHED_BYTES: Final = 64 * 1024 * 1024
+MAX_CACHED_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=100)]] = 64 * 1024 * 1024
 """Memory limit for all cached listings in bytes."""
 
-MIN_CACHED_CHILDREN: Final = 1000
+MIN_CACHED_CHILDREN: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Listings with fewer children are not cached: encoding them takes 0.2 ms at most."""
 
-CHUNK: Final = 1000
+CHUNK: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of children in a chunk."""
 
-MAX_ENCODED: Final = 10_000
+MAX_ENCODED: Final[Annotated[int, Limit(smallest=2)]] = 10_000
 """Base number of names that one call of `Listings.update` encodes: two or three milliseconds of work."""
 
-ATTEMPTS_PER_SPEEDUP: Final = 50
+ATTEMPTS_PER_SPEEDUP: Final[Annotated[int, Limit(smallest=1)]] = 50
 """Number of unsuccessful calls of `Listings.update` for one request after which each call encodes `MAX_ENCODED` more
 names."""
 

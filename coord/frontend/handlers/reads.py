@@ -12,7 +12,7 @@ from functools import partial
 from itertools import count
 from struct import Struct
 from struct import error as struct_error
-from typing import Final
+from typing import Annotated, Final
 
 from coord.frontend import reply_encoding
 from coord.frontend.connection import MAX_QUEUED_BYTES, Answer, ReplySteps
@@ -24,6 +24,7 @@ from coord.frontend.pages import Page
 from coord.frontend.reply_encoding import HEAD_BYTES, pack_head
 from coord.frontend.request import BODY, Caller
 from coord.frontend.view import TreeView, View
+from coord.limits import Limit
 from coord.tree.acl import ADMIN, OPEN, READ, permits, shown_to
 from coord.tree.machine import Machine
 from coord.tree.watches import Watches
@@ -67,22 +68,22 @@ _PATH: Final = BODY + 4
 _NO_ZXID: Final = -1
 """Zxid of the events that setWatches finds, as in ZooKeeper."""
 
-_WATCHES_IN_STEP: Final = 200
+_WATCHES_IN_STEP: Final[Annotated[int, Limit(smallest=1)]] = 200
 """Number of watches of a setWatches request that are set between two checks of the budget."""
 
-MAX_COMPARED: Final = 10_000
+MAX_COMPARED: Final[Annotated[int, Limit(smallest=1)]] = 10_000
 """Number of ephemeral znodes that one turn compares with a request: one or two milliseconds."""
 
-MAX_RESTARTS: Final = 3
+MAX_RESTARTS: Final[Annotated[int, Limit(smallest=1)]] = 3
 """Number of times a multiRead is restarted before it continues in long steps."""
 
-LONG_STEP_READS: Final = 25_000
+LONG_STEP_READS: Final[Annotated[int, Limit(smallest=100)]] = 25_000
 """Number of small reads in a long step: 0.1 s, which is well below an election timeout."""
 
-MAX_LONG_STEPS: Final = 10
+MAX_LONG_STEPS: Final[Annotated[int, Limit(smallest=2)]] = 10
 """Number of long steps after which a multiRead is refused, because its znodes change faster than they can be read."""
 
-MAX_READS: Final = 500
+MAX_READS: Final[Annotated[int, Limit(smallest=2)]] = 500
 """Number of reads of a multiRead that one turn answers: two milliseconds, if they are small."""
 
 _RESULT_BYTES: Final = 81
@@ -97,14 +98,14 @@ _NAMES_LIKE_A_READ: Final = 10
 _MAX_ACL_READS: Final = 16
 """Number of small reads that take as long as the check of the most expensive ACL. A short ACL counts one per entry."""
 
-MAX_QUEUED_CHILDREN: Final = 1000
+MAX_QUEUED_CHILDREN: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of children above which a listing after a write waits until everything before it is answered: encoding it
 takes more than 0.1 ms."""
 
 _NAME_BYTES: Final = 32
 """Typical length of a child's name in a listing."""
 
-_SMALL_DATA: Final = 1024
+_SMALL_DATA: Final[Annotated[int, Limit(smallest=1)]] = 1024
 """While no znode has more data than this, reads after a write are weighed without looking up their znodes."""
 
 _MIN_NAME_BYTES: Final = LENGTH.size + 1

@@ -9,7 +9,7 @@ last third of the timeout, plus the grace period of every deadline: see `Connect
 
 from functools import partial
 from math import inf
-from typing import NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from coord.frontend import reply_encoding
 from coord.frontend.clock import TurnClock
@@ -17,11 +17,12 @@ from coord.frontend.command_queue import CommandQueue
 from coord.frontend.connection import OPEN, Connection
 from coord.frontend.connections import Connections
 from coord.frontend.flow.output import Output
+from coord.limits import Limit
 from coord.tree import commands
 from coord.tree.machine import Machine, Outcome
 from coord_protocol.frames import PING_XID
 
-MAX_PINGS = 100
+MAX_PINGS: Final[Annotated[int, Limit(smallest=2)]] = 100
 """Maximum number of pings of one client that are answered in one tick. Clients send a few pings per minute, and do not
 count the replies."""
 

@@ -7,8 +7,9 @@ members.
 """
 
 from math import inf
-from typing import Final
+from typing import Annotated, Final
 
+from coord.limits import Limit
 from coord.raft import EntryBatch, Index, MemberId
 from coord.replica.core import Core
 from coord.replica.integrity.digests import report_outvoted
@@ -17,7 +18,7 @@ from coord.replica.restart import StateDiverged
 from coord.replica.subsystem import Subsystem
 from coord.tree.snapshots import Frozen
 
-ROWS: Final = 500
+ROWS: Final[Annotated[int, Limit(smallest=2)]] = 500
 """Number of leases and znodes that one step adds to the digest: a millisecond of work."""
 
 PAUSE: Final = 0.005

@@ -7,12 +7,13 @@ the meantime stays. ZooKeeper does the same once a minute, but by the wall clock
 
 from itertools import islice
 from math import inf
-from typing import Final
+from typing import Annotated, Final
 
+from coord.limits import Limit
 from coord.tree import commands
 from coord.tree.machine import Machine
 
-MAX_CHECKED_ZNODES: Final = 100
+MAX_CHECKED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 100
 """Number of znodes checked in one turn. With paths of the maximum length they make a command of 1.6 MB."""
 
 TURN_INTERVAL: Final = 0.001

@@ -5,10 +5,12 @@ back to the newest snapshot and somewhat further (`ReplicaConfig.retained_log_by
 """
 
 from collections.abc import Mapping
+from typing import Annotated, Final
 
 from coord.config import PIECE_BYTES
 from coord.frontend.reply import Handler, Reply
 from coord.frontend.request import BODY, Request
+from coord.limits import Limit
 from coord.raft.types import Index, LogId, Term
 from coord.replica.core import Core
 from coord.replica.snapshots.disk_work import ChunkRead
@@ -23,7 +25,7 @@ from coord_protocol.extensions import (
 )
 from coord_protocol.requests import OpCode
 
-MAX_READ_BYTES = 1 << 20
+MAX_READ_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1 << 20
 """Size limit for the log data in one reply, unless a single entry batch is longer: a few milliseconds of work."""
 
 

@@ -7,11 +7,12 @@ the log never waits for more than one proof, which takes about 0.1 ms.
 from collections import Counter, deque
 from collections.abc import Mapping
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from coord.frontend.inputs import ConnectionId
 from coord.frontend.reply import Handler, Reply
 from coord.frontend.request import BODY, Request, RequestRefused
+from coord.limits import Limit
 from coord.raft.types import Index
 from coord.replica.core import Core
 from coord.replica.snapshots.disk_work import ReadProof
@@ -19,7 +20,7 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import HistoryProof, HistoryRequest
 from coord_protocol.requests import OpCode
 
-MAX_WAITING: Final = 20
+MAX_WAITING: Final[Annotated[int, Limit(smallest=1)]] = 20
 """Number of proofs for which one connection may wait, so that it cannot delay the proofs of other clients for long."""
 
 

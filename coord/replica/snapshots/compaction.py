@@ -4,11 +4,14 @@ The newest entries stay, although the snapshot has them: a member that is a litt
 """
 
 from itertools import islice
+from typing import Annotated, Final
 
+from coord.limits import Limit
 from coord.raft import Raft
 from coord.raft.types import BEFORE_FIRST, Index
 
-MAX_COMPACTED_BATCHES = 5000  # entry batches that one turn removes from the log in memory: a millisecond of work
+MAX_COMPACTED_BATCHES: Final[Annotated[int, Limit(smallest=1)]] = 5000
+"""Entry batches that one turn removes from the log in memory: a millisecond of work."""
 
 
 class LogCompaction:

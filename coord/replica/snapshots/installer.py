@@ -13,8 +13,10 @@ accepted. If the file turns out to be damaged or unusable, the next offer is acc
 """
 
 from collections.abc import Callable
+from typing import Annotated, Final
 
 from coord.config import ReplicaConfig
+from coord.limits import Limit
 from coord.raft import Raft
 from coord.raft.follower import Follower
 from coord.raft.types import BEGINNING, MemberId
@@ -31,7 +33,7 @@ from coord.replica.snapshots.disk_work import (
 from coord.tree.snapshots import Loader
 from coord.tree.state import ReplicatedState
 
-CHUNKS_UNDER_WAY = 4
+CHUNKS_UNDER_WAY: Final[Annotated[int, Limit(smallest=1)]] = 4
 """Maximum number of chunks that are requested from the source and not yet written to the disk."""
 
 REFUSAL_PAUSE = 10.0  # seconds; a whole file was transferred in vain, and the next file may be no better

@@ -16,10 +16,11 @@ still exist when the transfer is complete. The exception: the log has grown to f
 
 from collections.abc import Callable
 from math import inf
-from typing import NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from coord.config import ReplicaConfig
 from coord.durations import Durations
+from coord.limits import Limit
 from coord.raft import Raft
 from coord.raft.log import COMMITTED
 from coord.raft.types import BEGINNING, Index, LogId, MemberId
@@ -40,10 +41,11 @@ from coord.replica.snapshots.disk_work import (
 from coord.tree.machine import Machine
 from coord.tree.snapshots import Frozen
 
-PIECES_UNDER_WAY = 8  # pieces that the disk has not written yet; limits the memory that a snapshot needs
+PIECES_UNDER_WAY: Final[Annotated[int, Limit(smallest=1)]] = 8
+"""Pieces that the disk has not written yet; limits the memory that a snapshot needs."""
 
 TRANSFER_TIMEOUT = 2.0  # seconds after a member's last request for a chunk until the transfer counts as aborted
-MAX_LOG_GROWTH_FACTOR = 4
+MAX_LOG_GROWTH_FACTOR: Final[Annotated[int, Limit(smallest=1)]] = 4
 """Multiple of the usual log size at which a snapshot begins even while a member fetches the newest snapshot."""
 RETRY_AFTER = 5.0  # seconds until the next attempt, after a snapshot did not fit on the disk
 

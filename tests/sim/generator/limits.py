@@ -4,9 +4,8 @@ A server divides long work into steps, long lists into messages, and refuses wha
 second step, the second message or the refusal runs only with thousands of znodes or megabytes of data, and a simulated
 run has neither. So each seed makes the limits small instead:
 
-    scale      All limits in `SCALED` are divided by the same number. They depend on each other: for example, a message
-               between members must have room for several requests of the maximum length.
-    smallest   Each limit in `SMALLEST` may then be lowered by itself, down to the given value.
+    scale      All limits with the annotation `Limit(is_scaled=True)` are divided by the same number.
+    smallest   Each limit with the annotation `Limit(smallest=…)` may then be lowered by itself, down to that value.
     recipes    Runs with a replicated log also lower limits of the client's recipes (`OF_RECIPES`).
 
 The limits are constants in the modules that enforce them, and `applied` replaces these constants for the duration of a
@@ -17,9 +16,13 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from importlib import import_module
+from inspect import get_annotations
+from pkgutil import walk_packages
 from random import Random
 from types import ModuleType
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, get_args
+
+from coord.limits import Limit
 
 Limits: TypeAlias = Mapping[str, int]
 """Values of the limits that differ from production, by the name of their constant below `coord`; for a recipe, below
@@ -27,136 +30,6 @@ Limits: TypeAlias = Mapping[str, int]
 
 REQUEST_BYTES: Final = "config.MAX_FRAME_BYTES"
 
-SCALED: Final = (
-    REQUEST_BYTES,
-    "backends.crdt.deltas.MAX_UNACKNOWLEDGED_CHARACTERS",
-    "backends.crdt.exchange.MAX_PART_BYTES",
-    "crdt.delta.MAX_BYTES",
-    "raft.types.MAX_BATCH_BYTES",
-    "frontend.command_queue.MAX_SEALED_BYTES",
-    "config.LARGEST_FRAME_BYTES",
-    "config.MAX_BATCH_BYTES",
-    "config.MAX_OUTSTANDING_BYTES",
-    "config.MAX_WAITING_BYTES",
-    "config.SNAPSHOT_LOG_BYTES",
-    "audit.MAX_UNDECIDED_BYTES",
-    "replica.operations.backups.MAX_READ_BYTES",
-    "frontend.connection.MAX_ANSWERED_BYTES",
-    "frontend.connection.MAX_LARGE_BYTES",
-    "frontend.connection.MAX_UNSENT_BYTES",
-    "frontend.connection.MAX_QUEUED_BYTES",
-    "frontend.flow.intake.MAX_UNREAD_BYTES",
-    "frontend.handlers.changes.MAX_PAGE_BYTES",
-    "frontend.handlers.listings.MAX_CACHED_BYTES",
-    "config.PIECE_BYTES",
-    "storage.recovery.WINDOW_BYTES",
-    "storage.snapshot_files.SYNC_BYTES",
-    "storage.wal.ROOM_CHECK_BYTES",
-    "storage.wal.ZERO_AHEAD_BYTES",
-    "transport.codec.MAX_CHUNK_BYTES",
-    "transport.codec.MAX_FRAME_BYTES",
-    "tree.admission.MAX_COMMAND_BYTES",
-    "tree.commands.MAX_BLOCK_BYTES",
-    "tree.leases.MAX_LEASES_BYTES",
-    "tree.leases.MAX_SESSIONS_BYTES",
-    "tree.watches.MAX_WATCH_BYTES",
-)
-
-SMALLEST: Final = {
-    # Sizes of steps, batches, messages and caches. Clients notice nothing but delays.
-    "raft.types.MAX_BATCHES": 1,
-    "frontend.command_queue.MAX_SEALED_BYTES": 1,
-    "replica.integrity.state_comparison.ROWS": 2,
-    "config.MAX_BATCH_BYTES": 1,
-    "durations.NEWEST_KEPT": 2,
-    "replica.event_log.KEPT": 1,
-    "replica.event_log.MAX_QUOTED": 1,
-    "frontend.connection.LONG_WRITE_BYTES": 1,
-    "frontend.connection.MAX_LARGE_BYTES": 1,
-    "frontend.connection.MAX_QUEUED_BYTES": 1,
-    "frontend.connection.SMALL_BYTES": 64,
-    "frontend.flow.output.MAX_CHUNKS": 1,
-    "frontend.sessions.keep_alives.MAX_PINGS": 2,
-    "frontend.flow.intake.MAX_UNREAD_BYTES": 1,
-    "frontend.flow.intake._SLICE_BYTES": 1,
-    "frontend.handlers.listings.CHUNK": 1,
-    "frontend.handlers.listings.MAX_CACHED_BYTES": 100,
-    "frontend.handlers.listings.MAX_ENCODED": 2,
-    "frontend.handlers.listings.MIN_CACHED_CHILDREN": 1,
-    "frontend.handlers.listings.ATTEMPTS_PER_SPEEDUP": 1,
-    "frontend.pages.MAX_PAGE_CHARACTERS": 1,
-    "frontend.pages.MAX_PAGE_ITEMS": 1,
-    "frontend.handlers.reads.MAX_COMPARED": 1,
-    "frontend.handlers.reads.MAX_QUEUED_CHILDREN": 1,
-    "frontend.handlers.reads.MAX_RESTARTS": 1,
-    "frontend.handlers.reads._SMALL_DATA": 1,
-    "frontend.handlers.reads._WATCHES_IN_STEP": 1,
-    "frontend.flow.reply_queue.COUNTED_BYTES": 1,
-    "frontend.dispatcher.LONG_MULTI_BYTES": 1,
-    "frontend.router.LONG_READ_BYTES": 256,
-    "frontend.router.MAX_CACHED_REQUEST_BYTES": 1,
-    "frontend.router.MAX_CACHED_ROUTES": 1,
-    "frontend.visibility.MAX_CHECKED_ENTRIES": 1,
-    "replica.leadership.expiry.MAX_CHECKED_ZNODES": 1,
-    "backends.crdt.deltas.MAX_REBUILT": 2,
-    "backends.crdt.exchange.MAX_PART_CHANGES": 2,
-    "frontend.read_index._STEP": 1,
-    "replica.command_sender.MAX_EARLY_BLOCKS": 1,
-    "replica.command_sender.MAX_UNCHECKED_BYTES": 1,
-    "replica.applier.MAX_ENDED": 1,
-    "replica.snapshots.installer.CHUNKS_UNDER_WAY": 1,
-    "replica.snapshots.compaction.MAX_COMPACTED_BATCHES": 1,
-    "replica.snapshots.writer.MAX_LOG_GROWTH_FACTOR": 1,
-    "replica.snapshots.writer.PIECES_UNDER_WAY": 1,
-    "replica.status.MAX_SUBTREES": 1,
-    "storage.recovery.WINDOW_BYTES": 512,
-    "storage.snapshot_files.SYNC_BYTES": 1,
-    "storage.wal.MIN_ZEROS_BYTES": 512,
-    "storage.wal.ROOM_CHECK_BYTES": 1,
-    "storage.wal.ZERO_AHEAD_BYTES": 512,
-    "tree.acl._MAX_REMEMBERED_ENTRIES": 1,
-    "tree.acl._MAX_REMEMBERED_LENGTH": 1,
-    "tree.commands.MAX_BLOCK_BYTES": 1,
-    "tree.commands.MAX_BLOCK_COUNT": 1,
-    "tree.commands.MAX_IDS": 1,
-    "tree.commands.MAX_REMEMBERED_ACL_BYTES": 1,
-    "tree.leases.MAX_HEAP_ENTRIES_PER_STEP": 1,
-    "tree.leases.MAX_SORTED": 1,
-    "tree.leases.SPARE_DEADLINES": 1,
-    "tree.leases.ZNODES_NAMED": 1,
-    "tree.outcomes.MAX_EVENTS_PER_STEP": 1,
-    "tree.outcomes.STEP": 1,
-    "tree.outcomes.STEP_BYTES": 1,
-    "tree.sizes.MAX_PENDING_PARENTS": 1,
-    "tree.snapshots.MAX_COPIED_LEASES": 1,
-    "tree.snapshots.MAX_COPIED_ZNODES": 1,
-    "tree.snapshots.MAX_LEASES": 1,
-    "tree.snapshots.MAX_PARENTS": 1,
-    "tree.tree.SAMPLED_ZNODES": 1,
-    "tree.watches.MAX_DROPPED": 1,
-    "tree.znode.MAX_CACHED_DATA_BYTES": 1,
-    # Limits above which the server refuses a request, closes a connection, or forgets. The workloads can still proceed.
-    "crdt.delta.MAX_ADDITIONS": 4,
-    "crdt.delta.MAX_CLIENTS": 16,
-    "crdt.delta.MAX_ENTRIES": 4,
-    "crdt.delta.MAX_UNACKNOWLEDGED": 2,
-    "crdt.entries.MAX_SIBLINGS": 4,
-    "config.MAX_WAITING_BYTES": 20_000,
-    "audit.MAX_UNDECIDED_BYTES": 1,
-    "replica.operations.proofs.MAX_WAITING": 1,
-    "frontend.handlers.reads.MAX_READS": 2,
-    "frontend.handlers.reads.LONG_STEP_READS": 100,
-    "frontend.handlers.reads.MAX_LONG_STEPS": 2,
-    "tree.leases.MAX_IDENTITIES": 1,
-    "tree.leases.SMALL_BYTES": 1,
-    "tree.members.MAX_MEMBERS": 12,
-    # The history from which watches resume.
-    "frontend.handlers.changes.MAX_COMPARED_ZNODES": 1,
-    "frontend.handlers.changes.MAX_PAGE_BYTES": 1,
-    "frontend.handlers.changes.MAX_PAGE_WORK": 30,
-    "tree.change_history.SEGMENT_BYTES": 1,
-    "tree.change_history.WATCH_HISTORY_BYTES": 5000,
-}
 
 OF_RECIPES: Final = {
     "recipes.log.appender.DELETED_MARKERS": 2,
@@ -213,7 +86,25 @@ def _home_of(limit: str) -> tuple[ModuleType, str]:
     return import_module(f"{'coord_client' if limit in OF_RECIPES else 'coord'}.{module}"), name
 
 
-PRODUCTION: Final[Limits] = {limit: getattr(*_home_of(limit)) for limit in (*SCALED, *SMALLEST)}
+def _simulated_modules() -> Iterator[ModuleType]:
+    for package in map(import_module, SIMULATED):
+        yield package
+        for module in walk_packages(getattr(package, "__path__", []), f"{package.__name__}."):
+            yield import_module(module.name)
+
+
+_ANNOTATED: Final = {
+    f"{module.__name__.removeprefix('coord.')}.{name}": mark
+    for module in _simulated_modules()
+    for name, final in get_annotations(module, eval_str=True).items()
+    for annotated in get_args(final)
+    for mark in get_args(annotated)
+    if isinstance(mark, Limit)
+}
+
+SCALED: Final = [limit for limit, mark in _ANNOTATED.items() if mark.is_scaled]
+SMALLEST: Final = {limit: mark.smallest for limit, mark in _ANNOTATED.items() if mark.smallest is not None}
+PRODUCTION: Final[Limits] = {limit: getattr(*_home_of(limit)) for limit in _ANNOTATED}
 
 
 def scaled(scale: int) -> dict[str, int]:
