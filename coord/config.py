@@ -144,7 +144,7 @@ class Limits:
     watch_history_bytes: int = setting(
         WATCH_HISTORY_BYTES,
         "Maximum memory in bytes for the changes from which watches resume.",
-        "Each process of the server keeps the latest changes of znodes. A watch can resume from a zxid as long as the "
+        "The server keeps the latest changes of znodes. A watch can resume from a zxid as long as the "
         "changes after that zxid are kept.",
     )
     max_state_bytes: int = setting(

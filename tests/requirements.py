@@ -70,6 +70,7 @@ REQUIREMENTS: Final = {
         ("chromium", "chromedriver"),
         modules=("furo", "myst_parser", "selenium", "sphinx", "sphinx_copybutton"),
     ),
+    "ss": Requirement("apt-get install iproute2", ("ss",)),
     "strace": Requirement("apt-get install strace", ("strace",)),
     "systemd": Requirement("apt-get install systemd", ("systemd-analyze",)),
     "tmux": Requirement("apt-get install tmux", ("tmux",)),

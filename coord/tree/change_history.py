@@ -1,6 +1,6 @@
 """The latest changes of znodes, from which watches resume. Not replicated.
 
-Each process records the changes that its state machine applies. All members apply the same log, so they record the same
+Each member records the changes that its state machine applies. All members apply the same log, so they record the same
 changes in the same order, and a client can continue at any of them. Only the beginning differs: the history begins at
 the snapshot from which the process has started, and loses its oldest changes at a memory limit.
 

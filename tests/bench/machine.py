@@ -41,6 +41,11 @@ def cpu_of(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / CLOCK_TICKS
 
 
+def exact_cpu_of(pid: int) -> float:
+    """Processor time of the running threads of a process, in seconds. `cpu_of` counts in steps of 10 ms."""
+    return sum(int(file.read_text().split()[0]) for file in Path(PROC, f"{pid}/task").glob("*/schedstat")) / 1e9
+
+
 def busy_seconds() -> float:
     """Processor time used on the whole machine, in seconds."""
     fields = Path(PROC, "stat").read_text().split("\n", 1)[0].split()[1:]

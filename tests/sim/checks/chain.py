@@ -165,7 +165,7 @@ def check_report(server: Server, report: ChainReport) -> None:
 
 
 def has_lease(process: ProcessView) -> bool:
-    """Return whether a process would answer a chain read alone. All processes of a server use the same clock."""
+    """Return whether a process would answer a chain read alone."""
     return process.server.clock.now() < process.chain.lease_until
 
 
