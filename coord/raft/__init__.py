@@ -10,8 +10,8 @@ goes backwards. The driver reads it after the inputs of the turn have arrived.
                                           It is the last input, so that a process that was busy first handles the
                                           messages that arrived meanwhile
     step(sender, message, now)            message from a peer. It may be lost, late, repeated or out of order, but not
-                                          corrupted (`decode_message` checks that), and never from a process that is not
-                                          a member
+                                          corrupted (`coord.transport.codec` checks that), and never from a process that
+                                          is not a member
     persisted(token, now)                 the disk has completed everything up to the Persist with this token
     propose(data, count, now)             on a leader; see can_propose
     read_index(request, now)              on any member
@@ -109,10 +109,9 @@ functions recognize that case before they search the log. Together they save 4 %
 write on three members.
 """
 
-from .codec import MalformedMessage, decode_message, encode_message
 from .config import Config
 from .configuration import NO_MEMBERS, UNKNOWN_MEMBERSHIP, ChangeUnderWay, Configuration, MemberInfo, Membership
-from .messages import Message
+from .messages import MalformedMessage, Message
 from .ready import Persist, ReadReady, Ready
 from .server import Raft
 from .stored import Stored
@@ -141,6 +140,4 @@ __all__ = [
     "Ready",
     "Stored",
     "Term",
-    "decode_message",
-    "encode_message",
 ]

@@ -26,17 +26,33 @@ a round in the same way. The snapshot itself is transferred outside of Raft: the
 match_index that the peer has installed the snapshot.
 """
 
-from typing import TypeAlias
+from typing import Annotated, TypeAlias
 
-import msgspec
+from msgspec import Meta
 
-from .types import BEFORE_FIRST, EntryBatch, Index, Integrity, MemberId, Round, Term
+from .types import (
+    BEFORE_FIRST,
+    MAX_BATCHES,
+    EntryBatch,
+    Index,
+    Integrity,
+    MemberId,
+    Number,
+    Round,
+    Term,
+    WireStruct,
+)
 
 ANY_INCARNATION = 0
 """Value of `SetIntegrity.incarnation` that addresses every process of the receiver."""
 
 
-class RequestPreVote(msgspec.Struct, frozen=True, gc=False):
+class MalformedMessage(Exception):
+    """A peer sent a message that no correct member would send, at all (`coord.transport.codec`) or in the current state
+    (`plausibility`). Close the connection."""
+
+
+class RequestPreVote(WireStruct, frozen=True, tag=3):
     """Asks whether the receiver would vote for the sender in `term`. The sender has not entered that term, so the
     request does not disturb the cluster."""
 
@@ -46,7 +62,7 @@ class RequestPreVote(msgspec.Struct, frozen=True, gc=False):
     last_term: Term
 
 
-class PreVoteReply(msgspec.Struct, frozen=True, gc=False):
+class PreVoteReply(WireStruct, frozen=True, tag=4):
     """Answer to RequestPreVote. A granted pre-vote does not oblige the sender to vote."""
 
     term: Term
@@ -54,7 +70,7 @@ class PreVoteReply(msgspec.Struct, frozen=True, gc=False):
     granted: bool
 
 
-class RequestVote(msgspec.Struct, frozen=True, gc=False):
+class RequestVote(WireStruct, frozen=True, tag=5):
     """Asks for a vote in the sender's term. Sent only when the sender's own vote, and its log up to `last_index`, are
     durable."""
 
@@ -66,14 +82,14 @@ class RequestVote(msgspec.Struct, frozen=True, gc=False):
     from the leader recently."""
 
 
-class VoteReply(msgspec.Struct, frozen=True, gc=False):
+class VoteReply(WireStruct, frozen=True, tag=6):
     """Answer to RequestVote. A granted vote is durable before it is sent."""
 
     term: Term
     granted: bool
 
 
-class Append(msgspec.Struct, frozen=True, gc=False):
+class Append(WireStruct, frozen=True, tag=0):
     """AppendEntries: entry batches that follow (prev_index, prev_term). Without entries it is a heartbeat, a probe or
     an update of `commit_index` or `durable_index`."""
 
@@ -82,13 +98,13 @@ class Append(msgspec.Struct, frozen=True, gc=False):
     prev_term: Term
     commit_index: Index
     round: Round
-    batches: tuple[EntryBatch, ...]
+    batches: Annotated[tuple[EntryBatch, ...], Meta(max_length=MAX_BATCHES)]
     durable_index: Index = BEFORE_FIRST
     """Index up to which the leader's disk has the log, but at most the end of this Append. It allows the receiver to
     commit by itself (`follower`); 0 if the receiver must wait for `commit_index`."""
 
 
-class AppendReply(msgspec.Struct, frozen=True, gc=False):
+class AppendReply(WireStruct, frozen=True, tag=1):
     """Confirms that the sender's log matches the Append. The module's docstring explains what `round` and `match_index`
     confirm."""
 
@@ -99,7 +115,7 @@ class AppendReply(msgspec.Struct, frozen=True, gc=False):
     """Last index up to which the log is on the sender's disk and equal to the leader's log."""
 
 
-class AppendRejected(msgspec.Struct, frozen=True, gc=False):
+class AppendRejected(WireStruct, frozen=True, tag=2):
     """Reports that the sender's log does not contain (prev_index, prev_term). The hint is the latest entry at which the
     sender's log may match the leader's log."""
 
@@ -114,7 +130,7 @@ class AppendRejected(msgspec.Struct, frozen=True, gc=False):
     log."""
 
 
-class OfferSnapshot(msgspec.Struct, frozen=True, gc=False):
+class OfferSnapshot(WireStruct, frozen=True, tag=11):
     """Offers a snapshot of the state at (index, snapshot_term), because the leader's log no longer contains the entries
     that the receiver needs."""
 
@@ -124,44 +140,44 @@ class OfferSnapshot(msgspec.Struct, frozen=True, gc=False):
     snapshot_term: Term
 
 
-class TimeoutNow(msgspec.Struct, frozen=True, gc=False):
+class TimeoutNow(WireStruct, frozen=True, tag=7):
     """Asks the receiver to start an election at once, without pre-vote, to take over the leadership (Ongaro's thesis,
     section 3.10)."""
 
     term: Term
 
 
-class ReadIndex(msgspec.Struct, frozen=True, gc=False):
+class ReadIndex(WireStruct, frozen=True, tag=8):
     """Asks the leader for an index that covers every write acknowledged so far. A follower sends one request for all
     reads of its turn."""
 
     term: Term
-    read_batch: int
+    read_batch: Number
     """Number that this member never reuses, not even after a restart, so that an old answer is not taken for the answer
     to a new read."""
 
 
-class ReadIndexReply(msgspec.Struct, frozen=True, gc=False):
+class ReadIndexReply(WireStruct, frozen=True, tag=9):
     """Confirms that the leader was still the leader after it received `read_batch`: reads at `index` or later are
     linearizable."""
 
     term: Term
-    read_batch: int
+    read_batch: Number
     index: Index
 
 
-class NewerTerm(msgspec.Struct, frozen=True, gc=False):
+class NewerTerm(WireStruct, frozen=True, tag=10):
     """Tells a member that its term is over. Answer to requests with an old term."""
 
     term: Term
 
 
-class RecoveringReply(msgspec.Struct, frozen=True, gc=False):
+class RecoveringReply(WireStruct, frozen=True, tag=12):
     """A reply of a member that is not intact (`recovery`)."""
 
     integrity: Integrity
     """Integrity of the sender; never INTACT."""
-    incarnation: int
+    incarnation: Number
     """Incarnation of the sender, greater than 0."""
     reply: "Reply"
 
@@ -170,12 +186,12 @@ class RecoveringReply(msgspec.Struct, frozen=True, gc=False):
         return self.reply.term
 
 
-class SetIntegrity(msgspec.Struct, frozen=True, gc=False):
+class SetIntegrity(WireStruct, frozen=True, tag=13):
     """The leader tells a member that it has lost data, or that it has restored the lost data (`recovery`)."""
 
     term: Term
     integrity: Integrity
-    incarnation: int
+    incarnation: Number
     """Incarnation of the receiver; or `ANY_INCARNATION`. With this field, a member that has restarted and lost more
     data ignores an INTACT that was meant for its earlier process."""
 

@@ -13,13 +13,13 @@ from bisect import bisect_left
 from typing import TYPE_CHECKING, Final
 
 from .candidate import Candidate
-from .codec import MalformedMessage
 from .follower import Follower
 from .leader import Leader
 from .messages import (
     Append,
     AppendRejected,
     AppendReply,
+    MalformedMessage,
     Message,
     OfferSnapshot,
     ReadIndexReply,
@@ -37,7 +37,7 @@ MAX_TERM_JUMP: Final = 1 << 24
 
 A correct member that was down for long must still be accepted: 16 million elections take 32 years at one per minute, or
 half a year at one per second. The limit also protects the last term, after which no election is possible: a faulty peer
-needs 2³⁹ messages, or 10 TB, to reach that term.
+needs 2³⁹ messages, or 6 TB, to reach that term.
 """
 
 

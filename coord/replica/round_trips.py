@@ -13,6 +13,7 @@ from math import inf
 from typing import Final
 
 from coord.raft import MemberId
+from coord.raft.types import MAX_NUMBER
 from coord.replica.core import Core
 from coord.replica.messages import Ping, Pong
 from coord.replica.subsystem import Subsystem
@@ -24,7 +25,7 @@ LOST_AFTER: Final = 1.0
 MAX_AGE: Final = 10.0
 """Seconds for which a sample describes the link."""
 
-_WRAP: Final = 1 << 64
+_WRAP: Final = MAX_NUMBER + 1
 
 
 class RoundTrips(Subsystem):

@@ -28,7 +28,7 @@ from collections.abc import Generator, Sequence
 from struct import Struct
 from typing import Final, Protocol
 
-from coord.raft.codec import MalformedMessage
+from coord.raft.messages import MalformedMessage
 from coord.transport.codec import MAX_FRAME_BYTES
 from coord_protocol.frames import FrameSplitter
 

@@ -1,105 +1,60 @@
 """Encoding of all messages that one turn of the main loop sends to one member, as one frame.
 
-    length (4)          of everything that follows
-    for each message:
-        length (4)      of its body
-        body            kind (1), then the fields of that kind
-    check (4)           CRC-32 of all messages, little-endian. TCP's checksum is not enough: it has 16 bits, and
-                        does not protect data in the memory of network devices.
+    length (4)      of everything that follows, big-endian
+    messages        an array in msgpack. Each message is an array of its tag and its fields.
+    check (4)       CRC-32 of the messages, little-endian. TCP's checksum is not enough: it has 16 bits, and does not
+                    protect data in the memory of network devices.
 
-Kinds below 64 are Raft messages (`coord.raft.codec`). The others are messages of replicas:
+The classes in `coord.raft.messages` and `coord.replica.messages` define the tags, and the order of the fields.
 
-    64  Forward          a block of commands: the rest of the body
-    65  FetchSnapshot    index term id offset length
-    66  SnapshotChunk    index term id size offset, then the data
-    67  NoRoom
-    68  CompareState     index
-    69  StateDigested    index digest (16)
-    70  StateDiffers     index
-    71  CompareLog       index term
-    72  LogHashed        index hash (16)
-    74  Deltas           in msgpack
-    75  ChainReport      index stable
-    76  RelayedAppend    number of members in the route (2), the members (4 each), then the Append
-    77  PriorityReport   priority (2) links (4) ready_ms wants_answer (1)
-    78  Ping             time
-    79  Pong             time
-
-All numbers except the check are big-endian. A field without a stated length takes 8 bytes.
+`decode_frame` refuses each message that no correct member sends in any state. First msgspec checks the type and the
+limits in the annotation of each field; it checks a length before it allocates memory. Then `_check_message` checks the
+rules that annotations cannot express. The receiver of a message checks it against its own state.
 """
 
-import struct
 from collections.abc import Sequence
 from struct import Struct
-from typing import Annotated, Final, TypeAlias, assert_never
+from typing import Annotated, Final
 from zlib import crc32
 
 import msgspec
 
-from coord.crdt.delta import DeltaId, Part
 from coord.limits import Limit
-from coord.raft.codec import MalformedMessage, decode_message, encode_message
-from coord.raft.messages import Append, Message
-from coord.raft.types import MAX_NUMBER, Index, LogId, Term
-from coord.replica.messages import (
-    ChainReport,
-    CompareLog,
-    CompareState,
-    Deltas,
-    FetchSnapshot,
-    Forward,
-    LogHashed,
-    NoRoom,
-    PeerMessage,
-    Ping,
-    Pong,
-    PriorityReport,
-    RelayedAppend,
-    SnapshotChunk,
-    StateDiffers,
-    StateDigested,
+from coord.raft.configuration import decode_configuration
+from coord.raft.messages import (
+    Append,
+    AppendRejected,
+    AppendReply,
+    MalformedMessage,
+    Message,
+    OfferSnapshot,
+    PreVoteReply,
+    RecoveringReply,
+    RequestPreVote,
+    RequestVote,
+    VoteReply,
 )
-
-FORWARD = 64  # far from the kinds of Raft messages, which are numbered from 0 and may grow
-FETCH_SNAPSHOT = 65
-SNAPSHOT_CHUNK = 66
-NO_ROOM = 67
-COMPARE_STATE = 68
-STATE_DIGESTED = 69
-STATE_DIFFERS = 70
-COMPARE_LOG = 71
-LOG_HASHED = 72
-DELTAS = 74
-CHAIN_REPORT = 75
-RELAYED_APPEND = 76
-PRIORITY_REPORT = 77
-PING = 78
-PONG = 79
+from coord.raft.types import MAX_NUMBER, EntryBatch, Integrity
+from coord.replica.messages import FetchSnapshot, PeerMessage, RelayedAppend, SnapshotChunk
 
 MAX_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 64 << 20
 """Messages of one turn: a few entry batches of at most 512 KiB, or forwarded blocks."""
 
-MAX_CHUNK_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1 << 20
-"""Four times the requested length; limits the memory that another member can make us use."""
+MAX_MESSAGES = 1 << 20
+"""Maximum number of messages in a frame; a busy turn sends a few thousand. The shortest message has two bytes, so
+`MAX_FRAME_BYTES` alone would allow 33 million."""
 
 _LENGTH = Struct(">I")
 _CHECK = Struct("<I")
 _VALID = 0x2144DF1C  # CRC-32 of any data that is followed by its own CRC-32, little-endian
-_FETCH_SNAPSHOT = Struct(">BQQQQQ")
-_SNAPSHOT_CHUNK = Struct(">BQQQQQ")
-_INDEX = Struct(">BQ")
-_COMPARE_LOG = Struct(">BQQ")
-_CHAIN_REPORT = Struct(">BQQ")
-_PRIORITY_REPORT = Struct(">BHIQ?")
-_ROUTE_LENGTH = Struct(">BH")
-_DIGESTED = Struct(">BQ16s")
-_encode_content = msgspec.msgpack.Encoder().encode
-_Positions: TypeAlias = list[tuple[DeltaId, Annotated[int, msgspec.Meta(ge=0)]]]
-_decode_deltas = msgspec.msgpack.Decoder(tuple[str, list[Part], _Positions, str, _Positions]).decode
+
+_Messages = Annotated[list[PeerMessage], msgspec.Meta(min_length=1, max_length=MAX_MESSAGES)]
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(_Messages).decode
 
 # If several followers have the same progress, the leader sends the same Append to each, alone in its frame. So the last
-# frame is cached. Measured savings for each such follower and turn: 2 µs, 5 µs with 50 kB of entries, 34 µs with 500
-# kB. The bytes are also held in memory only once while they wait to be sent.
+# frame is cached. That saves two copies of the entries and their checksum for each such follower. The bytes are also
+# held in memory only once while they wait to be sent.
 _last: tuple[PeerMessage | None, bytes] = (None, b"")
 
 
@@ -108,53 +63,17 @@ def encode_frame(messages: Sequence[PeerMessage]) -> bytes:
     global _last  # noqa: PLW0603 - see the comment at `_last`
     assert messages, "a frame must have at least one message"
     if len(messages) > 1:
-        return _frame(b"".join([piece for body in map(_encode, messages) for piece in (_LENGTH.pack(len(body)), body)]))
+        return _frame(messages)
     message, frame = _last
     if message is not messages[0]:
-        body = _encode(messages[0])
-        frame = _frame(_LENGTH.pack(len(body)) + body)
+        frame = _frame(messages)
         _last = (messages[0], frame)
     return frame
 
 
-def _frame(content: bytes) -> bytes:
+def _frame(messages: Sequence[PeerMessage]) -> bytes:
+    content = _encode(messages)
     return b"".join((_LENGTH.pack(len(content) + _CHECK.size), content, _CHECK.pack(crc32(content))))
-
-
-def _encode(message: PeerMessage) -> bytes:
-    if isinstance(message, Message):
-        return encode_message(message)
-    match message:
-        case Forward(block):
-            return bytes([FORWARD]) + block
-        case FetchSnapshot(log_id, id_, offset, length):
-            return _FETCH_SNAPSHOT.pack(FETCH_SNAPSHOT, log_id.index, log_id.term, id_, offset, length)
-        case SnapshotChunk(log_id, id_, size, offset, data):
-            return _SNAPSHOT_CHUNK.pack(SNAPSHOT_CHUNK, log_id.index, log_id.term, id_, size, offset) + data
-        case NoRoom():
-            return bytes([NO_ROOM])
-        case CompareState(index):
-            return _INDEX.pack(COMPARE_STATE, index)
-        case StateDigested(index, digest):
-            return _DIGESTED.pack(STATE_DIGESTED, index, digest)
-        case StateDiffers(index):
-            return _INDEX.pack(STATE_DIFFERS, index)
-        case CompareLog(log_id):
-            return _COMPARE_LOG.pack(COMPARE_LOG, log_id.index, log_id.term)
-        case LogHashed(index, hash_):
-            return _DIGESTED.pack(LOG_HASHED, index, hash_)
-        case ChainReport(index, stable):
-            return _CHAIN_REPORT.pack(CHAIN_REPORT, index, stable)
-        case PriorityReport(priority, links, ready_ms, wants_answer):
-            return _PRIORITY_REPORT.pack(PRIORITY_REPORT, priority, links, ready_ms, wants_answer)
-        case RelayedAppend(append, route):
-            return struct.pack(f">BH{len(route)}I", RELAYED_APPEND, len(route), *route) + encode_message(append)
-        case Ping(sent_us) | Pong(sent_us):
-            return _INDEX.pack(PING if isinstance(message, Ping) else PONG, sent_us)
-        case Deltas():
-            return bytes([DELTAS]) + _encode_content(msgspec.structs.astuple(message))
-        case _:
-            assert_never(message)
 
 
 def decode_frame(frame: bytes) -> list[PeerMessage]:
@@ -164,85 +83,96 @@ def decode_frame(frame: bytes) -> list[PeerMessage]:
             f"the checksum of {len(frame)} bytes is wrong: the memory of a network device, or of one of the machines,"
             " may be faulty"
         )
-    size = len(frame) - _CHECK.size
-    messages: list[PeerMessage] = []
-    end = 0
-    while end + _LENGTH.size <= size:
-        (length,) = _LENGTH.unpack_from(frame, end)
-        start = end + _LENGTH.size
-        end = start + length
-        if end > size:
-            raise MalformedMessage(f"a message of {length} bytes where the frame has {size - start} left")
-        body = frame[start:end]
-        messages.append(_decode(body) if body and body[0] >= FORWARD else decode_message(body))
-    rest = size - end
-    if rest or not messages:
-        raise MalformedMessage(f"{rest} bytes after the last message" if messages else "a frame without messages")
+    try:
+        messages: list[PeerMessage] = _decode(memoryview(frame)[: -_CHECK.size])
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise MalformedMessage(f"a frame of {len(frame)} bytes is invalid: {error}") from None
+    for message in messages:
+        _check_message(message)
     return messages
 
 
-def _decode(body: bytes) -> PeerMessage:
-    """Decode a message that is not one of Raft's."""
-    kind = body[0]
+def _check_message(message: PeerMessage) -> None:
+    """Raise `MalformedMessage` if the fields of a message contradict each other."""
+    if isinstance(message, Message):
+        _check_raft_message(message)
+    elif isinstance(message, RelayedAppend):
+        _check_raft_message(message.append)
+    elif isinstance(message, FetchSnapshot):
+        _check_snapshot(message.log_id.index, message.log_id.term)
+    elif isinstance(message, SnapshotChunk):
+        _check_snapshot(message.log_id.index, message.log_id.term)
+        length, offset, size = len(message.data), message.offset, message.size
+        if offset + length > size:
+            raise MalformedMessage(f"{length} bytes at {offset} are not part of a snapshot of {size} bytes")
+
+
+def _check_raft_message(message: Message) -> None:
+    """Check everything that `Raft` assumes about a single message."""
+    term = message.term
+    # A member that refuses a vote may not have entered any term yet.
+    if term == 0 and not isinstance(message, PreVoteReply | VoteReply | RecoveringReply):
+        raise MalformedMessage(f"{type(message).__name__} of term 0; terms begin at 1")
+    match message:
+        case AppendReply():
+            pass  # the most frequent message skips the other comparisons
+        case Append():
+            _check_append(message)
+        case AppendRejected():
+            _check_log_id(message.hint_index, message.hint_term, term)
+            if message.hint_index > message.prev_index:
+                raise MalformedMessage(f"hint {message.hint_index} is after the rejected index {message.prev_index}")
+        case RequestPreVote() | RequestVote():
+            _check_log_id(message.last_index, message.last_term, term - 1)
+        case PreVoteReply() | VoteReply():
+            if term == MAX_NUMBER:
+                raise MalformedMessage(f"no election is possible after term {term}")
+        case OfferSnapshot():
+            _check_log_id(message.index, message.snapshot_term, term)
+            _check_snapshot(message.index, message.snapshot_term)
+        case RecoveringReply(integrity, incarnation, reply):
+            if integrity is Integrity.INTACT or incarnation == 0:
+                raise MalformedMessage(f"incarnation {incarnation} of a recovering member has integrity {integrity}")
+            _check_raft_message(reply)
+
+
+def _check_append(append: Append) -> None:
+    _check_log_id(append.prev_index, append.prev_term, append.term)
+    last_index, last_term = append.prev_index, append.prev_term or 1
+    for batch in append.batches:
+        if batch.first != last_index + 1:
+            raise MalformedMessage(f"an entry batch at index {batch.first} follows index {last_index}")
+        if batch.count > (len(batch.data) or 1):  # otherwise a few messages could use up all indexes
+            raise MalformedMessage(f"an entry batch of {batch.count} entries in {len(batch.data)} bytes")
+        if not last_term <= batch.term <= append.term:
+            raise MalformedMessage(f"an entry batch of term {batch.term} between terms {last_term} and {append.term}")
+        if batch.is_configuration:
+            _check_configuration(batch)
+        last_index, last_term = batch.last, batch.term
+    if last_index > MAX_NUMBER:
+        raise MalformedMessage(f"index {last_index} is out of range")
+    if append.durable_index > last_index:
+        raise MalformedMessage(
+            f"the leader's disk is at {append.durable_index}, after the end of the Append at {last_index}"
+        )
+
+
+def _check_configuration(batch: EntryBatch) -> None:
+    if batch.count != 1:
+        raise MalformedMessage(f"a configuration is one entry, not {batch.count}")
     try:
-        if kind == FORWARD:
-            return Forward(body[1:])
-        if kind == FETCH_SNAPSHOT:
-            return _decode_fetch(body)
-        if kind == SNAPSHOT_CHUNK:
-            return _decode_chunk(body)
-        if kind == NO_ROOM and len(body) == 1:
-            return NoRoom()
-        if kind in (COMPARE_STATE, STATE_DIFFERS):
-            _, index = _INDEX.unpack(body)
-            return CompareState(index) if kind == COMPARE_STATE else StateDiffers(index)
-        if kind in (STATE_DIGESTED, LOG_HASHED):
-            _, index, digest = _DIGESTED.unpack(body)
-            return StateDigested(index, digest) if kind == STATE_DIGESTED else LogHashed(index, digest)
-        if kind == COMPARE_LOG:
-            _, index, term = _COMPARE_LOG.unpack(body)
-            return CompareLog(LogId(index, term))
-        if kind == CHAIN_REPORT:
-            return ChainReport(*_CHAIN_REPORT.unpack(body)[1:])
-        if kind == PRIORITY_REPORT:
-            return PriorityReport(*_PRIORITY_REPORT.unpack(body)[1:])
-        if kind == RELAYED_APPEND:
-            return _decode_relayed(body)
-        if kind in (PING, PONG):
-            _, sent_us = _INDEX.unpack(body)
-            return Ping(sent_us) if kind == PING else Pong(sent_us)
-        if kind == DELTAS:
-            return Deltas(*_decode_deltas(memoryview(body)[1:]))
-    except (struct.error, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        raise MalformedMessage(f"a message of kind {kind} does not have {len(body)} bytes") from None
-    raise MalformedMessage(f"no message is of kind {kind}, with {len(body)} bytes")
+        decode_configuration(batch.data)
+    except ValueError as error:
+        raise MalformedMessage(str(error)) from None
 
 
-def _decode_fetch(body: bytes) -> FetchSnapshot:
-    _, index, term, id_, offset, length = _FETCH_SNAPSHOT.unpack(body)
-    if not 0 < length <= MAX_CHUNK_BYTES:
-        raise MalformedMessage(f"{length} bytes of a snapshot were requested; allowed are 1 to {MAX_CHUNK_BYTES}")
-    return FetchSnapshot(_log_id(index, term, id_, offset), id_, offset, length)
+def _check_log_id(index: int, term: int, max_term: int) -> None:
+    """Check the index and term of an entry, or of the position before the first entry. `max_term`: highest term that
+    the log can contain."""
+    if term > max_term or (index == 0) != (term == 0):
+        raise MalformedMessage(f"no entry {index} of term {term} is possible in a log whose highest term is {max_term}")
 
 
-def _decode_chunk(body: bytes) -> SnapshotChunk:
-    _, index, term, id_, size, offset = _SNAPSHOT_CHUNK.unpack_from(body)
-    log_id = _log_id(index, term, id_, size)
-    data = body[_SNAPSHOT_CHUNK.size :]
-    if offset + len(data) > size:
-        raise MalformedMessage(f"{len(data)} bytes at {offset} are not part of a snapshot of {size} bytes")
-    return SnapshotChunk(log_id, id_, size, offset, data)
-
-
-def _decode_relayed(body: bytes) -> RelayedAppend:
-    route = Struct(f">{_ROUTE_LENGTH.unpack_from(body)[1]}I")
-    append = decode_message(body[_ROUTE_LENGTH.size + route.size :])
-    if not isinstance(append, Append):
-        raise MalformedMessage(f"a relayed {type(append).__name__}: only Appends are relayed")
-    return RelayedAppend(append, route.unpack_from(body, _ROUTE_LENGTH.size))
-
-
-def _log_id(index: int, term: int, *others: int) -> LogId:
-    if max(index, term, *others) > MAX_NUMBER or not index or not term:
+def _check_snapshot(index: int, term: int) -> None:
+    if index == 0 or term == 0:
         raise MalformedMessage(f"there is no snapshot at {index} of term {term}")
-    return LogId(Index(index), Term(term))

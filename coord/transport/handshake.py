@@ -135,9 +135,9 @@ class Versions(NamedTuple):
         return f"version {self.lowest}" if self.lowest == self.highest else f"versions {self.lowest} to {self.highest}"
 
 
-SUPPORTED_VERSIONS = Versions(2, 2)
+SUPPORTED_VERSIONS = Versions(3, 3)
 """Versions that this release supports. A release that changes a frame must add a version and keep the older version, so
-that members of both releases can run together during an upgrade. No release has had version 1."""
+that members of both releases can run together during an upgrade. No release has had versions 1 and 2."""
 
 
 class Methods(IntFlag):

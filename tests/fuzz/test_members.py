@@ -1,17 +1,19 @@
 """Invalid input at the peer port: only a valid hello opens a link, and invalid data closes it."""
 
 import socket
-from zlib import crc32
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec import msgpack
 
 from coord.raft.types import Index, MemberId
 from coord.replica.inputs import FromPeer, Input
 from coord.server.network.sockets import PeerSocket
 from coord.transport.codec import encode_frame
 from coord.transport.handshake import SUPPORTED_VERSIONS, LinkHello, Refusal, Steps, Versions, encode_verdict
+from coord_protocol.frames import frame
 from tests.fuzz.damage import NOISE, cut_up, damaged
+from tests.transport.frames import checked
 from tests.transport.handshakes import ONE, TWO, accepting, dialling, handshake_state
 from tests.transport.recording_hub import Hub
 from tests.transport.strategies import TALK
@@ -67,15 +69,13 @@ def test_any_handshake_is_accepted_refused_or_waited_for(stream: bytes) -> None:
             assert str(result).isprintable(), "it goes into a log"
 
 
-def with_checksum(frame: bytes) -> bytes:
-    """Correct the checksum, so that the damage behind it is not noticed at once."""
-    return frame[:4] + crc32(frame[8:]).to_bytes(4, "big") + frame[8:] if len(frame) >= 8 else frame
-
+CHECKED_FRAMES = damaged(TALK.map(msgpack.encode)).map(checked).map(frame)
+"""Frames with a correct length and checksum, so that their damage reaches the decoder."""
 
 FRAMES = damaged(TALK.map(encode_frame))
 
 
-@given(st.lists(NOISE | FRAMES | FRAMES.map(with_checksum), max_size=4), st.lists(st.integers(0, 300), max_size=4))
+@given(st.lists(NOISE | FRAMES | CHECKED_FRAMES, max_size=4), st.lists(st.integers(0, 300), max_size=4))
 @settings(max_examples=150)
 def test_link_accepts_valid_frames_or_is_closed(pieces: list[bytes], cuts: list[int]) -> None:
     hub = Hub()

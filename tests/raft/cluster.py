@@ -24,13 +24,12 @@ from coord.raft import (
     Persist,
     Raft,
     Stored,
-    decode_message,
-    encode_message,
 )
 from coord.raft.log import Log
 from coord.raft.ready import RaftEvent, ReadReady
 from coord.raft.types import BEFORE_FIRST, BEGINNING, Index, Integrity
 from tests.sim.checks.consensus import InvariantChecker
+from tests.transport.frames import transmitted
 
 KEPT_SNAPSHOTS = 2
 
@@ -250,7 +249,7 @@ class Cluster:
         """Deliver a message, encoded and decoded. The caller decides whether it also stays on the wire."""
         raft = self.members[letter.to].raft
         if raft is not None:
-            raft.step(letter.sender, decode_message(encode_message(letter.message)), self.clock(letter.to))
+            raft.step(letter.sender, transmitted(letter.message), self.clock(letter.to))
 
     def write(self, number: MemberId) -> None:
         """Complete one write on a disk, without telling the member."""

@@ -4,10 +4,11 @@ from functools import partial
 
 import pytest
 
-from coord.raft import Configuration, MalformedMessage, MemberId, Raft, decode_message, encode_message
+from coord.raft import Configuration, MalformedMessage, MemberId, Raft
 from coord.raft.messages import Append, AppendRejected, AppendReply, ReadIndex, RecoveringReply
 from coord.raft.ready import ReadReady
 from coord.raft.types import Index, Integrity, Round, Term
+from tests.transport.frames import transmitted
 
 from .texts import append, follower, leader, save, save_and_take_messages, take_messages
 
@@ -99,9 +100,9 @@ def test_durable_index_inside_an_entry_batch_is_refused() -> None:
 
 
 def test_durable_index_after_the_append_is_refused() -> None:
-    assert decode_message(encode_message(append("1/1", "1/2", durable=2))) == append("1/1", "1/2", durable=2)
+    assert transmitted(append("1/1", "1/2", durable=2)) == append("1/1", "1/2", durable=2)
     with pytest.raises(MalformedMessage, match="after the end of the Append"):
-        decode_message(encode_message(append("1/1", "1/2", durable=3)))
+        transmitted(append("1/1", "1/2", durable=3))
 
 
 # The leader

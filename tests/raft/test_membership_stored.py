@@ -13,11 +13,10 @@ from coord.raft import (
     Membership,
     Stored,
     Term,
-    decode_message,
-    encode_message,
 )
 from coord.raft.configuration import encode_configuration
 from coord.raft.types import Index
+from tests.transport.frames import transmitted
 
 from .members import brings, entry, initial_member, of
 from .texts import append, follower, place, save
@@ -83,14 +82,11 @@ def test_restart_ignores_configurations_older_than_snapshot() -> None:
 
 
 def test_codec_round_trips_configuration() -> None:
-    """It is encoded with a count of 0, which no other entry batch has."""
     message = brings(
         "1/1", entry("1/2", of(1, 2, outgoing=(1, 2, 3), learners=(3, 4))), EntryBatch(Index(3), 2, Term(1), b"xy")
     )
 
-    assert decode_message(encode_message(message)) == message
-    head = encode_message(brings("1/1"))
-    assert encode_message(message)[len(head) : len(head) + 4] == bytes(4)
+    assert transmitted(message) == message
 
 
 @pytest.mark.parametrize(
@@ -110,7 +106,7 @@ def test_codec_round_trips_configuration() -> None:
 )
 def test_decoder_rejects_malformed_configuration(data: bytes) -> None:
     """`Raft` assumes that received configurations are valid."""
-    body = encode_message(brings("1/1", EntryBatch(Index(2), 1, Term(1), data, True)))
+    message = brings("1/1", EntryBatch(Index(2), 1, Term(1), data, True))
 
     with pytest.raises(MalformedMessage):
-        decode_message(body)
+        transmitted(message)

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord.raft import EntryBatch, MalformedMessage, MemberId, Message, Raft, decode_message, encode_message
+from coord.raft import EntryBatch, MalformedMessage, MemberId, Message, Raft
 from coord.raft.configuration import encode_configuration
 from coord.raft.messages import (
     Append,
@@ -24,6 +24,7 @@ from coord.raft.messages import (
 )
 from coord.raft.plausibility import MAX_TERM_JUMP
 from coord.raft.types import MAX_NUMBER, Index, LogId, Round, Term
+from tests.transport.frames import transmitted
 
 from .members import of
 from .texts import append, elect, follower, leader, member, save
@@ -54,7 +55,7 @@ def appends(draw: st.DrawFn) -> Append:
 
 def is_well_formed(message: Message) -> bool:
     try:
-        return decode_message(encode_message(message)) == message
+        return transmitted(message) == message
     except MalformedMessage:
         return False
 

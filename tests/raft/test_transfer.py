@@ -3,8 +3,7 @@
 import pytest
 
 from coord.raft import CannotPropose, MemberId, Raft
-from coord.raft.codec import MalformedMessage
-from coord.raft.messages import AppendReply, TimeoutNow
+from coord.raft.messages import AppendReply, MalformedMessage, TimeoutNow
 from coord.raft.ready import DiskStalled, TransferAborted, TransferStarted
 from coord.raft.types import Index, Round, Term
 

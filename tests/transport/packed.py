@@ -5,6 +5,7 @@ from hypothesis import strategies as st
 
 from coord.crdt.delta import Addition, Additions, Changes, DeltaId, Part
 from coord.crdt.entries import Element, Entry, Highest, Sum, Text
+from coord.raft.types import MAX_NUMBER
 from coord.replica.messages import ChainReport, Deltas, Ping, Pong, PriorityReport, RelayedAppend, ReplicaMessage
 from tests.raft.strategies import appends
 
@@ -45,13 +46,13 @@ PARTS = st.builds(Part, NUMBERS, NUMBERS, CHANGES)
 POSITIONS = st.lists(st.tuples(IDS, NUMBERS), max_size=3)
 DELTAS = st.builds(Deltas, TEXTS, st.lists(PARTS, max_size=3), POSITIONS, TEXTS, POSITIONS)
 
-REPORTS = st.builds(ChainReport, st.integers(0, (1 << 64) - 1), st.integers(0, (1 << 64) - 1))
+REPORTS = st.builds(ChainReport, st.integers(0, MAX_NUMBER), st.integers(0, MAX_NUMBER))
 PRIORITIES = st.builds(PriorityReport, st.integers(0, 1000), st.integers(0, 9), NUMBERS, st.booleans())
 RELAYED = st.builds(
     RelayedAppend,
     appends(),
     st.lists(st.integers(0, 4) | st.integers(0, (1 << 32) - 1), max_size=4).map(tuple),
 )
-PINGS = st.builds(Ping, st.integers(0, (1 << 64) - 1)) | st.builds(Pong, st.integers(0, (1 << 64) - 1))
+PINGS = st.builds(Ping, st.integers(0, MAX_NUMBER)) | st.builds(Pong, st.integers(0, MAX_NUMBER))
 
 PACKED: st.SearchStrategy[ReplicaMessage] = st.one_of(DELTAS, REPORTS, PRIORITIES, RELAYED, PINGS)

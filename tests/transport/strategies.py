@@ -3,8 +3,7 @@
 from hypothesis import strategies as st
 
 from coord.raft.types import MAX_NUMBER, LogId
-from coord.replica.messages import FetchSnapshot, Forward, PeerMessage, SnapshotChunk
-from coord.transport.codec import MAX_CHUNK_BYTES
+from coord.replica.messages import MAX_CHUNK_BYTES, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
 from tests.raft.strategies import MESSAGES
 from tests.transport.packed import PACKED
 
@@ -21,7 +20,8 @@ CHUNKS = st.builds(
     st.binary(max_size=40),
     st.integers(0, 1 << 50),
 )
-BINARY: st.SearchStrategy[PeerMessage] = MESSAGES | st.builds(Forward, st.binary(max_size=40)) | FETCHES | CHUNKS
-"""Messages in a format of their own. Each has only one encoding."""
+FORWARDS = st.builds(Forward, st.binary(max_size=40))
 
-TALK: st.SearchStrategy[list[PeerMessage]] = st.lists(BINARY | PACKED, min_size=1, max_size=5)
+TALK: st.SearchStrategy[list[PeerMessage]] = st.lists(
+    MESSAGES | FORWARDS | FETCHES | CHUNKS | PACKED, min_size=1, max_size=5
+)

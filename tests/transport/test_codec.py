@@ -1,25 +1,26 @@
 """Frames between members are decoded to the same messages, and invalid bytes are refused."""
 
-from zlib import crc32
+import tracemalloc
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec import Raw, msgpack
 
 from coord.raft import MalformedMessage
 from coord.raft.messages import NewerTerm
-from coord.raft.types import Index, LogId, Term
-from coord.replica.messages import Deltas, FetchSnapshot, PeerMessage, SnapshotChunk
-from coord.transport.codec import DELTAS, MAX_CHUNK_BYTES, decode_frame, encode_frame
+from coord.raft.types import MAX_BATCHES, MAX_NUMBER, Term
+from coord.replica.messages import MAX_CHUNK_BYTES, MAX_DELTAS, PeerMessage
+from coord.transport.codec import MAX_MESSAGES, decode_frame, encode_frame
+from coord.tree.members import MAX_MEMBERS
 from coord_protocol.frames import FrameSplitter
+from tests.fuzz.damage import NOISE, damaged
+from tests.transport.frames import checked, example
 from tests.transport.strategies import TALK
 
 LENGTH_BYTES = 4
-
-
-def checked(content: bytes | bytearray) -> bytes:
-    """Return a frame with a correct checksum, without its length."""
-    return bytes(content) + crc32(content).to_bytes(4, "little")
 
 
 @given(TALK)
@@ -33,16 +34,6 @@ def test_every_frame_survives_encoding(messages: list[PeerMessage]) -> None:
     assert [type(message) for message in arrived] == [type(message) for message in messages]
 
 
-@given(st.binary(max_size=80))
-def test_random_bytes_are_refused_or_valid_frame(noise: bytes) -> None:
-    """No other exception is raised. If the bytes are accepted, encoding the messages returns the same bytes."""
-    try:
-        messages = decode_frame(checked(noise))
-    except MalformedMessage:
-        return
-    assert encode_frame(messages)[LENGTH_BYTES:] == checked(noise)
-
-
 @given(TALK, st.data())
 def test_changed_byte_is_noticed(messages: list[PeerMessage], data: st.DataObject) -> None:
     frame = bytearray(encode_frame(messages)[LENGTH_BYTES:])
@@ -52,70 +43,92 @@ def test_changed_byte_is_noticed(messages: list[PeerMessage], data: st.DataObjec
         decode_frame(bytes(frame))
 
 
-@given(TALK, st.data())
-def test_wrong_frame_is_refused_or_valid(messages: list[PeerMessage], data: st.DataObject) -> None:
-    """The sender made a mistake before it computed the checksum: a changed byte, a missing end, or additional bytes at
-    the end. Messages in msgpack have several encodings."""
-    frame = bytearray(encode_frame(messages)[LENGTH_BYTES:-LENGTH_BYTES])
-    damage = data.draw(st.sampled_from(("flip", "cut", "extend")))
-    position = data.draw(st.integers(0, len(frame) - 1))
-    if damage == "flip":
-        frame[position] ^= data.draw(st.integers(1, 255))
-    elif damage == "cut":
-        del frame[position:]
-    else:
-        frame += data.draw(st.binary(min_size=1, max_size=30))
-
+@given(NOISE | damaged(TALK.map(msgpack.encode)))
+def test_wrong_frame_is_refused_or_valid(content: bytes) -> None:
+    """The sender made a mistake before it computed the checksum. No other exception is raised."""
     try:
-        decoded = decode_frame(checked(frame))
+        decoded = decode_frame(checked(content))
     except MalformedMessage:
         return
-    again = encode_frame(decoded)[LENGTH_BYTES:]
-    assert again == checked(frame) or (
-        _has_packed(decoded) and encode_frame(decode_frame(again))[LENGTH_BYTES:] == again
-    )
+    assert decode_frame(encode_frame(decoded)[LENGTH_BYTES:]) == decoded
 
 
-def _has_packed(messages: list[PeerMessage]) -> bool:
-    return any(isinstance(message, Deltas) for message in messages)
+@pytest.mark.parametrize("content", [b"", msgpack.encode([]), msgpack.encode([example("NoRoom")]) + b"\0"])
+def test_frame_without_messages_or_with_more_bytes_is_refused(content: bytes) -> None:
+    with pytest.raises(MalformedMessage):
+        decode_frame(checked(content))
 
 
-def test_deeply_nested_message_is_refused() -> None:
-    """A decoder that follows each level needs as much stack."""
-    body = bytes([DELTAS]) + b"\x93\x91\x96" + b"\x91" * 100_000
-    with pytest.raises(MalformedMessage, match="kind 74"):
-        decode_frame(checked(len(body).to_bytes(4, "big") + body))
+def no_ops(count: int) -> list[Any]:
+    """Return entry batches that fit into the example of an Append."""
+    return [[8 + number, 1, 3, b"", False] for number in range(count)]
 
 
 @pytest.mark.parametrize(
-    ("frame", "complaint"),
+    "message",
     [
-        (b"", "a frame without messages"),
-        (b"\0\0\0", "a frame without messages"),
-        (b"\0\0\0\0", "an empty message"),
-        (b"\xff\xff\xff\xff\x40", "4294967295 bytes where the frame has 1 left"),
-        (b"\0\0\0\x01\x40\0\0", "2 bytes after the last message"),
-        (b"\0\0\0\x01\x3f", "kind 63"),
-        (b"\0\0\0\x01\x4a", "kind 74"),
-        (b"\0\0\0\x01\x41", "kind 65 does not have 1 bytes"),
+        [],
+        [63],
+        [*example("TimeoutNow"), 0],
+        example("AppendReply")[:-1],
+        example("VoteReply", granted=2),
+        example("VoteReply", term=MAX_NUMBER),
+        example("SetIntegrity", integrity=3),
+        example("OfferSnapshot", index=0, snapshot_term=0),
+        example("Append", prev_index=MAX_NUMBER - 1, batches=[[MAX_NUMBER, 2, 3, b"ab", False]]),
+        example("Append", prev_index=0, prev_term=0, batches=[[1, 1, 0, b"", False]], durable_index=0),
+        example("RecoveringReply", reply=example("RecoveringReply")),
+        example("RecoveringReply", reply=example("TimeoutNow")),
+        example("RecoveringReply", reply=example("AppendReply", term=0)),
+        example("RelayedAppend", append=example("AppendReply")),
     ],
 )
-def test_invalid_frame_is_refused_with_reason(frame: bytes, complaint: str) -> None:
-    """The link is closed, and the reason is logged."""
-    with pytest.raises(MalformedMessage, match=complaint):
-        decode_frame(checked(frame))
+def test_impossible_message_is_refused(message: list[Any]) -> None:
+    """The fuzzer of messages covers the cases in which a single number is wrong."""
+    with pytest.raises(MalformedMessage):
+        decode_frame(checked(msgpack.encode([example("NoRoom"), message])))
 
 
-def test_snapshot_chunk_beyond_end_is_refused() -> None:
-    chunk = SnapshotChunk(LogId(Index(7), Term(1)), 5, 4, 0, b"state")
-    with pytest.raises(MalformedMessage, match="not part of a snapshot"):
-        decode_frame(encode_frame([chunk])[LENGTH_BYTES:])
+@pytest.mark.parametrize(
+    ("limit", "build"),
+    [
+        (MAX_BATCHES, lambda count: [example("Append", batches=no_ops(count))]),
+        (MAX_CHUNK_BYTES, lambda length: [example("FetchSnapshot", length=length)]),
+        (MAX_CHUNK_BYTES, lambda length: [example("SnapshotChunk", size=MAX_NUMBER, data=bytes(length))]),
+        (MAX_MEMBERS, lambda count: [example("RelayedAppend", route=[1] * count)]),
+    ],
+)
+def test_message_may_reach_its_limit_but_not_exceed_it(limit: int, build: Callable[[int], list[Any]]) -> None:
+    assert decode_frame(checked(msgpack.encode(build(limit))))
+    with pytest.raises(MalformedMessage):
+        decode_frame(checked(msgpack.encode(build(limit + 1))))
 
 
-def test_too_long_snapshot_request_is_refused() -> None:
-    fetch = FetchSnapshot(LogId(Index(7), Term(1)), 5, 0, MAX_CHUNK_BYTES + 1)
-    with pytest.raises(MalformedMessage, match="1048577 bytes of a snapshot"):
-        decode_frame(encode_frame([fetch])[LENGTH_BYTES:])
+@pytest.mark.parametrize(
+    "build",
+    [
+        lambda: [example("NoRoom")] * (MAX_MESSAGES + 1),
+        lambda: [example("Append", batches=no_ops(MAX_BATCHES + 1))],
+        lambda: Raw(b"\xdd" + MAX_MESSAGES.to_bytes(4)),
+        lambda: [example("Deltas", positions=Raw(b"\xdd" + MAX_DELTAS.to_bytes(4)))],
+        lambda: [example("Deltas", parts=[[0, 1, [[1, 1, 1], Raw(b"\xdf\xff\xff\xff\xff"), {}]]])],
+        lambda: [example("Forward", block=Raw(b"\xc6\x01\x00\x00\x00"))],
+    ],
+    ids=["many messages", "many batches", "missing messages", "missing items", "missing keys", "missing bytes"],
+)
+def test_length_is_checked_before_memory_is_allocated(build: Callable[[], object]) -> None:
+    """A length exceeds its limit, or announces data that the frame does not contain."""
+    frame = checked(msgpack.encode(build()))
+
+    tracemalloc.start()
+    try:
+        with pytest.raises(MalformedMessage):
+            decode_frame(frame)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+
+    assert peak < 100_000
 
 
 def test_message_to_several_members_is_encoded_once() -> None:

@@ -150,7 +150,7 @@ def test_version_is_checked_before_rest_of_hello() -> None:
     """The refusal must name the versions, even if a later version has changed all other fields."""
     stream = struct.pack(">4sHHH", b"CRDP", 6, 7, 8) + b"??"
 
-    with pytest.raises(Refusal, match=r"speaks version 2 .* the other side versions 7 to 8"):
+    with pytest.raises(Refusal, match=r"speaks version \d+ .* the other side versions 7 to 8"):
         follow(accepting(handshake_state(TWO)), stream)
 
 
@@ -270,7 +270,7 @@ def test_member_learns_that_it_lost_data() -> None:
         (b"GET / HTTP/1.1\r\n", "something that is not a coord member connected to the peer port of member 2.*GET /"),
         (b"CRDP\xff\xff", "something that is not a coord member .*began with b'CRDP"),
         (b"CRDP\0\x03abc", "a hello to member 2 has 3 bytes instead of 53: not a coord member"),
-        (b"CRDP\0\x08\0\x02\0\x02abcd", "a hello to member 2 has 8 bytes"),
+        (b"CRDP\0\x08\0\x02\0\xffabcd", "a hello to member 2 has 8 bytes"),
         (hello(ONE, THREE).encode(), "this is member 2, but member 1 wanted member 3: correct the address of member 3"),
         (hello(TWO, TWO).encode(), "member 2 was dialled by a member 2: another server runs with this id"),
         (hello(ANY_MEMBER, TWO, configuration=9).encode(), "ids must be positive"),
@@ -329,10 +329,10 @@ def test_random_bytes_are_refused_or_incomplete(noise: bytes) -> None:
             follow(steps, noise)
 
 
-@given(st.binary(min_size=40, max_size=40))
+@given(st.binary(min_size=48, max_size=48))
 def test_any_hello_body_can_be_decoded(body: bytes) -> None:
     """With valid versions, every body is a valid hello. It may still be refused."""
-    stream = struct.pack(">4sHHH", b"CRDP", 44, 1, 1) + body
+    stream = struct.pack(">4sHHH", b"CRDP", 53, *SUPPORTED_VERSIONS) + body + b"\0"
     try:
         heard, rest = follow(accepting(handshake_state(TWO)), stream)
     except Refusal:

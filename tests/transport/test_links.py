@@ -7,6 +7,7 @@ import trio
 
 from coord.transport import links
 from coord.transport.codec import encode_frame
+from coord.transport.handshake import SUPPORTED_VERSIONS
 from coord_protocol.address import Address
 from tests.transport.handshakes import ONE, THREE, TWO
 from tests.transport.members import (
@@ -48,8 +49,8 @@ async def test_linked_members_can_send_both_ways(journal: Journal) -> None:
         assert (at_one.member, at_two.member) == (TWO, ONE)
         assert await at_two.receive() == TALK
         assert await at_one.receive() == TALK[:1]
-        await journal.wait_for("INFO linked to member 2 (its incarnation 5, protocol 2)")
-        await journal.wait_for("INFO linked to member 1 (its incarnation 5, protocol 2)")
+        await journal.wait_for(f"INFO linked to member 2 (its incarnation 5, protocol {SUPPORTED_VERSIONS.highest})")
+        await journal.wait_for(f"INFO linked to member 1 (its incarnation 5, protocol {SUPPORTED_VERSIONS.highest})")
 
 
 async def test_each_pair_of_members_has_one_link() -> None:

@@ -16,7 +16,7 @@ from typing import Protocol
 from coord.frontend.inputs import Closed, ConnectionId, Received
 from coord.platform.clock import monotonic
 from coord.platform.sockets import queued_bytes
-from coord.raft.codec import MalformedMessage
+from coord.raft.messages import MalformedMessage
 from coord.raft.types import MemberId
 from coord.replica.inputs import FromPeer, Input
 from coord.server.security.tls import TlsConnection

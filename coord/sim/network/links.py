@@ -22,7 +22,7 @@ from math import inf, log
 from random import Random
 from typing import Any, Protocol
 
-from coord.raft.codec import MalformedMessage
+from coord.raft.messages import MalformedMessage
 from coord.raft.types import Index, MemberId
 from coord.sim.network.handshake import can_link
 from coord.sim.timing.clock import Timeline

@@ -31,9 +31,10 @@ from coord.frontend.handlers.listings import MAX_CACHED_BYTES
 from coord.frontend.inputs import Replies
 from coord.raft import Persist
 from coord.raft.log import COMMITTED, Log
-from coord.raft.types import EntryBatch, MemberId
+from coord.raft.messages import Append
+from coord.raft.types import MAX_BATCHES, EntryBatch, MemberId
 from coord.replica.core import Core
-from coord.replica.messages import PeerMessage
+from coord.replica.messages import MAX_CHUNK_BYTES, FetchSnapshot, PeerMessage, RelayedAppend
 from coord.replica.replica import Replica
 from coord.replica.snapshots.disk_work import SnapshotWork, WritePiece
 from coord.replica.snapshots.installer import SnapshotInstaller
@@ -75,6 +76,13 @@ def check_message(sender: MemberId, content: Sequence[PeerMessage], frame: bytes
     if len(frame) - LENGTH.size > MAX_FRAME_BYTES:
         kinds = ", ".join(sorted({type(message).__name__ for message in content}))
         raise Violation(MESSAGES, f"member {sender} sends {len(frame)} bytes of {kinds}; limit: {MAX_FRAME_BYTES}")
+    # The decoder has these limits in annotations, which keep the values of production in every run.
+    for message in content:
+        match message:
+            case Append(batches=batches) | RelayedAppend(Append(batches=batches)) if len(batches) > MAX_BATCHES:
+                raise Violation(MESSAGES, f"member {sender} sends {len(batches)} entry batches; limit: {MAX_BATCHES}")
+            case FetchSnapshot(length=length) if length > MAX_CHUNK_BYTES:
+                raise Violation(MESSAGES, f"member {sender} asks for {length} bytes; limit: {MAX_CHUNK_BYTES}")
 
 
 def check_replies(member: MemberId, replies: Replies) -> None:
