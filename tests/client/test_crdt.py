@@ -132,7 +132,7 @@ async def test_errors_without_a_quorum_say_so(coord_world: SimulatedWorld) -> No
     coord_world.partition({1, 2}, {3})
     await trio.sleep(5)
 
-    with pytest.raises(NotReadOnly, match=r"/flags: the server has no quorum .* chain subtrees"):
+    with pytest.raises(NotReadOnly, match=r"/flags: the server has no quorum.* chain subtrees"):
         await (await coord_world.connect(servers=[3], read_only=True)).get("/flags")
     with pytest.raises(OperationTimeout, match="read_only=True"):
         await coord_world.connect(servers=[3], connect_timeout=1)

@@ -5,7 +5,7 @@ from itertools import product
 from typing import Any, get_args, get_origin
 
 from coord.tree.acl import OPEN
-from coord_protocol.extensions import OptionalDataType
+from coord_protocol.extensions import LeaseInfoRequest, LeaseListRequest, OptionalDataType
 from coord_protocol.jute import Counted, Fixed, Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import AclsField, RequestAclsField
@@ -16,6 +16,12 @@ _PARTS = {
     OpCode.MULTI: (OpCode.CREATE, OpCode.DELETE, OpCode.SET_DATA, OpCode.CHECK),
     OpCode.MULTI_READ: (OpCode.GET_DATA, OpCode.GET_CHILDREN),
 }
+
+_FIXED_VALUES: dict[type[Record], dict[str, object]] = {
+    LeaseInfoRequest: {"before": 0, "omits_znodes": False},
+    LeaseListRequest: {"after": 0, "omits_znodes": False},
+}
+"""Values with which these requests get their most complete reply: the first page, with the znodes."""
 
 
 def bodies_of(opcode: OpCode, texts: Sequence[str], ids: Sequence[int]) -> list[bytes]:
@@ -39,7 +45,8 @@ def _value(hint: Any, text: str, id_: int) -> Any:
     if hint is OptionalFlag:
         return False
     if isinstance(hint, type) and issubclass(hint, Record):
-        return hint(*(_value(field, text, id_) for field in hint.wire_fields.values()))
+        values = {name: _value(field, text, id_) for name, field in hint.wire_fields.items()}
+        return hint(**values | _FIXED_VALUES.get(hint, {}))
     match hint.__metadata__[0]:
         case Counted(text=is_text):
             return text if is_text else None

@@ -112,7 +112,8 @@ def create_at(world: World, member: int, mode: CreateMode) -> int:
     """Connect as early as possible, and return the code of a create. Only the next level has containers."""
     client = world.client(member)
     client.connect()
-    return client.ask(OpCode.CREATE, CreateRequest(f"/{member}", b"", OPEN_ACL_UNSAFE, mode))[0]
+    opcode = OpCode.CREATE_CONTAINER if mode is CreateMode.CONTAINER else OpCode.CREATE
+    return client.ask(opcode, CreateRequest(f"/{member}", b"", OPEN_ACL_UNSAFE, mode))[0]
 
 
 def test_first_client_of_two_founders_has_all_features(next_level: int) -> None:
@@ -139,6 +140,7 @@ def test_founders_of_mixed_releases_use_their_common_level(
 
     assert in_force(world) == {LATEST_FEATURE_LEVEL}
     assert [create_at(world, member, CreateMode.PERSISTENT) for member in (1, 2)] == [Code.OK, Code.OK]
+    assert create_at(world, 1, CreateMode.CONTAINER) == Code.BAD_ARGUMENTS
 
 
 def test_running_founder_is_awaited_until_it_announces_itself(next_level: int, monkeypatch: pytest.MonkeyPatch) -> None:
