@@ -23,7 +23,7 @@ from coord.replica.inputs import FromPeer, Input, ReplicaReady
 from coord.replica.messages import Forward, PeerMessage
 from coord.replica.replica import Replica
 from coord.server.network import poll
-from coord.server.network.hub import SocketHub
+from coord.server.network.hub import InputQueue, SocketHub
 from coord.storage.disk import Disk
 from coord.storage.files import RealFiles
 from coord_protocol.frames import LENGTH, REPLY_HEADER
@@ -136,7 +136,7 @@ class PhaseRecorder:
         for phase, owner, name in PHASES:
             setattr(owner, name, self._timed(phase, getattr(owner, name)))
         before(Replica, "apply", self._on_apply)
-        before(SocketHub, "post", self._on_post)
+        before(InputQueue, "post", self._on_post)
 
     def _enter(self, phase: Phase) -> None:
         self._phase = phase
