@@ -1,5 +1,6 @@
 """Free ports for servers that are about to start on this machine."""
 
+import atexit
 import socket
 from collections.abc import Iterator
 from itertools import islice
@@ -36,10 +37,9 @@ def _free_ports() -> Iterator[int]:
     Processes that ask at the same time use different blocks: a process holds the first port of each of its blocks
     until it ends.
     """
-    claims = []
     for first in range(LOWEST_PORT, HIGHEST_PORT, BLOCK):
         if claim := _bind(first):
-            claims.append(claim)
+            atexit.register(claim.close)  # also keeps the socket alive until then
             for port in range(first + 1, first + BLOCK):
                 if probe := _bind(port):
                     probe.close()

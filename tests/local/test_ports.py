@@ -26,3 +26,9 @@ def test_error_names_range_when_ports_run_out() -> None:
     program = "from coord.local.ports import free_ports; free_ports(12_000)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert "NoFreePorts: no 12000 free ports between 20000 and 32000" in done.stderr
+
+
+def test_process_ends_without_a_warning_about_open_sockets() -> None:
+    program = "from coord.local.ports import free_ports; free_ports(1)"
+    done = subprocess.run([sys.executable, "-W", "error", "-c", program], capture_output=True, text=True, check=True)
+    assert done.stderr == ""
