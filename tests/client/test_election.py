@@ -8,7 +8,7 @@ import pytest
 
 from coord_client import Client
 from coord_client.recipes import Contender, Leadership
-from coord_protocol.errors import LockLost, LockTimeout, NoCandidate, NoNode
+from coord_protocol.errors import LockTimeout, NoCandidate, NoNode
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
@@ -210,20 +210,6 @@ async def test_fence_refuses_writes_of_old_leader() -> None:
 
         with pytest.raises(NoNode):
             await client.transaction(leadership.fence()).set("/plan", b"2").commit()
-
-
-@on_both_backends
-async def test_leadership_ends_when_session_expires() -> None:
-    server = InlineServer()
-    async with client_of(server) as client:
-        with pytest.raises(LockLost):
-            await lead_until_expired(server, client)
-
-
-async def lead_until_expired(server: InlineServer, client: Client) -> None:
-    async with client.election(PATH):
-        server.expire(client.session_id)
-        await anyio.sleep(600)
 
 
 @on_both_backends

@@ -1,4 +1,7 @@
-"""Tests of the lock: fairness, interoperability, no herd effect, no orphans. Loss: `test_lock_loss.py`."""
+"""Tests of the lock: fairness, interoperability, no herd effect, no orphans.
+
+`test_lock_loss.py` tests the loss of a lock, and `test_lock_family.py` tests the rules that all locks share.
+"""
 
 import anyio
 import pytest
@@ -6,11 +9,8 @@ import pytest
 from coord_client import Client, Delete
 from coord_client.recipes import Contender
 from coord_protocol.errors import (
-    ConnectionLost,
-    LocalProtocolError,
     LockLost,
     LockTimeout,
-    SessionExpired,
 )
 from coord_protocol.jute import Record
 from coord_protocol.requests import GetDataRequest, OpCode
@@ -139,31 +139,6 @@ async def test_contender_deleted_together_with_holder_does_not_get_the_lock() ->
 
 
 @on_both_backends
-async def test_tokens_of_a_lock_increase() -> None:
-    server = InlineServer()
-    tokens = []
-    async with client_of(server) as client:
-        for _ in range(4):
-            async with client.lock(PATH) as held:
-                tokens.append(held.token)
-
-    assert tokens == sorted(set(tokens))
-
-
-@on_both_backends
-async def test_lock_is_reusable_but_not_reentrant() -> None:
-    server = InlineServer()
-    async with client_of(server) as client:
-        lock = client.lock(PATH)
-        for _ in range(2):
-            async with lock:
-                with pytest.raises(LocalProtocolError, match="not re-entrant"):
-                    await lock.__aenter__()
-
-        assert contenders(server) == []
-
-
-@on_both_backends
 async def test_release_ends_body_without_error() -> None:
     server = InlineServer()
     async with client_of(server) as client:
@@ -229,44 +204,7 @@ def test_lock_waits_for_contenders_of_other_libraries(stranger: str, patterns: t
         anyio.run(story, backend=backend)
 
 
-# Timeout and cancellation.
-
-
-@on_both_backends
-async def test_timeout_removes_contender() -> None:
-    server = InlineServer()
-    async with client_of(server, name="a") as a, client_of(server, name="b") as b, a.lock(PATH):
-        started = anyio.current_time()
-
-        with pytest.raises(LockTimeout, match="not acquired within 5 s"):
-            async with b.lock(PATH, timeout=5.0):
-                raise AssertionError("two holders")
-
-        assert anyio.current_time() - started == pytest.approx(5.0)
-        assert len(contenders(server)) == 1
-
-
-@on_both_backends
-async def test_timeout_zero_does_not_wait() -> None:
-    server = InlineServer()
-    async with client_of(server) as client, client_of(server) as other:
-        async with client.lock(PATH, timeout=0):
-            with pytest.raises(LockTimeout):
-                await other.lock(PATH, timeout=0).__aenter__()
-
-        assert contenders(server) == []
-
-
-@on_both_backends
-async def test_cancelled_contender_leaves_the_queue() -> None:
-    server = InlineServer()
-    log: list[str] = []
-    async with client_of(server, name="a") as client, client_of(server) as other, other.lock(PATH):
-        with anyio.move_on_after(1.0):
-            await hold(client, log)
-
-        assert len(contenders(server)) == 1
-        assert log == []
+# Waiting.
 
 
 @on_both_backends
@@ -348,42 +286,7 @@ async def test_contender_keeps_its_place_after_reconnect() -> None:
     assert log == ["b begins", "b ends", "c begins", "c ends"]
 
 
-@on_both_backends
-async def test_waiting_ends_when_session_expires() -> None:
-    server = InlineServer()
-    async with client_of(server, name="a") as a, client_of(server, name="b") as b, a.lock(PATH):
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(expect_expiry, b)
-            await anyio.sleep(0.1)
-            server.expire(b.session_id)
-
-        assert len(contenders(server)) == 1
-
-
-async def expect_expiry(client: Client) -> None:
-    with pytest.raises(SessionExpired):
-        await client.lock(PATH).__aenter__()
-
-
 # No orphans.
-
-
-@pytest.mark.parametrize("action", [Action.CUT_BEFORE, Action.CUT_AFTER])
-def test_lost_create_reply_leaves_no_orphan(action: Action) -> None:
-    """The client searches for its unique prefix before it creates another znode."""
-
-    async def story() -> None:
-        server = InlineServer()
-        async with client_of(server) as client:
-            await client.ensure_path(PATH)
-            server.on_request = Once(action, OpCode.CREATE2)
-            async with client.lock(PATH) as held:
-                assert contenders(server) == [held.znode.rpartition("/")[2]]
-
-            assert contenders(server) == []
-
-    for backend in ("trio", "asyncio"):
-        anyio.run(story, backend=backend)
 
 
 @on_both_backends
@@ -475,29 +378,3 @@ async def test_release_while_disconnected_takes_effect_after_reconnect() -> None
         await anyio.sleep(5.0)
 
         assert contenders(server) == []
-
-
-@on_both_backends
-async def test_lost_release_reply_is_harmless() -> None:
-    server = InlineServer()
-    server.on_request = Once(Action.CUT_AFTER, OpCode.DELETE)
-    async with client_of(server) as client:
-        async with client.lock(PATH):
-            pass
-        await anyio.sleep(1.0)
-
-        assert contenders(server) == []
-        async with client.lock(PATH, timeout=0):
-            pass
-
-
-@on_both_backends
-async def test_lock_without_server_raises_connection_lost() -> None:
-    server = InlineServer()
-    async with client_of(server, retry_timeout=2.0) as client:
-        server.is_reachable = False
-        server.cut_all()
-        await anyio.sleep(0.1)
-
-        with pytest.raises(ConnectionLost):
-            await client.lock(PATH).__aenter__()

@@ -4,6 +4,7 @@ Each test runs for every lock that can be held exclusively, while another client
 """
 
 import os
+import random
 import re
 import socket
 from collections.abc import Awaitable, Callable, Iterable, Iterator
@@ -25,9 +26,11 @@ from coord_protocol.errors import (
     SessionExpired,
 )
 from coord_protocol.requests import OpCode
-from tests.client.backends import on_both_backends
+from tests.client.backends import backend_of, on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
+from tests.client.trouble import trouble
+from tests.tiers import seeds
 
 PATH = "/locks/x"
 
@@ -459,3 +462,73 @@ async def test_task_can_hold_all_permits_but_not_more() -> None:
         async with semaphore, semaphore:
             with pytest.raises(LocalProtocolError, match="not re-entrant"):
                 await semaphore.acquire()
+
+
+# Random faults.
+
+
+def one_of_two_permits(client: Client, **options: Any) -> Lockable[Any]:
+    return Semaphore(client, PATH, 2, **options)
+
+
+WORKERS = "abcd"
+
+MAX_HOLDERS: dict[MakeLock, int] = {lock: 1, write: 1, read: len(WORKERS), one_of_two_permits: 2}
+"""Largest number of simultaneous holders that the holder of each kind of lock may see, including itself."""
+
+
+class Grant(NamedTuple):
+    """One acquisition of a lock."""
+
+    kind: MakeLock
+    token: int
+    is_shared: bool
+    """Whether another client held the lock at that moment."""
+
+
+@pytest.mark.parametrize("seed", seeds(range(6), default=2))
+@pytest.mark.parametrize(
+    "kinds", [[lock], [read, read, write], [one_of_two_permits]], ids=["lock", "read/write lock", "semaphore"]
+)
+def test_lock_never_has_too_many_holders(kinds: list[MakeLock], seed: int) -> None:
+    """Random partitions, broken connections and lost replies. The server expires sessions by its clock."""
+    rng = random.Random(seed)
+    holders: list[MakeLock] = []
+    grants: list[Grant] = []
+
+    async def work(server: InlineServer, name: str) -> None:
+        async with client_of(server, name=name, timeout=6.0, retry_timeout=3.0) as client:
+            while True:
+                kind = rng.choice(kinds)
+                try:
+                    async with kind(client, timeout=rng.choice([None, 2.0, 8.0])) as held:
+                        grants.append(Grant(kind, held.token, is_shared=bool(holders)))
+                        holders.append(kind)
+                        assert all(len(holders) <= MAX_HOLDERS[holder] for holder in holders)
+                        try:
+                            await anyio.sleep(rng.random() * 4)
+                        finally:
+                            holders.remove(kind)
+                except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
+                    await anyio.sleep(rng.random())
+
+    @on_both_backends
+    async def story() -> None:
+        server = InlineServer()
+        async with server.expiring_in_time(), anyio.create_task_group() as tasks:
+            for name in WORKERS:
+                tasks.start_soon(work, server, name)
+            await trouble(server, rng)
+            before = len(grants)
+            await anyio.sleep(60)
+            tasks.cancel_scope.cancel()
+
+        for kind in kinds:
+            later = [grant for grant in grants[before:] if grant.kind is kind]
+            assert len(later) > 3, "the lock is stuck: a client left an orphaned znode"
+            assert any(grant.is_shared for grant in later) == (MAX_HOLDERS[kind] > 1)
+
+    story(backend_of(seed))
+
+    exclusive_tokens = [grant.token for grant in grants if MAX_HOLDERS[grant.kind] == 1]
+    assert exclusive_tokens == sorted(set(exclusive_tokens))

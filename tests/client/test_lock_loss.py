@@ -1,6 +1,5 @@
 """Tests of lock loss: the body ends before another client can get the lock, and its late writes are refused."""
 
-import random
 from collections.abc import Awaitable, Callable
 
 import anyio
@@ -10,17 +9,12 @@ from coord.tree.leases import grace_ms
 from coord_client import Client
 from coord_client.recipes import Held, Lock
 from coord_protocol.errors import (
-    ConnectionLost,
     LockLost,
-    LockTimeout,
     NoNode,
-    SessionExpired,
 )
-from tests.client.backends import backend_of, block, on_both_backends
+from tests.client.backends import block, on_both_backends
 from tests.client.inline_server import TICK, InlineServer
 from tests.client.opening import client_of, cut
-from tests.client.trouble import trouble
-from tests.tiers import seeds
 
 PATH = "/locks/x"
 
@@ -85,18 +79,6 @@ async def test_body_continues_after_short_reconnect() -> None:
             server.is_reachable = True
 
         assert (await client.get(held.znode)).stat.czxid == held.token
-
-
-@on_both_backends
-async def test_holder_is_cancelled_when_znode_is_deleted() -> None:
-    server = InlineServer()
-    async with client_of(server) as client, client_of(server) as other:
-
-        async def lose(held: Held) -> None:
-            await other.delete(held.znode)
-
-        with pytest.raises(LockLost, match="DELETED"):
-            await hold_until_lost(client, lose)
 
 
 @on_both_backends
@@ -184,43 +166,3 @@ async def test_lock_is_lost_when_client_is_closed() -> None:
         await anyio.sleep(1.0)
 
     assert ended == ["lost"]
-
-
-@pytest.mark.parametrize("seed", seeds(range(6), default=2))
-def test_lock_never_has_two_holders_at_once(seed: int) -> None:
-    """Four workers, with random faults. The server expires sessions by its clock."""
-
-    @on_both_backends
-    async def story() -> None:
-        rng = random.Random(seed)
-        server = InlineServer()
-        inside: set[str] = set()
-        tokens: list[int] = []
-
-        async def worker(name: str) -> None:
-            async with client_of(server, name=name, timeout=6.0, retry_timeout=3.0) as client:
-                while True:
-                    try:
-                        async with client.lock(PATH, timeout=rng.choice([None, 2.0, 8.0])) as held:
-                            inside.add(name)
-                            assert inside == {name}
-                            tokens.append(held.token)
-                            try:
-                                await anyio.sleep(rng.random() * 4)
-                            finally:
-                                inside.remove(name)
-                    except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
-                        await anyio.sleep(rng.random())
-
-        async with server.expiring_in_time(), anyio.create_task_group() as tasks:
-            for name in "abcd":
-                tasks.start_soon(worker, name)
-            await trouble(server, rng)
-            before = len(tokens)
-            await anyio.sleep(30)
-            assert len(tokens) > before + 3, "the lock is stuck: a client left an orphaned znode"
-            tasks.cancel_scope.cancel()
-
-        assert tokens == sorted(set(tokens))
-
-    story(backend_of(seed))

@@ -1,6 +1,5 @@
 """Tests of the read/write lock: shared reads, exclusive writes, no starvation. Faults: `test_lock_family.py`."""
 
-import random
 import re
 
 import anyio
@@ -9,13 +8,11 @@ import pytest
 from coord_client import Client
 from coord_client.recipes import ReadWriteLock
 from coord_client.recipes.queueing import Layout
-from coord_protocol.errors import ConnectionLost, LockLost, LockTimeout, SessionExpired
+from coord_protocol.errors import LockTimeout
 from coord_protocol.requests import OpCode
-from tests.client.backends import backend_of, on_both_backends
+from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
-from tests.client.trouble import trouble
-from tests.tiers import seeds
 
 PATH = "/locks/files"
 
@@ -158,48 +155,6 @@ def test_layouts_are_those_of_kazoo_and_curator(layout: Layout, reader: str, wri
 
     for backend in ("trio", "asyncio"):
         story(backend)
-
-
-@pytest.mark.parametrize("seed", seeds(range(6), default=2))
-def test_writer_never_overlaps_with_another_holder(seed: int) -> None:
-    """Random partitions, broken connections and lost replies. The server expires sessions by its clock."""
-
-    @on_both_backends
-    async def story() -> None:
-        rng = random.Random(seed)
-        server = InlineServer()
-        inside: list[str] = []
-        counts = {"read": 0, "write": 0, "shared": 0}
-
-        async def worker(name: str) -> None:
-            async with client_of(server, name=name, timeout=6.0, retry_timeout=3.0) as client:
-                files = ReadWriteLock(client, PATH, timeout=8.0)
-                while True:
-                    kind = rng.choice(["read", "read", "write"])
-                    try:
-                        async with files.read() if kind == "read" else files.write():
-                            inside.append(kind)
-                            assert set(inside) == {"read"} or inside == ["write"]
-                            counts[kind] += 1
-                            counts["shared"] += len(inside) > 1
-                            try:
-                                await anyio.sleep(rng.random() * 3)
-                            finally:
-                                inside.remove(kind)
-                    except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
-                        await anyio.sleep(rng.random())
-
-        async with server.expiring_in_time(), anyio.create_task_group() as tasks:
-            for name in "abcd":
-                tasks.start_soon(worker, name)
-            await trouble(server, rng)
-            before = counts["write"]
-            await anyio.sleep(60)
-            assert counts["write"] > before + 3, "the lock is stuck: a client left an orphaned znode"
-            assert counts["shared"] > 10
-            tasks.cancel_scope.cancel()
-
-    story(backend_of(seed))
 
 
 @on_both_backends

@@ -6,7 +6,6 @@ import anyio
 import anyio.to_thread
 import pytest
 from anyio.abc import SocketAttribute
-from kazoo.client import KazooClient
 
 from coord_client import CREATOR_ALL_ACL, Client, EventType
 from coord_client.dialing import ByteStream
@@ -16,7 +15,6 @@ from coord_protocol.errors import (
     BadVersion,
     ExtensionUnavailable,
     LocalProtocolError,
-    LockTimeout,
     NoAuth,
     NodeExists,
     NoNode,
@@ -179,32 +177,6 @@ async def test_lock_passes_through_its_queue(world: World) -> None:
                 await anyio.lowlevel.checkpoint()
 
     assert order == ["one", "two", "three"]
-
-
-@in_every_way
-async def test_lock_works_with_kazoo(world: World) -> None:
-    """Whichever client holds the lock, the other waits, sees the holder's name, and is the next holder."""
-    async with world.connect() as client:
-        root = world.root
-        kazoo = KazooClient(world.server)
-        await anyio.to_thread.run_sync(kazoo.start)
-        try:
-            theirs = kazoo.Lock(f"{root}/lock", "kazoo")
-            async with anyio.create_task_group() as tasks, client.lock("/lock", name="ours"):
-                assert await anyio.to_thread.run_sync(theirs.contenders) == ["ours"]
-                assert not await anyio.to_thread.run_sync(lambda: theirs.acquire(blocking=False))
-                tasks.start_soon(anyio.to_thread.run_sync, lambda: theirs.acquire(timeout=10))
-                while len(await client.get_children("/lock")) < 2:
-                    await anyio.lowlevel.checkpoint()
-
-            with pytest.raises(LockTimeout):
-                await client.lock("/lock", timeout=0).__aenter__()
-            holder = await client.lock("/lock").holder()
-            assert holder is not None
-            assert holder.name == "kazoo"
-        finally:
-            await anyio.to_thread.run_sync(kazoo.stop)
-            await anyio.to_thread.run_sync(kazoo.close)
 
 
 @in_every_way

@@ -1,26 +1,19 @@
 """Tests of the semaphore: limited number of holders, granted in order of arrival. Faults: `test_lock_family.py`."""
 
-import random
-
 import anyio
 import pytest
 
 from coord_client import Client
 from coord_client.recipes import Semaphore
 from coord_protocol.errors import (
-    ConnectionLost,
     LocalProtocolError,
-    LockLost,
     LockTimeout,
     PermitsDiffer,
-    SessionExpired,
 )
 from coord_protocol.requests import OpCode
-from tests.client.backends import backend_of, on_both_backends
+from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
-from tests.client.trouble import trouble
-from tests.tiers import seeds
 
 PATH = "/downloads"
 QUEUE = "/downloads-__lock__"
@@ -223,42 +216,3 @@ async def test_waiting_client_handles_deletion_of_the_path() -> None:
 
     assert log == ["+a", "-a"]
     assert server.znodes[PATH].data == b"2"
-
-
-@pytest.mark.parametrize("seed", seeds(range(6), default=2))
-def test_holders_never_exceed_permits_under_faults(seed: int) -> None:
-    """Random partitions, broken connections and lost replies. The server expires sessions by its clock."""
-
-    @on_both_backends
-    async def story() -> None:
-        rng = random.Random(seed)
-        server = InlineServer()
-        inside: list[str] = []
-        at_once: list[int] = []
-
-        async def worker(name: str) -> None:
-            async with client_of(server, name=name, timeout=6.0, retry_timeout=3.0) as client:
-                while True:
-                    try:
-                        async with Semaphore(client, PATH, 2, timeout=rng.choice([None, 2.0, 8.0])):
-                            inside.append(name)
-                            at_once.append(len(inside))
-                            try:
-                                await anyio.sleep(rng.random() * 4)
-                            finally:
-                                inside.remove(name)
-                    except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
-                        await anyio.sleep(rng.random())
-
-        async with server.expiring_in_time(), anyio.create_task_group() as tasks:
-            for name in "abcd":
-                tasks.start_soon(worker, name)
-            await trouble(server, rng)
-            before = len(at_once)
-            await anyio.sleep(30)
-            assert len(at_once) > before + 6, "the semaphore is stuck: a client left an orphaned znode"
-            tasks.cancel_scope.cancel()
-
-        assert max(at_once) == 2
-
-    story(backend_of(seed))

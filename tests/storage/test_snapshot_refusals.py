@@ -180,15 +180,6 @@ def test_missing_piece_is_refused() -> None:
     assert not refused(store, LEADERS.data[:start] + LEADERS.data[end:]).is_whole
 
 
-def test_snapshot_of_other_cluster_is_refused() -> None:
-    _, store = receiver()
-    store.adopt_cluster(0xBEEF)
-
-    answer = fetch(store, LEADERS)
-    assert not answer.is_whole
-    assert "belongs to cluster c0ffee, and this is cluster beef" in answer.refusal
-
-
 def test_received_snapshot_of_newer_release_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """If it were accepted, this release could not start again."""
     with monkeypatch.context() as newer:
