@@ -17,6 +17,7 @@ from coord.storage.memory import MemoryFiles
 from coord_protocol.address import Address
 from tests.admin.example import FixedSource
 from tests.admin.http_client import OPERATOR, SUPER_DIGEST, get
+from tests.waiting import WAIT_TIMEOUT
 
 
 @asynccontextmanager
@@ -141,6 +142,8 @@ async def test_error_for_a_used_address_names_the_flag() -> None:
 async def test_idle_connections_do_not_block_others(monkeypatch: pytest.MonkeyPatch) -> None:
     """At the limit, the address with the most connections loses its oldest ones."""
     monkeypatch.setattr(http, "MAX_CONNECTIONS", 3)
+    for timeout in ("REQUEST_TIMEOUT", "CONNECTION_TIMEOUT"):  # only the limit may close a connection
+        monkeypatch.setattr(http, timeout, 2 * WAIT_TIMEOUT)
     async with serving() as port, AsyncExitStack() as resources:
 
         async def idle(host: str) -> trio.SocketStream:
@@ -156,7 +159,7 @@ async def test_idle_connections_do_not_block_others(monkeypatch: pytest.MonkeyPa
         status, _, _ = await get(port, "/commands/ruok")
 
         assert status == 200
-        with trio.fail_after(1.0):
+        with trio.fail_after(WAIT_TIMEOUT):
             assert await crowd[0].receive_some() == b""
             await slow.send_all(b"ands/ruok HTTP/1.0\r\n\r\n")
             assert (await slow.receive_some()).startswith(b"HTTP/1.1 200")

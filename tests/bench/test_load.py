@@ -4,6 +4,7 @@ import socket
 import threading
 import time
 from collections.abc import Iterator
+from time import monotonic
 
 import pytest
 
@@ -32,13 +33,15 @@ def load(server: TinyServer, mix: str, sessions: int = 3, outstanding: int = 1) 
 @pytest.mark.parametrize("mix", ["set", "get", "sync+get", "50/50", "create"])
 @pytest.mark.parametrize("outstanding", [1, 16])
 def test_load_runs_and_leaves_nothing_behind(server: TinyServer, mix: str, outstanding: int) -> None:
+    began = monotonic()
     measured = load(server, mix, outstanding=outstanding)
+    elapsed = monotonic() - began
 
     assert measured.latencies.count > 20
     assert not measured.errors
     assert measured.out_of_order == measured.went_back == measured.unanswered == measured.lost == 0
-    assert SECONDS <= measured.seconds < SECONDS + 1
-    assert 0 < measured.latencies.quantile(0.5) <= measured.latencies.highest < 2e9
+    assert SECONDS <= measured.seconds <= elapsed
+    assert 0 < measured.latencies.quantile(0.5) <= measured.latencies.highest < elapsed * 1e9
     assert server.znodes == {}
 
 

@@ -26,6 +26,7 @@ from coord_protocol.status import Part, ServerStatus, TimingStatus
 from tests import statuses
 from tests.cli.commands import Shell
 from tests.docs.reader import ROOT
+from tests.e2e.clusters import until_peers_are
 from tests.replica.slow_world import SlowWorld
 
 DEFAULTS = TimingStatus(heartbeat=0.05, election=0.5, min_session=2.0, max_session=60.0, tick=0.1, max_clock_drift=0.1)
@@ -269,7 +270,7 @@ async def test_stopping_leader_waits_for_a_distant_successor(tmp_path: Path) -> 
     async with running(tmp_path, options=["--election", "6s", "--min-session", "18s"]) as cluster:
         leader = await cluster.leader()
         cluster.network.delay(0.6)
-        await trio.sleep(2)  # until a heartbeat has measured the delay
+        await until_peers_are(cluster, leader, lambda peer: (peer.round_trip_ms or 0) >= 1200)
 
         await cluster.stop(leader)
 

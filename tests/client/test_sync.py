@@ -28,6 +28,7 @@ from coord_protocol.errors import (
     LockTimeout,
     NoNode,
 )
+from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
 
@@ -311,9 +312,7 @@ def test_closing_client_closes_scope_during_entry(server: str) -> None:
     holder, client = connect(server), connect(server)
     with holder.lock("/lock"), ThreadPoolExecutor(1) as threads:
         entering = threads.submit(client.lock("/lock").__enter__)
-        give_up_at = time.monotonic() + WAIT_TIMEOUT
-        while len(holder.get_children("/lock")) < 2:
-            assert time.monotonic() < give_up_at
+        wait_until(lambda: len(holder.get_children("/lock")) == 2)
         client.close()
 
         with pytest.raises(ClientClosed):

@@ -1,9 +1,14 @@
 """Helpers for tests of whole clusters."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+import trio
+
 from coord.local.cluster import LocalCluster
+from coord_client import connect
+from coord_protocol.status import MemberStatus
+from tests.waiting import POLL_PAUSE, WAIT_TIMEOUT
 
 TEST_TIMEOUT = 20.0  # seconds; reached only by a failing test
 
@@ -16,3 +21,14 @@ def paused(cluster: LocalCluster, member: int) -> Iterator[None]:
         yield
     finally:
         cluster.resume(member)
+
+
+async def until_peers_are(cluster: LocalCluster, member: int, condition: Callable[[MemberStatus], bool]) -> None:
+    """Wait until each other member meets `condition` in the status of `member`."""
+    with trio.fail_after(WAIT_TIMEOUT):
+        async with connect(cluster.address(member)) as client:
+            while True:
+                status = await client.status()
+                if all(condition(peer) for number, peer in status.members.items() if number != member):
+                    return
+                await trio.sleep(POLL_PAUSE)

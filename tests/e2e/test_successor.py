@@ -7,7 +7,7 @@ import trio
 
 from coord.local.cluster import LocalCluster
 from coord.local.ports import free_ports
-from tests.e2e.clusters import TEST_TIMEOUT, paused
+from tests.e2e.clusters import TEST_TIMEOUT, paused, until_peers_are
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 
@@ -18,9 +18,9 @@ async def test_stopping_leader_tries_another_member_if_the_preferred_member_has_
         cluster.environments = {1: {"COORD_PRIORITY": "2"}, 2: {"COORD_PRIORITY": "2"}, 3: {"COORD_PRIORITY": "0"}}
         await cluster.start(1, 2, 3)
         with trio.fail_after(TEST_TIMEOUT):
-            await trio.sleep(1.0)  # the members report their priorities
             while (leader := await cluster.leader()) == 3:
                 await trio.sleep(0.1)
+        await until_peers_are(cluster, leader, lambda peer: peer.priority is not None)
         preferred = 2 if leader == 1 else 1
 
         with paused(cluster, preferred):

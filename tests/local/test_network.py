@@ -113,7 +113,7 @@ async def test_delayed_data_arrives_in_order_at_full_rate() -> None:
 
         assert received == b"".join(pieces)
         assert first_after >= SILENCE
-        assert trio.current_time() - begin < 20 * SILENCE
+        assert trio.current_time() - begin < len(pieces) * SILENCE / 2
 
 
 async def test_closed_connection_is_not_noticed_during_partition() -> None:

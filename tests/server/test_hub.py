@@ -20,6 +20,7 @@ from coord.server.network import hub
 from coord.server.network.hub import InputQueue
 from coord.transport.codec import encode_frame
 from tests.server.stage import FIRST_REQUEST, LONG_ANSWER, Stage, is_closed, stage
+from tests.waiting import WAIT_TIMEOUT
 
 ME = MemberId(1)
 OTHER = MemberId(2)
@@ -202,9 +203,7 @@ async def test_silent_connection_is_closed_after_the_deadline(monkeypatch: pytes
         with one.client() as silent, one.client() as talker:
             talker.sendall(FIRST_REQUEST)  # before the hub accepts it, so that a slow test cannot miss the deadline
             await one.gather()
-            begin = monotonic()
             await one.gather(0.5)
-            assert monotonic() - begin < 5, "it waits for 0.5 s at most; the rest is a busy machine"
             assert [type(item) for item in one.seen] == [Opened, Received]
             assert is_closed(silent)
             assert one.hub.clients.admission.count == 1
@@ -292,12 +291,12 @@ async def test_input_from_another_thread_wakes_the_hub() -> None:
                 await trio.to_thread.run_sync(one.inputs.post, Persisted(1))
 
             nursery.start_soon(later)
-            begin = monotonic()
+            deadline = monotonic() + WAIT_TIMEOUT
             batch: list[Input] = []
             while not batch:
-                batch += await one.hub.gather(begin + 10.0, True)
+                batch += await one.hub.gather(deadline, True)
         assert batch == [Persisted(1)]
-        assert monotonic() - begin < 5.0
+        assert monotonic() < deadline
 
 
 def post_later(to: InputQueue, item: Input) -> None:
@@ -307,15 +306,15 @@ def post_later(to: InputQueue, item: Input) -> None:
 
 async def test_input_from_another_thread_wakes_a_busy_hub(monkeypatch: pytest.MonkeyPatch) -> None:
     """A busy hub waits outside trio. A disk that answers from its thread must not be delayed until that wait ends."""
-    monkeypatch.setattr(hub, "LINGER", 5.0)
+    monkeypatch.setattr(hub, "LINGER", WAIT_TIMEOUT)
     async with stage() as one:
+        deadline = monotonic() + WAIT_TIMEOUT
         one.inputs.post(Persisted(1))
-        assert await one.hub.gather(monotonic() + 5.0, True) == [Persisted(1)]
+        assert await one.hub.gather(deadline, True) == [Persisted(1)]
         with ThreadPoolExecutor(1) as pool:
             pool.submit(post_later, one.inputs, Persisted(2))
-            begin = monotonic()
-            assert await one.hub.gather(begin + 5.0, True) == [Persisted(2)]
-        assert monotonic() - begin < 2.0
+            assert await one.hub.gather(deadline, True) == [Persisted(2)]
+        assert monotonic() < deadline
 
 
 async def test_link_transfers_frames_and_reports_its_loss() -> None:

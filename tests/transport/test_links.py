@@ -243,7 +243,7 @@ async def test_link_stays_if_member_returns_in_time(monkeypatch: pytest.MonkeyPa
     async with member(ONE) as one, member(TWO) as two, running(one, two):
         await one.next_link()
         one.learn(3, configuration(one))
-        await trio.testing.wait_all_tasks_blocked(0.05)
+        await trio.testing.wait_all_tasks_blocked()
         one.learn(4, configuration(one, two))
 
         await trio.sleep(0.4)

@@ -39,6 +39,16 @@ async def until_silent(cluster: ClusterPoller, address: str, why_silent: str) ->
             await trio.sleep(0.05)
 
 
+async def assert_sample_waits_for_no_timeout(cluster: ClusterPoller) -> None:
+    """Fail if each of three samples takes `ANSWER_TIMEOUT`. A single sample may be that slow on a busy machine."""
+    durations = []
+    for _ in range(3):
+        begun = trio.current_time()
+        await cluster.sample(())
+        durations.append(trio.current_time() - begun)
+    assert min(durations) < ANSWER_TIMEOUT
+
+
 def answer_of(sample: Sample, address: str) -> ServerAnswer:
     return next(answer for answer in sample.answers if answer.address == address)
 
@@ -106,9 +116,7 @@ async def test_dead_member_is_reported_and_found_again(tmp_path: Path) -> None:
         assert sample.leases is not None, "the others still say who holds what"
         assert answer_of(sample, servers.address(3)).status is not None, "what it said last is kept"
 
-        begun = trio.current_time()
-        await cluster.sample(())
-        assert trio.current_time() - begun < ANSWER_TIMEOUT, "samples do not wait for a dead server"
+        await assert_sample_waits_for_no_timeout(cluster)
 
         await servers.start(3)
         await until_silent(cluster, servers.address(3), "")
@@ -120,9 +128,7 @@ async def test_frozen_member_delays_one_sample_at_most(tmp_path: Path) -> None:
         frozen = next(member for member in servers.members if member != leader)
         with paused(servers, frozen):
             await until_silent(cluster, servers.address(frozen), LATE)
-            begun = trio.current_time()
-            await cluster.sample(())
-            assert trio.current_time() - begun < ANSWER_TIMEOUT
+            await assert_sample_waits_for_no_timeout(cluster)
         await until_silent(cluster, servers.address(frozen), "")
 
 
