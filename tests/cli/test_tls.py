@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partialmethod
 from pathlib import Path
 
 import click
@@ -10,6 +11,7 @@ import pytest
 
 from coord.cli import main
 from coord.cli.common import znode_paths
+from coord.cli.common.cluster import ClusterOptions
 from coord.local.embedded import Embedding
 from coord.local.ports import free_ports
 from coord.server.configuration.settings import Settings, TlsSettings
@@ -169,12 +171,22 @@ def diagnosis(shell: Shell, *options: str) -> str:
     return "".join(f"{each['message']}; {each['remedy']}" for each in findings if each["check"].startswith("tls "))
 
 
+@pytest.fixture
+def short_survey(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the doctor's attempts to read a status, for tests in which these attempts cannot succeed."""
+    monkeypatch.setattr(ClusterOptions, "status_of", partialmethod(ClusterOptions.status_of, timeout=0.05))
+
+
+def test_doctor_accepts_correct_options(secured: Secured) -> None:
+    assert diagnosis(secured.shell, *secured.options) == ""
+
+
+@pytest.mark.usefixtures("short_survey")
 def test_doctor_names_wrong_option(secured: Secured, tmp_path: Path) -> None:
     shell, ca = secured.shell, secured.options[0]
     stranger = Authority(tmp_path)
     expired = secured.authority.issue("old", days=-1)
 
-    assert diagnosis(shell, *secured.options) == ""
     assert "only TLS; give the CA of its certificate with --tls-ca" in diagnosis(shell)
     assert "the CA that signed it with --tls-ca" in diagnosis(shell, f"--tls-ca={stranger.pem}")
     assert "certificate required; give --tls-cert" in diagnosis(shell, ca)
@@ -194,6 +206,7 @@ def test_doctor_warns_before_its_own_certificate_expires(secured: Secured, days:
     assert f" {days} days" in findings["--tls-cert"]["message"]
 
 
+@pytest.mark.usefixtures("short_survey")
 def test_doctor_names_wrong_setting_of_server(coord_address: str, tmp_path: Path) -> None:
     with serving(tmp_path, days=-1) as expired:
         assert "renew the server's tls.cert" in diagnosis(expired.shell, *expired.options)

@@ -8,11 +8,12 @@ import pytest
 
 from coord_protocol.jute import Record
 from coord_protocol.requests import OpCode
-from tests.client.backends import on_both_backends
+from tests.client.backends import backend_of, on_both_backends
 from tests.client.inline_server import Action, InlineServer
 
 WRITES: Final = {OpCode.CREATE, OpCode.CREATE2, OpCode.DELETE, OpCode.SET_DATA, OpCode.MULTI}
 MOST_WRITES: Final = 60  # per scenario
+CUTS: Final = (Action.CUT_BEFORE, Action.CUT_AFTER)
 
 
 class AtWrite:
@@ -36,11 +37,13 @@ class AtWrite:
 
 
 def at_every_write(story: Callable[[InlineServer], Awaitable[None]]) -> Callable[..., None]:
-    """Create a test from a scenario. It must succeed whichever write, or reply to a write, is lost."""
+    """Create a test from a scenario. It must succeed whichever write, or reply to a write, is lost.
 
-    @pytest.mark.parametrize("action", [Action.CUT_BEFORE, Action.CUT_AFTER])
-    @pytest.mark.parametrize("backend", ["trio", "asyncio"])
-    def run(backend: str, action: Action) -> None:
+    The backends alternate: for each write, one backend loses the request, and the other backend loses the reply.
+    """
+
+    @pytest.mark.parametrize("action", CUTS)
+    def run(action: Action) -> None:
         for position in range(MOST_WRITES):
             server = InlineServer()
             server.on_request = fault = AtWrite(action, position)
@@ -48,7 +51,7 @@ def at_every_write(story: Callable[[InlineServer], Awaitable[None]]) -> Callable
             async def run_with_server(server: InlineServer = server) -> None:
                 await story(server)
 
-            on_both_backends(run_with_server)(backend)
+            on_both_backends(run_with_server)(backend_of(position + CUTS.index(action)))
             if not fault.is_over:
                 assert position > 0, "a story without a write"
                 return

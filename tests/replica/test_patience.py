@@ -2,6 +2,7 @@
 no client."""
 
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
@@ -63,9 +64,11 @@ def mute(world: World, member: MemberId) -> None:
 
 def stall_disk(world: World, member: MemberId) -> None:
     """The member follows its leader, which stops sending entries when too many are not acknowledged."""
+    raft = world.leader.raft
+    raft.config = replace(raft.config, max_inflight_appends=16)  # the default needs thousands of writes
     world.stalled.add(member)
     writer = greet(world, world.leader.member, 60)
-    for _ in range(world.leader.raft.config.max_inflight_appends + 10):
+    for _ in range(raft.config.max_inflight_appends + 10):
         writer.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1))
         world.settle()
 
