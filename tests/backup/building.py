@@ -18,7 +18,7 @@ from coord.storage.snapshot_format import END, END_DATA, HEAD, STATE, Head, enco
 from coord.tree import commands
 from coord.tree.machine import Machine, OnOutcome, Origin
 from coord.tree.snapshots import freeze
-from tests.tree.world import SEQUENTIAL, World
+from tests.tree.world import SEQUENTIAL, MachineWorld
 
 CLUSTER = 0xC0FFEE
 SECRET = bytes(range(32))
@@ -32,7 +32,7 @@ class History:
     """The log of a cluster of members 1, 2 and 3. Each entry is an entry batch of its own."""
 
     def __init__(self) -> None:
-        self.world = World()
+        self.world = MachineWorld()
         self.batches: list[EntryBatch] = []
         apply = self.world.machine.apply
 
@@ -72,7 +72,7 @@ class History:
 
     def machine(self, index: int) -> Machine:
         """The state at this index."""
-        world = World()
+        world = MachineWorld()
         for run in self.batches[:index]:
             world.machine.apply(run, NO_ORIGIN, lambda zxid, outcome: None)
         return world.machine

@@ -7,13 +7,13 @@ from typing import Any, TypeVar
 import anyio.to_thread
 from kazoo.client import KazooClient
 
-from tests.client.ways import World
+from tests.client.ways import ClientWorld
 
 T = TypeVar("T")
 
 
 @asynccontextmanager
-async def kazoo_of(world: World) -> AsyncIterator[KazooClient]:
+async def kazoo_of(world: ClientWorld) -> AsyncIterator[KazooClient]:
     """A kazoo client with the same root path as the clients of `world`."""
     kazoo = KazooClient(f"{world.server}{world.root}")
     await in_thread(kazoo.start)

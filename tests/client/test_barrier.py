@@ -11,13 +11,13 @@ from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
 from tests.client.strangers import in_thread, kazoo_of
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 PATH = "/a/barrier"
 
 
 @in_every_way
-async def test_all_waiting_clients_continue_when_barrier_is_removed(world: World) -> None:
+async def test_all_waiting_clients_continue_when_barrier_is_removed(world: ClientWorld) -> None:
     passed: list[str] = []
 
     async with world.connect() as client, world.connect() as other:
@@ -42,7 +42,7 @@ async def test_all_waiting_clients_continue_when_barrier_is_removed(world: World
 
 
 @in_every_way
-async def test_barrier_works_with_kazoo(world: World) -> None:
+async def test_barrier_works_with_kazoo(world: ClientWorld) -> None:
     async with world.connect() as client, kazoo_of(world) as kazoo:
         ours, theirs = world.recipes.Barrier(client, PATH), kazoo.Barrier(PATH)
 

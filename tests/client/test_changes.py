@@ -23,7 +23,7 @@ from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import UNREADABLE, Action, InlineServer, Link, Once
 from tests.client.opening import client_of, cut
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 CREATED, CHANGED, DELETED = EventType.CREATED, EventType.DATA_CHANGED, EventType.DELETED
 
@@ -61,7 +61,7 @@ async def write_elsewhere(writer: Client) -> None:
 
 
 @in_every_way(extensions=True)
-async def test_watch_delivers_past_and_new_changes_with_data_and_stat(world: World) -> None:
+async def test_watch_delivers_past_and_new_changes_with_data_and_stat(world: ClientWorld) -> None:
     async with world.connect() as client:
         _, first = await client.create("/app", b"before", include_stat=True)
         written = await client.set("/app", b"past")

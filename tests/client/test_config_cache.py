@@ -11,13 +11,13 @@ from coord_protocol.errors import BadVersion, NoNode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of, cut
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 PATH = "/config/app"
 
 
 @in_every_way
-async def test_value_is_the_latest(world: World) -> None:
+async def test_value_is_the_latest(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         await other.create(PATH, b'{"limit": 1}', make_parents=True)
         async with world.recipes.ConfigCache(client, PATH, parse=json.loads) as config:
@@ -35,7 +35,7 @@ async def test_value_is_the_latest(world: World) -> None:
 
 
 @in_every_way
-async def test_value_is_bytes_without_parse(world: World) -> None:
+async def test_value_is_bytes_without_parse(world: ClientWorld) -> None:
     async with world.connect() as client:
         await client.create(PATH, b"\x00\xff", make_parents=True)
         async with world.recipes.ConfigCache(client, PATH) as config:
@@ -43,7 +43,7 @@ async def test_value_is_bytes_without_parse(world: World) -> None:
 
 
 @in_every_way
-async def test_invalid_value_does_not_replace_valid_one(world: World) -> None:
+async def test_invalid_value_does_not_replace_valid_one(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         await other.create(PATH, b"1", make_parents=True)
         async with world.recipes.ConfigCache(client, PATH, parse=json.loads) as config, config.changes() as changes:
@@ -63,7 +63,7 @@ async def test_invalid_value_does_not_replace_valid_one(world: World) -> None:
 
 
 @in_every_way
-async def test_default_is_used_for_missing_or_invalid_value(world: World) -> None:
+async def test_default_is_used_for_missing_or_invalid_value(world: ClientWorld) -> None:
     async with (
         world.connect() as client,
         world.connect() as other,
@@ -87,7 +87,7 @@ async def test_default_is_used_for_missing_or_invalid_value(world: World) -> Non
 
 
 @in_every_way
-async def test_last_valid_value_stays_after_delete_without_default(world: World) -> None:
+async def test_last_valid_value_stays_after_delete_without_default(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         await other.create(PATH, b"1", make_parents=True)
         async with world.recipes.ConfigCache(client, PATH, parse=int) as config, config.changes() as changes:
@@ -98,7 +98,7 @@ async def test_last_valid_value_stays_after_delete_without_default(world: World)
 
 
 @in_every_way
-async def test_entry_fails_without_valid_value_and_default(world: World) -> None:
+async def test_entry_fails_without_valid_value_and_default(world: ClientWorld) -> None:
     async with world.connect() as client:
         config = world.recipes.ConfigCache(client, PATH, parse=int)
         with pytest.raises(NoNode):
@@ -112,7 +112,7 @@ async def test_entry_fails_without_valid_value_and_default(world: World) -> None
 
 
 @in_every_way
-async def test_write_with_version_does_not_overwrite_newer_value(world: World) -> None:
+async def test_write_with_version_does_not_overwrite_newer_value(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         await client.create(PATH, b"1", make_parents=True)
         async with world.recipes.ConfigCache(client, PATH, parse=int) as config:
@@ -125,7 +125,7 @@ async def test_write_with_version_does_not_overwrite_newer_value(world: World) -
 
 
 @in_every_way
-async def test_slow_reader_gets_only_the_newest_state(world: World) -> None:
+async def test_slow_reader_gets_only_the_newest_state(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         await other.create(PATH, b"0", make_parents=True)
         async with world.recipes.ConfigCache(client, PATH, parse=int) as config, config.changes() as changes:

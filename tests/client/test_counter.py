@@ -11,14 +11,14 @@ from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
 from tests.client.strangers import in_thread, kazoo_of
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 PATH = "/visits/today"
 ADDITIONS = 10  # per client
 
 
 @in_every_way
-async def test_add_returns_previous_and_new_value(world: World) -> None:
+async def test_add_returns_previous_and_new_value(world: ClientWorld) -> None:
     async with world.connect() as client:
         counter = world.recipes.Counter(client, PATH)
         assert await counter.value() == 0
@@ -31,7 +31,7 @@ async def test_add_returns_previous_and_new_value(world: World) -> None:
 
 
 @in_every_way
-async def test_float_default_creates_float_counter(world: World) -> None:
+async def test_float_default_creates_float_counter(world: ClientWorld) -> None:
     async with world.connect() as client:
         counter = world.recipes.Counter(client, PATH, default=1.5)
         assert await counter.add(2) == (3.5, 1.5)
@@ -39,7 +39,7 @@ async def test_float_default_creates_float_counter(world: World) -> None:
 
 
 @in_every_way
-async def test_sum_is_exact_with_concurrent_clients(world: World) -> None:
+async def test_sum_is_exact_with_concurrent_clients(world: ClientWorld) -> None:
     async with world.connect() as first, world.connect() as second, anyio.create_task_group() as tasks:
 
         async def add(counter: Counter[int]) -> None:
@@ -55,7 +55,7 @@ async def test_sum_is_exact_with_concurrent_clients(world: World) -> None:
 
 
 @in_every_way
-async def test_counter_works_with_kazoo(world: World) -> None:
+async def test_counter_works_with_kazoo(world: ClientWorld) -> None:
     def add_in_kazoo() -> int:
         counter = kazoo.Counter(PATH)
         counter += 10

@@ -11,7 +11,7 @@ from anyio.streams.text import TextReceiveStream
 
 from coord_protocol.errors import LockTimeout
 from tests.client.contenders import standing
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 from tests.e2e.clusters import TEST_TIMEOUT
 
 pytestmark = pytest.mark.needs("java", "curator", "ci group")
@@ -50,7 +50,7 @@ class Curators:
 
 
 @asynccontextmanager
-async def curators(world: World, kind: str) -> AsyncIterator[Curators]:
+async def curators(world: ClientWorld, kind: str) -> AsyncIterator[Curators]:
     command = [sys.executable, "-m", "tests.client.curator", world.server + world.root, PATH, kind]
     async with await anyio.open_process(command) as process:
         try:
@@ -60,7 +60,7 @@ async def curators(world: World, kind: str) -> AsyncIterator[Curators]:
 
 
 @in_every_way(ways=["trio"])
-async def test_curator_mutex_and_our_lock_share_a_queue(world: World) -> None:
+async def test_curator_mutex_and_our_lock_share_a_queue(world: ClientWorld) -> None:
     log: list[str] = []
     held = anyio.Event()
     async with (
@@ -93,7 +93,7 @@ async def test_curator_mutex_and_our_lock_share_a_queue(world: World) -> None:
 
 
 @in_every_way(ways=["trio"])
-async def test_curator_keeps_its_chroot_across_a_session_expiry(world: World) -> None:
+async def test_curator_keeps_its_chroot_across_a_session_expiry(world: ClientWorld) -> None:
     """Curator 5.4 would drop its chroot if /zookeeper/config had client addresses, and lock another znode."""
     assert world.root
     async with world.connect() as client, curators(world, "mutex") as curator:
@@ -108,7 +108,7 @@ async def test_curator_keeps_its_chroot_across_a_session_expiry(world: World) ->
 
 
 @in_every_way(ways=["trio"])
-async def test_curator_read_write_lock_and_ours_share_a_queue(world: World) -> None:
+async def test_curator_read_write_lock_and_ours_share_a_queue(world: ClientWorld) -> None:
     log: list[str] = []
     held, shared = anyio.Event(), anyio.Event()
     async with (
@@ -160,7 +160,7 @@ async def test_curator_read_write_lock_and_ours_share_a_queue(world: World) -> N
 
 
 @in_every_way(ways=["trio"])
-async def test_skipped_curator_candidate_joins_election_again(world: World) -> None:
+async def test_skipped_curator_candidate_joins_election_again(world: ClientWorld) -> None:
     log: list[str] = []
     async with (
         world.connect() as client,

@@ -21,7 +21,7 @@ from coord_client.idempotence import PROTECTED_RECEIPTS
 from coord_protocol.errors import InvalidAcl, LocalProtocolError, NoAuth
 from coord_protocol.paths import join, parent_of
 from tests.client.every_recipe import USES
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 PATH: Final = "/parent/mine"
 IDENTITY: Final = [("digest", "owner:secret")]
@@ -69,7 +69,7 @@ def test_each_recipe_is_in_one_list() -> None:
 
 
 @in_every_way
-async def test_clients_without_credentials_cannot_change_recipe_znodes(world: World) -> None:
+async def test_clients_without_credentials_cannot_change_recipe_znodes(world: ClientWorld) -> None:
     """Other clients with the owner's credentials can use the recipe as usual."""
     options = {"auth": IDENTITY, "default_acl": CREATOR_ALL_ACL}
     async with world.connect(**options) as owner, world.connect(**options) as friend, world.connect() as stranger:
@@ -111,7 +111,7 @@ LOOKS: Final[dict[str, Callable[[Any, Client], Awaitable[object]]]] = {
 
 
 @in_every_way
-async def test_read_without_rights_raises_no_auth(world: World) -> None:
+async def test_read_without_rights_raises_no_auth(world: ClientWorld) -> None:
     """A protected znode must not be reported as missing: "the lock is free" would be wrong."""
     async with world.connect(auth=IDENTITY, default_acl=CREATOR_ALL_ACL) as owner, world.connect() as stranger:
         await owner.create(PATH, make_parents=True)
@@ -122,7 +122,7 @@ async def test_read_without_rights_raises_no_auth(world: World) -> None:
 
 
 @in_every_way
-async def test_every_create_call_uses_the_default_acl(world: World) -> None:
+async def test_every_create_call_uses_the_default_acl(world: ClientWorld) -> None:
     async with (
         world.connect(auth=IDENTITY, default_acl=CREATOR_ALL_WORLD_READ_ACL) as owner,
         world.connect() as stranger,
@@ -147,14 +147,14 @@ async def test_every_create_call_uses_the_default_acl(world: World) -> None:
 
 
 @in_every_way
-async def test_auth_acl_without_identity_raises_clear_error(world: World) -> None:
+async def test_auth_acl_without_identity_raises_clear_error(world: ClientWorld) -> None:
     async with world.connect() as client:
         with pytest.raises(InvalidAcl, match="`auth` on a connection without an identity"):
             await client.create("/a", acl=CREATOR_ALL_ACL)
 
 
 @in_every_way
-async def test_ensure_path_needs_no_create_right_for_existing_path(world: World) -> None:
+async def test_ensure_path_needs_no_create_right_for_existing_path(world: ClientWorld) -> None:
     """A client may have rights below a znode but not on its parent, whose ACL servers check first."""
     async with world.connect(auth=IDENTITY, default_acl=CREATOR_ALL_ACL) as owner:
         await owner.create("/team/ours", acl=OPEN_ACL_UNSAFE, make_parents=True)

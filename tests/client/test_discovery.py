@@ -17,7 +17,7 @@ from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 BASE = "/services"
 MAIL = Service("mail", address="10.0.0.7", port=25, metadata={"zone": "b"}, id="m1", registered_ms=1)
@@ -99,7 +99,7 @@ def test_services_get_unique_ids() -> None:
 
 
 @in_every_way
-async def test_service_is_found_while_registered(world: World) -> None:
+async def test_service_is_found_while_registered(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         registry = world.recipes.ServiceRegistry(client, BASE)
         elsewhere = world.recipes.ServiceRegistry(other, BASE)
@@ -118,7 +118,7 @@ async def test_service_is_found_while_registered(world: World) -> None:
 
 
 @in_every_way
-async def test_watch_yields_current_and_newer_lists(world: World) -> None:
+async def test_watch_yields_current_and_newer_lists(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         registry = world.recipes.ServiceRegistry(client, BASE)
         second = Service("mail", address="10.0.0.6", id="m0")
@@ -139,7 +139,7 @@ async def test_watch_yields_current_and_newer_lists(world: World) -> None:
 
 
 @in_every_way
-async def test_watch_skips_invalid_instances(world: World) -> None:
+async def test_watch_skips_invalid_instances(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         registry = world.recipes.ServiceRegistry(client, BASE)
         await other.create(f"{BASE}/mail/c1", SPRINGS, make_parents=True)
@@ -155,7 +155,7 @@ async def test_watch_skips_invalid_instances(world: World) -> None:
 
 
 @in_every_way
-async def test_new_registration_replaces_old_one_with_same_id(world: World) -> None:
+async def test_new_registration_replaces_old_one_with_same_id(world: ClientWorld) -> None:
     """This is necessary after a crash, before the old session expires. The replaced client does not register again."""
     async with (
         world.connect() as client,
@@ -180,7 +180,7 @@ async def until_owned(client: Client, session_id: int) -> None:
 
 
 @in_every_way
-async def test_register_refuses_non_dynamic_service(world: World) -> None:
+async def test_register_refuses_non_dynamic_service(world: ClientWorld) -> None:
     async with world.connect() as client:
         with pytest.raises(LocalProtocolError, match="DYNAMIC"):
             await world.recipes.ServiceRegistry(client, BASE).register(Service("mail", type="STATIC")).__aenter__()

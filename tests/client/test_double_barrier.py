@@ -15,7 +15,7 @@ from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
 from tests.client.strangers import in_thread, kazoo_of
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 PATH = "/a/round"
 SECONDS = 0.1  # seconds of work, in tests where work must take time
@@ -48,7 +48,7 @@ class Diary:
 
 
 @in_every_way
-async def test_participants_start_and_leave_together(world: World) -> None:
+async def test_participants_start_and_leave_together(world: ClientWorld) -> None:
     diary = Diary()
     async with world.connect() as client, world.connect() as other:
         async with anyio.create_task_group() as tasks:
@@ -60,7 +60,7 @@ async def test_participants_start_and_leave_together(world: World) -> None:
 
 
 @in_every_way
-async def test_barrier_works_for_several_rounds(world: World) -> None:
+async def test_barrier_works_for_several_rounds(world: ClientWorld) -> None:
     """Fast participants enter again while slow ones are still leaving the last round."""
     begun: list[int] = []
 
@@ -78,7 +78,7 @@ async def test_barrier_works_for_several_rounds(world: World) -> None:
 
 
 @in_every_way
-async def test_barrier_works_with_kazoo(world: World) -> None:
+async def test_barrier_works_with_kazoo(world: ClientWorld) -> None:
     """Each participant works for some time: if a kazoo participant finishes at once, others can miss the start."""
     diary = Diary()
 

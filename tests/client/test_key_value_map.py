@@ -19,7 +19,7 @@ from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 ADDED, CHANGED, REMOVED = ChangeKind.ADDED, ChangeKind.CHANGED, ChangeKind.REMOVED
 LIVE, STALE = ChangeKind.LIVE, ChangeKind.STALE
@@ -60,7 +60,7 @@ def test_escape_keeps_valid_names() -> None:
 
 
 @in_every_way
-async def test_own_writes_are_visible_at_once(world: World) -> None:
+async def test_own_writes_are_visible_at_once(world: ClientWorld) -> None:
     async with world.connect() as client, world.recipes.KeyValueMap(client, PATH) as limits:
         assert dict(limits.items()) == {}
         for number in range(20):
@@ -79,7 +79,7 @@ async def test_own_writes_are_visible_at_once(world: World) -> None:
 
 
 @in_every_way
-async def test_map_accepts_any_str_as_key(world: World) -> None:
+async def test_map_accepts_any_str_as_key(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         async with world.recipes.KeyValueMap(client, PATH, codec=STR) as written:
             for key in ODD_KEYS:
@@ -95,7 +95,7 @@ async def test_map_accepts_any_str_as_key(world: World) -> None:
 
 
 @in_every_way
-async def test_json_codec_keeps_values(world: World) -> None:
+async def test_json_codec_keeps_values(world: ClientWorld) -> None:
     value = {"zone": "b", "limits": [1, 2.5, None, True], "name": "grün"}
     async with world.connect() as client, world.recipes.KeyValueMap(client, PATH, codec=JSON) as limits:
         await limits.set("all", value)
@@ -104,7 +104,7 @@ async def test_json_codec_keeps_values(world: World) -> None:
 
 
 @in_every_way
-async def test_changes_yields_existing_entries_and_then_changes(world: World) -> None:
+async def test_changes_yields_existing_entries_and_then_changes(world: ClientWorld) -> None:
     async with (
         world.connect() as client,
         world.connect() as other,
@@ -131,7 +131,7 @@ async def test_changes_yields_existing_entries_and_then_changes(world: World) ->
 
 
 @in_every_way
-async def test_update_writes_all_entries_or_none(world: World) -> None:
+async def test_update_writes_all_entries_or_none(world: ClientWorld) -> None:
     """The map may be out of date, because another client creates and deletes entries too."""
     async with (
         world.connect() as client,
@@ -147,7 +147,7 @@ async def test_update_writes_all_entries_or_none(world: World) -> None:
 
 
 @in_every_way
-async def test_compare_and_set_succeeds_for_one_of_many_clients(world: World) -> None:
+async def test_compare_and_set_succeeds_for_one_of_many_clients(world: ClientWorld) -> None:
     won = []
 
     async def compete(counters: "KeyValueMap[Any]") -> None:
@@ -175,7 +175,7 @@ async def test_compare_and_set_succeeds_for_one_of_many_clients(world: World) ->
 
 
 @in_every_way
-async def test_compare_and_set_creates_and_deletes(world: World) -> None:
+async def test_compare_and_set_creates_and_deletes(world: ClientWorld) -> None:
     async with world.connect() as client, world.recipes.KeyValueMap(client, PATH, codec=JSON) as limits:
         assert await limits.compare_and_set("a", ABSENT, ABSENT)
         assert await limits.compare_and_set("a", ABSENT, 1)
@@ -187,7 +187,7 @@ async def test_compare_and_set_creates_and_deletes(world: World) -> None:
 
 
 @in_every_way
-async def test_map_leaves_out_invalid_znodes(world: World) -> None:
+async def test_map_leaves_out_invalid_znodes(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         await other.create(f"{PATH}/good", b"1", make_parents=True)
         await other.create(f"{PATH}/bad", b"oops")
@@ -209,7 +209,7 @@ async def test_map_leaves_out_invalid_znodes(world: World) -> None:
 
 
 @in_every_way
-async def test_map_ignores_znodes_below_an_entry(world: World) -> None:
+async def test_map_ignores_znodes_below_an_entry(world: ClientWorld) -> None:
     async with world.connect() as client, world.recipes.KeyValueMap(client, PATH, codec=STR) as limits:
         await limits.set("a", "1")
         await client.create(f"{PATH}/a/child", b"2")
@@ -220,7 +220,7 @@ async def test_map_ignores_znodes_below_an_entry(world: World) -> None:
 
 
 @in_every_way
-async def test_write_outside_of_scope_is_refused(world: World) -> None:
+async def test_write_outside_of_scope_is_refused(world: ClientWorld) -> None:
     async with world.connect() as client:
         limits = world.recipes.KeyValueMap(client, PATH)
         with pytest.raises(LocalProtocolError, match="outside"):

@@ -9,7 +9,7 @@ import pytest
 from coord_client import Client, Lease, LeaseKey
 from coord_protocol.errors import LeaseLost, NodeExists, NoLease, SessionExpired
 from tests.client.relay import relaying
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 
 async def hold_until_lost(client: Client, ttl: float, lose: Callable[[Lease], Awaitable[None]]) -> float:
@@ -43,7 +43,7 @@ async def create_in_turn(client: Client, lease: Lease, path: str) -> None:
 
 
 @in_every_way(extensions=True)
-async def test_lease_and_its_znodes_are_visible_to_all_clients(world: World) -> None:
+async def test_lease_and_its_znodes_are_visible_to_all_clients(world: ClientWorld) -> None:
     async with world.connect(name="worker 7") as client, world.connect() as other:
         async with client.lease(ttl=20.0, name="nightly", meta=b"db7") as lease:
             assert await lease.create("/jobs/owner", b"1", make_parents=True) == "/jobs/owner"
@@ -63,7 +63,7 @@ async def test_lease_and_its_znodes_are_visible_to_all_clients(world: World) -> 
 
 
 @in_every_way(extensions=True)
-async def test_lease_survives_its_session(world: World) -> None:
+async def test_lease_survives_its_session(world: ClientWorld) -> None:
     """An operator ends the session. The client gets a new one, and the body is not interrupted."""
     async with world.connect() as client, world.connect() as operator:
         session_id = client.session_id
@@ -82,7 +82,7 @@ async def test_lease_survives_its_session(world: World) -> None:
 
 
 @in_every_way(extensions=True)
-async def test_detached_lease_is_attached_with_its_key(world: World) -> None:
+async def test_detached_lease_is_attached_with_its_key(world: ClientWorld) -> None:
     async with world.connect() as client, client.lease(ttl=5.0, name="nightly") as lease:
         await lease.create("/owner")
         stored = str(lease.detach())
@@ -99,7 +99,7 @@ async def test_detached_lease_is_attached_with_its_key(world: World) -> None:
 
 
 @in_every_way(extensions=True)
-async def test_operator_revokes_lease_and_its_body_is_cancelled(world: World) -> None:
+async def test_operator_revokes_lease_and_its_body_is_cancelled(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as operator:
 
         async def lose(lease: Lease) -> None:
@@ -112,7 +112,7 @@ async def test_operator_revokes_lease_and_its_body_is_cancelled(world: World) ->
 
 
 @in_every_way(extensions=True)
-async def test_client_notices_that_operator_ended_its_session(world: World) -> None:
+async def test_client_notices_that_operator_ended_its_session(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as operator:
         _, change = await client.exists_and_watch("/a")
         await operator.end_lease(client.session_id)
@@ -123,7 +123,7 @@ async def test_client_notices_that_operator_ended_its_session(world: World) -> N
 
 @pytest.mark.ci
 @in_every_way(extensions=True)
-async def test_path_never_has_two_holders(world: World) -> None:
+async def test_path_never_has_two_holders(world: ClientWorld) -> None:
     """The first client's keep-alives are blocked. Its body ends before the second client gets the path."""
     over_at = 0.0
     is_held = anyio.Event()

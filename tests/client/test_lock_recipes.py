@@ -10,12 +10,12 @@ from kazoo.client import KazooClient
 
 from coord_protocol.errors import LockLost, LockTimeout, NoCandidate, NoNode, PermitsDiffer
 from tests.client.contenders import PATH, standing
-from tests.client.ways import SESSION_TIMEOUT, World, in_every_way
+from tests.client.ways import SESSION_TIMEOUT, ClientWorld, in_every_way
 from tests.e2e.clusters import TEST_TIMEOUT
 
 
 @asynccontextmanager
-async def kazoo_of(world: World) -> AsyncIterator[KazooClient]:
+async def kazoo_of(world: ClientWorld) -> AsyncIterator[KazooClient]:
     client = KazooClient(world.server + world.root, timeout=SESSION_TIMEOUT)
     await in_thread(client.start)
     try:
@@ -35,7 +35,7 @@ async def in_thread(function: Callable[[], object]) -> None:
 
 
 @in_every_way
-async def test_lock_passes_to_the_next_client(world: World) -> None:
+async def test_lock_passes_to_the_next_client(world: ClientWorld) -> None:
     log: list[str] = []
     async with world.connect(name="a") as a, world.connect(name="b") as b:
 
@@ -54,7 +54,7 @@ async def test_lock_passes_to_the_next_client(world: World) -> None:
 
 
 @in_every_way
-async def test_holder_has_remaining_time_and_is_refused_after_release(world: World) -> None:
+async def test_holder_has_remaining_time_and_is_refused_after_release(world: ClientWorld) -> None:
     async with world.connect() as client:
         await client.create("/report")
         async with world.recipes.Lock(client, PATH, margin=1.0) as held:
@@ -69,7 +69,7 @@ async def test_holder_has_remaining_time_and_is_refused_after_release(world: Wor
 
 
 @in_every_way
-async def test_lock_is_lost_when_another_client_deletes_its_znode(world: World) -> None:
+async def test_lock_is_lost_when_another_client_deletes_its_znode(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other, anyio.create_task_group() as tasks:
 
         async def hold_until_lost() -> None:
@@ -83,7 +83,7 @@ async def test_lock_is_lost_when_another_client_deletes_its_znode(world: World) 
 
 
 @in_every_way
-async def test_lock_works_with_kazoo(world: World) -> None:
+async def test_lock_works_with_kazoo(world: ClientWorld) -> None:
     log: list[str] = []
     held = anyio.Event()
     async with world.connect() as client, kazoo_of(world) as kazoo, anyio.create_task_group() as tasks:
@@ -118,7 +118,7 @@ async def test_lock_works_with_kazoo(world: World) -> None:
 
 
 @in_every_way
-async def test_readers_share_the_lock_and_a_writer_is_exclusive(world: World) -> None:
+async def test_readers_share_the_lock_and_a_writer_is_exclusive(world: ClientWorld) -> None:
     log: list[str] = []
     async with world.connect() as client, anyio.create_task_group() as tasks:
 
@@ -148,7 +148,7 @@ async def test_readers_share_the_lock_and_a_writer_is_exclusive(world: World) ->
 
 
 @in_every_way
-async def test_read_write_lock_works_with_kazoo(world: World) -> None:
+async def test_read_write_lock_works_with_kazoo(world: ClientWorld) -> None:
     log: list[str] = []
     held, shared = anyio.Event(), anyio.Event()
     async with world.connect() as client, kazoo_of(world) as kazoo, anyio.create_task_group() as tasks:
@@ -202,7 +202,7 @@ async def test_read_write_lock_works_with_kazoo(world: World) -> None:
 
 
 @in_every_way
-async def test_semaphore_limits_the_number_of_holders(world: World) -> None:
+async def test_semaphore_limits_the_number_of_holders(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         semaphore = world.recipes.Semaphore(other, PATH, 2, timeout=0)
         async with world.recipes.Semaphore(client, PATH, 2, name="one"):
@@ -217,7 +217,7 @@ async def test_semaphore_limits_the_number_of_holders(world: World) -> None:
 
 
 @in_every_way
-async def test_semaphore_works_with_kazoo(world: World) -> None:
+async def test_semaphore_works_with_kazoo(world: ClientWorld) -> None:
     log: list[str] = []
     held = anyio.Event()
     queue = f"{PATH}-__lock__"
@@ -256,7 +256,7 @@ async def test_semaphore_works_with_kazoo(world: World) -> None:
 
 
 @in_every_way
-async def test_kazoo_and_we_refuse_a_different_number_of_permits(world: World) -> None:
+async def test_kazoo_and_we_refuse_a_different_number_of_permits(world: ClientWorld) -> None:
     async with world.connect() as client, kazoo_of(world) as kazoo:
         async with world.recipes.Semaphore(client, "/ours", 2):
             with pytest.raises(ValueError, match="Inconsistent max leases: 2, expected: 3"):
@@ -271,7 +271,7 @@ async def test_kazoo_and_we_refuse_a_different_number_of_permits(world: World) -
 
 
 @in_every_way
-async def test_skipped_candidates_join_the_election_again(world: World) -> None:
+async def test_skipped_candidates_join_the_election_again(world: ClientWorld) -> None:
     """Both our candidates and kazoo's notice that their znodes are deleted, and join again."""
     led: list[str] = []
     async with (
@@ -304,7 +304,7 @@ async def test_skipped_candidates_join_the_election_again(world: World) -> None:
 
 
 @in_every_way
-async def test_leader_hands_over_to_kazoo_candidate(world: World) -> None:
+async def test_leader_hands_over_to_kazoo_candidate(world: ClientWorld) -> None:
     led: list[str] = []
     async with world.connect(name="one") as one, kazoo_of(world) as kazoo, anyio.create_task_group() as tasks:
 

@@ -25,7 +25,7 @@ from tests.client.inline_server import TICK, Action, InlineServer, Once
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
 from tests.client.strangers import in_thread, kazoo_of
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 from tests.tiers import seeds
 
 PATH = "/a/jobs"
@@ -41,7 +41,7 @@ def is_empty(server: InlineServer) -> bool:
 
 
 @in_every_way
-async def test_items_are_taken_by_priority_and_then_in_order(world: World) -> None:
+async def test_items_are_taken_by_priority_and_then_in_order(world: ClientWorld) -> None:
     async with world.connect() as client:
         queue = world.recipes.LockingQueue(client, PATH)
         await queue.put_all([b"1", b"2"])
@@ -60,7 +60,7 @@ async def test_items_are_taken_by_priority_and_then_in_order(world: World) -> No
 
 
 @in_every_way
-async def test_item_is_returned_when_body_fails(world: World) -> None:
+async def test_item_is_returned_when_body_fails(world: ClientWorld) -> None:
     async with world.connect() as client:
         queue = world.recipes.LockingQueue(client, PATH)
         await queue.put_all([b"1", b"2"])
@@ -74,7 +74,7 @@ async def test_item_is_returned_when_body_fails(world: World) -> None:
 
 
 @in_every_way(cancels_body=True)
-async def test_give_back_returns_the_item(world: World) -> None:
+async def test_give_back_returns_the_item(world: ClientWorld) -> None:
     async with world.connect() as client:
         queue = world.recipes.LockingQueue(client, PATH)
         await queue.put_all([b"1", b"2"])
@@ -88,7 +88,7 @@ async def test_give_back_returns_the_item(world: World) -> None:
 
 
 @in_every_way
-async def test_held_item_is_not_given_to_other_consumers(world: World) -> None:
+async def test_held_item_is_not_given_to_other_consumers(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         queue, theirs = world.recipes.LockingQueue(client, PATH), world.recipes.LockingQueue(other, PATH)
         await queue.put_all([b"1", b"2"])
@@ -100,7 +100,7 @@ async def test_held_item_is_not_given_to_other_consumers(world: World) -> None:
 
 
 @in_every_way
-async def test_writes_in_consume_are_atomic_with_it(world: World) -> None:
+async def test_writes_in_consume_are_atomic_with_it(world: ClientWorld) -> None:
     async with world.connect() as client:
         queue = world.recipes.LockingQueue(client, PATH)
         await client.create("/results")
@@ -120,7 +120,7 @@ async def test_writes_in_consume_are_atomic_with_it(world: World) -> None:
 
 
 @in_every_way
-async def test_concurrent_consumers_process_each_item_once(world: World) -> None:
+async def test_concurrent_consumers_process_each_item_once(world: ClientWorld) -> None:
     done: list[bytes] = []
     values = [b"%d" % number for number in range(20)]
 
@@ -142,7 +142,7 @@ async def test_concurrent_consumers_process_each_item_once(world: World) -> None
 
 
 @in_every_way
-async def test_queue_works_with_kazoo(world: World) -> None:
+async def test_queue_works_with_kazoo(world: ClientWorld) -> None:
     async with world.connect() as client, kazoo_of(world) as kazoo:
         ours, theirs = world.recipes.LockingQueue(client, PATH), kazoo.LockingQueue(PATH)
         await ours.put(b"ours")
@@ -162,7 +162,7 @@ async def test_queue_works_with_kazoo(world: World) -> None:
 
 
 @in_every_way
-async def test_returned_items_pass_between_kazoo_and_us(world: World) -> None:
+async def test_returned_items_pass_between_kazoo_and_us(world: ClientWorld) -> None:
     got: list[bytes] = []
 
     async with world.connect() as client, kazoo_of(world) as kazoo:

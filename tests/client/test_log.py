@@ -16,7 +16,7 @@ from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.lost_answers import at_every_write, cut_off_at_next_append
 from tests.client.opening import client_of
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 PATH = "/shop/orders"
 
@@ -36,7 +36,7 @@ async def contents(log: Any) -> dict[int, bytes]:
 
 
 @in_every_way
-async def test_concurrent_appends_get_positions_without_gaps(world: World) -> None:
+async def test_concurrent_appends_get_positions_without_gaps(world: ClientWorld) -> None:
     appended: dict[int, bytes] = {}
 
     async def append(log: Log, name: bytes) -> None:
@@ -56,7 +56,7 @@ async def test_concurrent_appends_get_positions_without_gaps(world: World) -> No
 
 
 @in_every_way
-async def test_reader_waits_for_a_log_that_does_not_exist_yet(world: World) -> None:
+async def test_reader_waits_for_a_log_that_does_not_exist_yet(world: ClientWorld) -> None:
     async def append(log: Log) -> None:
         for number in range(1, 6):
             await anyio.sleep(0.01)
@@ -70,7 +70,7 @@ async def test_reader_waits_for_a_log_that_does_not_exist_yet(world: World) -> N
 
 
 @in_every_way
-async def test_conditional_append_needs_the_last_position(world: World) -> None:
+async def test_conditional_append_needs_the_last_position(world: ClientWorld) -> None:
     async with world.connect() as client:
         log = world.recipes.Log(client, PATH)
         for last in range(5):
@@ -84,7 +84,7 @@ async def test_conditional_append_needs_the_last_position(world: World) -> None:
 
 
 @in_every_way
-async def test_only_the_holder_of_a_lock_appends_with_its_fence(world: World) -> None:
+async def test_only_the_holder_of_a_lock_appends_with_its_fence(world: ClientWorld) -> None:
     async with world.connect() as client:
         log = world.recipes.Log(client, PATH)
         async with client.lock("/leader") as held:
@@ -97,7 +97,7 @@ async def test_only_the_holder_of_a_lock_appends_with_its_fence(world: World) ->
 
 
 @in_every_way
-async def test_reader_behind_the_start_gets_an_error(world: World) -> None:
+async def test_reader_behind_the_start_gets_an_error(world: ClientWorld) -> None:
     async with world.connect() as client:
         log = world.recipes.Log(client, PATH)
         for number in range(1, 8):

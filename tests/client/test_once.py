@@ -14,7 +14,7 @@ from coord_client import Client, ConnectionLost, LocalProtocolError, LockLost, M
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 from tests.tiers import seeds
 
 PATH = "/jobs/report"
@@ -71,7 +71,7 @@ async def workers(job: Job, *, wait: bool, seed: int = 1, servers: int = 1) -> A
 
 
 @in_every_way
-async def test_second_call_in_a_period_is_skipped_or_waits(world: World) -> None:
+async def test_second_call_in_a_period_is_skipped_or_waits(world: ClientWorld) -> None:
     async with world.connect() as first, world.connect() as second:
         async with first.once_per(PATH, HOUR) as run:
             assert run is not None
@@ -85,7 +85,7 @@ async def test_second_call_in_a_period_is_skipped_or_waits(world: World) -> None
 
 
 @in_every_way
-async def test_run_ends_when_its_lock_is_lost(world: World) -> None:
+async def test_run_ends_when_its_lock_is_lost(world: ClientWorld) -> None:
     async def lose_lock() -> None:
         async with client.once_per(PATH, HOUR) as run:
             assert run is not None

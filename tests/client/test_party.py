@@ -11,7 +11,7 @@ from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
 from tests.client.strangers import in_thread, kazoo_of
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 PATH = "/a/party"
 
@@ -22,7 +22,7 @@ def names(members: frozenset[Member]) -> list[str]:
 
 
 @in_every_way
-async def test_watch_members_shows_joins_and_leaves(world: World) -> None:
+async def test_watch_members_shows_joins_and_leaves(world: ClientWorld) -> None:
     async with world.connect(name="one") as one, world.connect() as two:
         ours, theirs = world.recipes.Party(one, PATH), world.recipes.Party(two, PATH, name="two")
         assert await ours.members() == frozenset()
@@ -39,7 +39,7 @@ async def test_watch_members_shows_joins_and_leaves(world: World) -> None:
 
 
 @in_every_way
-async def test_several_members_may_have_the_same_name(world: World) -> None:
+async def test_several_members_may_have_the_same_name(world: ClientWorld) -> None:
     async with world.connect(name="w") as client:
         for shallow in (False, True):
             party = world.recipes.Party(client, f"{PATH}-{shallow}", shallow=shallow)
@@ -49,7 +49,7 @@ async def test_several_members_may_have_the_same_name(world: World) -> None:
 
 
 @in_every_way
-async def test_party_works_with_kazoo(world: World) -> None:
+async def test_party_works_with_kazoo(world: ClientWorld) -> None:
     """Tests both of kazoo's layouts."""
     async with world.connect() as client, kazoo_of(world) as kazoo:
         for path, shallow, kind in (("/deep", False, kazoo.Party), ("/shallow", True, kazoo.ShallowParty)):

@@ -11,13 +11,13 @@ from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of, cut
 from tests.client.strangers import in_thread, kazoo_of
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 PATH = "/a/queue"
 
 
 @in_every_way
-async def test_items_are_taken_by_priority_and_then_in_order(world: World) -> None:
+async def test_items_are_taken_by_priority_and_then_in_order(world: ClientWorld) -> None:
     async with world.connect() as client:
         queue = world.recipes.Queue(client, PATH)
         assert await queue.get(timeout=0) is None
@@ -31,7 +31,7 @@ async def test_items_are_taken_by_priority_and_then_in_order(world: World) -> No
 
 
 @in_every_way
-async def test_consumer_waits_for_an_item(world: World) -> None:
+async def test_consumer_waits_for_an_item(world: ClientWorld) -> None:
     got: list[bytes | None] = []
 
     async with world.connect() as client, world.connect() as other:
@@ -48,7 +48,7 @@ async def test_consumer_waits_for_an_item(world: World) -> None:
 
 
 @in_every_way
-async def test_item_goes_to_one_of_many_consumers(world: World) -> None:
+async def test_item_goes_to_one_of_many_consumers(world: ClientWorld) -> None:
     got: list[bytes] = []
     values = [b"%d" % number for number in range(20)]
 
@@ -69,7 +69,7 @@ async def test_item_goes_to_one_of_many_consumers(world: World) -> None:
 
 
 @in_every_way
-async def test_queue_works_with_kazoo(world: World) -> None:
+async def test_queue_works_with_kazoo(world: ClientWorld) -> None:
     async with world.connect() as client, kazoo_of(world) as kazoo:
         ours, theirs = world.recipes.Queue(client, PATH), kazoo.Queue(PATH)
         await ours.put(b"ours 1")

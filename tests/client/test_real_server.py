@@ -20,11 +20,11 @@ from coord_protocol.errors import (
     NoNode,
     NotEmpty,
 )
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 
 @in_every_way
-async def test_data_operations(world: World) -> None:
+async def test_data_operations(world: ClientWorld) -> None:
     async with world.connect() as client:
         path, stat = await client.create("/a", b"1", include_stat=True)
         assert (path, stat.version, stat.data_length) == ("/a", 0, 1)
@@ -47,7 +47,7 @@ async def test_data_operations(world: World) -> None:
 
 
 @in_every_way
-async def test_client_reads_at_least_what_another_one_has_seen(world: World) -> None:
+async def test_client_reads_at_least_what_another_one_has_seen(world: ClientWorld) -> None:
     async with world.connect() as writer, world.connect() as reader:
         await writer.create("/a", b"1")
         token = writer.token()
@@ -59,7 +59,7 @@ async def test_client_reads_at_least_what_another_one_has_seen(world: World) -> 
 
 
 @in_every_way
-async def test_container_and_ttl_znodes(world: World) -> None:
+async def test_container_and_ttl_znodes(world: ClientWorld) -> None:
     """The test does not wait for the deletion. It checks the type of a znode by whether it can have children."""
     async with world.connect() as client:
         assert await client.create("/c", b"1", container=True) == "/c"
@@ -78,7 +78,7 @@ async def test_container_and_ttl_znodes(world: World) -> None:
 
 
 @in_every_way
-async def test_transactions(world: World) -> None:
+async def test_transactions(world: ClientWorld) -> None:
     async with world.connect() as client:
         results = await client.transaction().create("/a", b"x").create("/a/n-", sequence=True).check("/a", 0).commit()
         assert results == ["/a", "/a/n-0000000000", None]
@@ -91,7 +91,7 @@ async def test_transactions(world: World) -> None:
 
 
 @in_every_way
-async def test_identities_and_acls(world: World) -> None:
+async def test_identities_and_acls(world: ClientWorld) -> None:
     async with world.connect(auth=[("digest", "bob:pw")]) as bob, world.connect_to(world.server) as stranger:
         await bob.create("/a", b"secret", acl=CREATOR_ALL_ACL)
         root = world.root
@@ -105,7 +105,7 @@ async def test_identities_and_acls(world: World) -> None:
 
 
 @in_every_way
-async def test_one_shot_and_persistent_watches(world: World) -> None:
+async def test_one_shot_and_persistent_watches(world: ClientWorld) -> None:
     """Uses separate paths, because ZooKeeper 3.8.0 supports only one kind of watch per path (ZOOKEEPER-4466)."""
     async with world.connect() as client:
         _, created = await client.exists_and_watch("/a/b")
@@ -127,7 +127,7 @@ async def test_one_shot_and_persistent_watches(world: World) -> None:
 
 
 @in_every_way
-async def test_watches_and_ephemeral_znodes_survive_reconnect(world: World) -> None:
+async def test_watches_and_ephemeral_znodes_survive_reconnect(world: ClientWorld) -> None:
     sockets: list[socket.socket] = []
 
     async def dial(address: Address) -> ByteStream:
@@ -159,7 +159,7 @@ async def test_watches_and_ephemeral_znodes_survive_reconnect(world: World) -> N
 
 
 @in_every_way
-async def test_lock_passes_through_its_queue(world: World) -> None:
+async def test_lock_passes_through_its_queue(world: ClientWorld) -> None:
     order: list[str] = []
 
     async def hold(client: Client, name: str) -> None:
@@ -180,7 +180,7 @@ async def test_lock_passes_through_its_queue(world: World) -> None:
 
 
 @in_every_way
-async def test_other_clients_see_the_leader(world: World) -> None:
+async def test_other_clients_see_the_leader(world: ClientWorld) -> None:
     async with world.connect() as client, client.election("/leader").watch_leader() as leaders:
         with anyio.fail_after(10):
             assert await anext(leaders) is None
@@ -192,7 +192,7 @@ async def test_other_clients_see_the_leader(world: World) -> None:
 
 
 @in_every_way
-async def test_extensions_work_where_offered(world: World) -> None:
+async def test_extensions_work_where_offered(world: ClientWorld) -> None:
     async with world.connect(name="worker 7") as client:
         if not client.session.has_extensions:
             with pytest.raises(ExtensionUnavailable):

@@ -11,7 +11,7 @@ from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 ITEM = Create("/item-", sequence=True)
 
@@ -143,7 +143,7 @@ async def test_receipt_changed_by_another_client_raises_error() -> None:
 
 
 @in_every_way(ways=["trio"])
-async def test_recipes_need_no_permission_on_the_root(world: World) -> None:
+async def test_recipes_need_no_permission_on_the_root(world: ClientWorld) -> None:
     async with world.connect() as client:
         for path in ("/teams/ours", "/visits", "/mails"):
             await client.ensure_path(path)

@@ -29,7 +29,7 @@ from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import WRITES, at_every_write, cut_off_at_next_append
 from tests.client.opening import client_of
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 PATH = "/app/bank"
 OFTEN = 3000
@@ -48,7 +48,7 @@ class Journal:
 
 
 @in_every_way
-async def test_submit_returns_the_result_or_raises_the_exception(world: World) -> None:
+async def test_submit_returns_the_result_or_raises_the_exception(world: ClientWorld) -> None:
     async with (
         world.connect() as one,
         world.connect() as two,
@@ -68,7 +68,7 @@ async def test_submit_returns_the_result_or_raises_the_exception(world: World) -
 
 
 @in_every_way
-async def test_late_process_loads_a_snapshot_when_no_other_process_is_left(world: World) -> None:
+async def test_late_process_loads_a_snapshot_when_no_other_process_is_left(world: ClientWorld) -> None:
     for number in range(1, 9):
         async with world.connect() as client, client.replicated(PATH, Bank, snapshot_bytes=OFTEN) as bank:
             assert await bank.submit(Deposit("ann", 1)) == number
@@ -438,7 +438,7 @@ class Padding:
 
 @pytest.mark.ci
 @in_every_way(ways=["trio"])
-async def test_state_of_50_megabytes_is_restored(world: World) -> None:
+async def test_state_of_50_megabytes_is_restored(world: ClientWorld) -> None:
     async with world.connect() as client:
         async with client.replicated(PATH, Padding, snapshot_bytes=0) as first:
             await first.submit(50)

@@ -19,7 +19,7 @@ from coord_client import Client, connect, sync
 from coord_client.blocks import current_blocks
 from coord_client.signals import running_trio
 from coord_protocol.errors import ClientClosed, LockLost, LockTimeout
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 pytestmark = pytest.mark.e2e
 
@@ -28,7 +28,7 @@ on_both_loops = in_every_way(extensions=True, cancels_body=True)
 on_asyncio = in_every_way(extensions=True, ways=["asyncio"])
 
 
-async def all_scopes(world: World, client: Client) -> list[Any]:
+async def all_scopes(world: ClientWorld, client: Client) -> list[Any]:
     recipes = world.recipes
     await recipes.LockingQueue(client, "/queue").put(b"job")
     return [
@@ -43,7 +43,7 @@ async def all_scopes(world: World, client: Client) -> list[Any]:
     ]
 
 
-async def other_scopes(world: World, client: Client) -> list[Any]:
+async def other_scopes(world: ClientWorld, client: Client) -> list[Any]:
     """Return the scopes that hold no grant."""
     recipes = world.recipes
     return [
@@ -99,7 +99,7 @@ async def in_new_task(function: Callable[..., Awaitable[object]], *args: object)
 
 
 @on_both_loops
-async def test_any_task_can_leave_scopes_in_any_order(world: World) -> None:
+async def test_any_task_can_leave_scopes_in_any_order(world: ClientWorld) -> None:
     """The exception is the block of a grant on trio, which is a cancel scope."""
     async with world.connect() as client:
         for wrap in (InClass, in_generator):
@@ -116,7 +116,7 @@ async def test_any_task_can_leave_scopes_in_any_order(world: World) -> None:
 
 
 @on_both_loops
-async def test_scopes_outlive_the_task_group_that_entered_them_and_their_client(world: World) -> None:
+async def test_scopes_outlive_the_task_group_that_entered_them_and_their_client(world: ClientWorld) -> None:
     connection = world.connect()
     with anyio.fail_after(WAIT_TIMEOUT):
         client = await connection.__aenter__()
@@ -138,7 +138,7 @@ async def test_scopes_outlive_the_task_group_that_entered_them_and_their_client(
 
 
 @on_both_loops
-async def test_lost_lock_cancels_its_body_through_any_wrapper(world: World) -> None:
+async def test_lost_lock_cancels_its_body_through_any_wrapper(world: ClientWorld) -> None:
     async def hold(client: Client, lock: Any) -> None:
         async with lock as held:
             await client.delete(held.znode)
@@ -159,7 +159,7 @@ async def test_lost_lock_cancels_its_body_through_any_wrapper(world: World) -> N
 
 
 @on_asyncio
-async def test_lost_lock_without_running_body_fails_only_its_exit(world: World) -> None:
+async def test_lost_lock_without_running_body_fails_only_its_exit(world: ClientWorld) -> None:
     async with world.connect() as client:
         for wrap in WRAPPERS:
             lock = wrap(client.lock("/lock"))
@@ -173,7 +173,7 @@ async def test_lost_lock_without_running_body_fails_only_its_exit(world: World) 
 
 
 @on_asyncio
-async def test_inner_lock_cancels_its_body_after_outer_lock_was_left(world: World) -> None:
+async def test_inner_lock_cancels_its_body_after_outer_lock_was_left(world: ClientWorld) -> None:
     async def hand_over_hand(client: Client) -> None:
         outer = AsyncExitStack()
         await outer.enter_async_context(client.lock("/outer"))
@@ -188,7 +188,7 @@ async def test_inner_lock_cancels_its_body_after_outer_lock_was_left(world: Worl
 
 
 @in_every_way(extensions=True)
-async def test_exception_leaves_every_scope_unchanged(world: World) -> None:
+async def test_exception_leaves_every_scope_unchanged(world: ClientWorld) -> None:
     def fail(error: Exception) -> None:
         try:
             int("port")

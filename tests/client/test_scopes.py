@@ -5,11 +5,11 @@ import pytest
 
 from coord_client import Client
 from coord_protocol.errors import LockLost
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 
 @in_every_way
-async def test_cancelled_contender_leaves_the_queue(world: World) -> None:
+async def test_cancelled_contender_leaves_the_queue(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other, other.lock("/lock"):
         with anyio.move_on_after(0.1) as waiting:
             async with client.lock("/lock"):
@@ -20,7 +20,7 @@ async def test_cancelled_contender_leaves_the_queue(world: World) -> None:
 
 
 @in_every_way
-async def test_waiting_call_of_holder_ends_with_its_lock(world: World) -> None:
+async def test_waiting_call_of_holder_ends_with_its_lock(world: ClientWorld) -> None:
     """A call that waits for an event must end when the lock is lost."""
 
     async def wait_while_holding(client: Client, other: Client) -> None:
@@ -35,7 +35,7 @@ async def test_waiting_call_of_holder_ends_with_its_lock(world: World) -> None:
 
 
 @in_every_way
-async def test_no_new_call_starts_within_a_lost_lock(world: World) -> None:
+async def test_no_new_call_starts_within_a_lost_lock(world: ClientWorld) -> None:
     async def take_another(client: Client, other: Client) -> None:
         async with client.lock("/lock") as held:
             _, gone = await client.get_and_watch(held.znode)
@@ -52,7 +52,7 @@ async def test_no_new_call_starts_within_a_lost_lock(world: World) -> None:
 
 
 @in_every_way
-async def test_lost_lock_closes_inner_scopes_first(world: World) -> None:
+async def test_lost_lock_closes_inner_scopes_first(world: ClientWorld) -> None:
     left: list[str] = []
 
     async def hold_both(client: Client, other: Client) -> None:
@@ -74,7 +74,7 @@ async def test_lost_lock_closes_inner_scopes_first(world: World) -> None:
 
 
 @in_every_way
-async def test_release_raises_no_lock_lost(world: World) -> None:
+async def test_release_raises_no_lock_lost(world: ClientWorld) -> None:
     async with world.connect() as client:
         async with client.lock("/lock") as held:
             held.release()
@@ -85,7 +85,7 @@ async def test_release_raises_no_lock_lost(world: World) -> None:
 
 
 @in_every_way(cancels_body=True)
-async def test_body_is_cancelled_in_any_wait(world: World) -> None:
+async def test_body_is_cancelled_in_any_wait(world: ClientWorld) -> None:
     async def sleep_while_holding(client: Client, other: Client) -> None:
         async with client.lock("/lock") as held:
             await other.delete(held.znode)
@@ -97,7 +97,7 @@ async def test_body_is_cancelled_in_any_wait(world: World) -> None:
 
 
 @in_every_way
-async def test_released_lock_can_be_left_at_once(world: World) -> None:
+async def test_released_lock_can_be_left_at_once(world: ClientWorld) -> None:
     """The cancellation must not interrupt the exit from the scope, whichever the event loop processes first."""
 
     async def give_up_again_and_again(client: Client, path: str) -> None:

@@ -6,7 +6,7 @@ import pytest
 from coord_client import Create
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_protocol.errors import BadArguments, LocalProtocolError
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 
 ADDED, CHANGED, REMOVED = ChangeKind.ADDED, ChangeKind.CHANGED, ChangeKind.REMOVED
 LIVE, STALE = ChangeKind.LIVE, ChangeKind.STALE
@@ -19,7 +19,7 @@ def brief(change: TreeChange) -> tuple[ChangeKind, str, bytes | None, bytes | No
 
 
 @in_every_way
-async def test_cache_shows_the_subtree(world: World) -> None:
+async def test_cache_shows_the_subtree(world: ClientWorld) -> None:
     async with world.connect() as client:
         await client.create("/app/b/c", b"deep", make_parents=True)
         await client.create("/app/a-b", b"1")
@@ -41,7 +41,7 @@ async def test_cache_shows_the_subtree(world: World) -> None:
 
 
 @in_every_way
-async def test_changes_yields_existing_znodes_and_then_changes(world: World) -> None:
+async def test_changes_yields_existing_znodes_and_then_changes(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         await client.create("/app/a", b"1", make_parents=True)
 
@@ -62,7 +62,7 @@ async def test_changes_yields_existing_znodes_and_then_changes(world: World) -> 
 
 
 @in_every_way
-async def test_cache_shows_path_that_is_created_later(world: World) -> None:
+async def test_cache_shows_path_that_is_created_later(world: ClientWorld) -> None:
     async with world.connect() as client, world.recipes.TreeCache(client, "/app/deep") as cache:
         assert len(cache) == 0
         assert cache.is_live
@@ -76,7 +76,7 @@ async def test_cache_shows_path_that_is_created_later(world: World) -> None:
 
 
 @in_every_way
-async def test_cache_ignores_znodes_below_its_depth(world: World) -> None:
+async def test_cache_ignores_znodes_below_its_depth(world: ClientWorld) -> None:
     async with world.connect() as client:
         await client.create("/app/a/b/c", b"", make_parents=True)
         async with (
@@ -98,7 +98,7 @@ async def test_cache_ignores_znodes_below_its_depth(world: World) -> None:
 
 
 @in_every_way
-async def test_own_writes_are_visible_after_refresh(world: World) -> None:
+async def test_own_writes_are_visible_after_refresh(world: ClientWorld) -> None:
     """Also if all its ancestors are new."""
     async with world.connect() as client, world.recipes.TreeCache(client, "/app") as cache:
         for number in range(50):
@@ -115,7 +115,7 @@ async def test_own_writes_are_visible_after_refresh(world: World) -> None:
 
 
 @in_every_way
-async def test_several_caches_of_one_path_do_not_interfere(world: World) -> None:
+async def test_several_caches_of_one_path_do_not_interfere(world: ClientWorld) -> None:
     """ZooKeeper keeps one watch per path and connection. The first cache to close must not remove it."""
     async with world.connect() as client, world.connect() as other:
         await client.ensure_path("/app/a")
@@ -131,7 +131,7 @@ async def test_several_caches_of_one_path_do_not_interfere(world: World) -> None
 
 @pytest.mark.ci
 @in_every_way
-async def test_large_tree_is_loaded_and_kept_up_to_date(world: World) -> None:
+async def test_large_tree_is_loaded_and_kept_up_to_date(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
         await client.ensure_path("/app")
         for folder in range(10):
@@ -151,7 +151,7 @@ async def test_large_tree_is_loaded_and_kept_up_to_date(world: World) -> None:
 
 @pytest.mark.ci
 @in_every_way(ways=["trio"])
-async def test_ten_thousand_znodes_are_loaded_in_seconds(world: World) -> None:
+async def test_ten_thousand_znodes_are_loaded_in_seconds(world: ClientWorld) -> None:
     """Pipelined reads take, on an idle core, 0.2 s from coord, 0.6 s from ZooKeeper (1.8 s with one read at a time)."""
     async with world.connect() as client:
         await client.ensure_path("/app")
@@ -166,7 +166,7 @@ async def test_ten_thousand_znodes_are_loaded_in_seconds(world: World) -> None:
 
 
 @in_every_way
-async def test_cache_is_not_reentrant(world: World) -> None:
+async def test_cache_is_not_reentrant(world: ClientWorld) -> None:
     async with world.connect() as client:
         cache = world.recipes.TreeCache(client, "/app")
         for _ in range(2):

@@ -18,7 +18,7 @@ from coord_protocol.requests import ANY_VERSION, GetDataRequest, OpCode, SetData
 from tests.client.backends import backend_of, on_both_backends
 from tests.client.inline_server import UNREADABLE, Action, InlineServer, Once
 from tests.client.opening import client_of, cut
-from tests.client.ways import World, in_every_way
+from tests.client.ways import ClientWorld, in_every_way
 from tests.tiers import seeds
 
 ADDED, CHANGED, REMOVED = ChangeKind.ADDED, ChangeKind.CHANGED, ChangeKind.REMOVED
@@ -406,7 +406,7 @@ def test_cache_is_correct_after_random_writes_and_interruptions(seed: int) -> No
 
 @pytest.mark.ci
 @in_every_way
-async def test_cache_agrees_with_two_writers(world: World) -> None:
+async def test_cache_agrees_with_two_writers(world: ClientWorld) -> None:
     async def write(writer: Client, seed: int) -> None:
         gardener = Gardener(writer, random.Random(seed))
         for _ in range(200):

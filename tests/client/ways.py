@@ -1,7 +1,7 @@
 """Run one behaviour test with several client APIs and several servers.
 
     @in_every_way
-    async def test_a_lock_passes_on(world: World) -> None:
+    async def test_a_lock_passes_on(world: ClientWorld) -> None:
         async with world.connect(name="one") as client:
             async with world.recipes.Lock(client, "/lock"):
                 ...
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 WAYS: Final = ("trio", "asyncio", "threads")
 SESSION_TIMEOUT: Final = 8.0  # seconds; the minimum of ZooKeeper is 4
 
-Test = Callable[["World"], Awaitable[None]]
+Test = Callable[["ClientWorld"], Awaitable[None]]
 
 
-class World:
+class ClientWorld:
     """A server, a new root path on it, and the client API under test."""
 
     def __init__(self, server: str, *, is_coord: bool, threads: Threads | None = None) -> None:
@@ -100,11 +100,11 @@ def in_every_way(
             server: str = request.getfixturevalue(f"{server_kind}_address")
             is_coord = server_kind == "coord"
             if way != "threads":
-                anyio.run(test, World(server, is_coord=is_coord), backend=way)
+                anyio.run(test, ClientWorld(server, is_coord=is_coord), backend=way)
                 return
             threads = Threads()
             try:
-                anyio.run(test, World(server, is_coord=is_coord, threads=threads), backend="asyncio")
+                anyio.run(test, ClientWorld(server, is_coord=is_coord, threads=threads), backend="asyncio")
             finally:
                 threads.close()
 

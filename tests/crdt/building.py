@@ -3,11 +3,11 @@
 from coord.tree import commands
 from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
 from coord_protocol.policies import POLICY_PATH, DataType
-from tests.tree.world import HERE, World
+from tests.tree.world import HERE, MachineWorld
 
 
-def world_of(type_: DataType) -> World:
-    world = World()
+def world_of(type_: DataType) -> MachineWorld:
+    world = MachineWorld()
     world.do(commands.announce(HERE.member, "", "", 5, LATEST_FEATURE_LEVEL))
     client = world.session()
     client.create("/m")

@@ -30,12 +30,12 @@ from tests.line_count import lines_of
 from tests.replica.listings import children_of, listed, parent
 from tests.replica.world import World
 from tests.server.stage import answer_word
-from tests.tree.world import World as TreeWorld
+from tests.tree.world import MachineWorld
 
 
 def test_sessions_expire_one_after_another_with_linear_work() -> None:
     def work(sessions: int) -> int:
-        world = TreeWorld()
+        world = MachineWorld()
         world.apply(*(commands.create_session(10_000 + number, "10.0.0.1") for number in range(sessions)))
         world.clock_ms += 10_000 + leases.MAX_GRACE_MS
 
@@ -53,7 +53,7 @@ def test_sessions_expire_one_after_another_with_linear_work() -> None:
 def test_heap_of_deadlines_is_bounded_and_ends_sessions_on_time(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(leases, "MAX_HEAP_ENTRIES_PER_STEP", 3)
     monkeypatch.setattr(leases, "SPARE_DEADLINES", 0)
-    world, random = TreeWorld(), Random(1)
+    world, random = MachineWorld(), Random(1)
     table = world.machine.leases.table
     for _ in range(500):
         one = random.choice(list(table.values())) if table else table[world.session().session]
@@ -70,7 +70,7 @@ def test_heap_of_deadlines_is_bounded_and_ends_sessions_on_time(monkeypatch: pyt
 
 
 def test_reconnects_with_shorter_timeouts_leave_no_lasting_deadlines() -> None:
-    world = TreeWorld()
+    world = MachineWorld()
     id_ = world.session(3000).session
     world.apply(*(commands.attach_session(id_, ttl_ms, "10.0.0.1") for ttl_ms in range(2900, 2000, -1)))
 
@@ -158,7 +158,7 @@ def test_connection_at_the_limit_does_not_scan_all_addresses(monkeypatch: pytest
 
 
 def test_collector_does_not_scan_the_copy_of_the_tree() -> None:
-    world = TreeWorld()
+    world = MachineWorld()
     world.session().create("/a")
 
     frozen = freeze(world.machine)

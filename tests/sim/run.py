@@ -67,9 +67,9 @@ from tests.sim.workloads.chains import carry_registers_over, chain_end, chain_sp
 from tests.sim.workloads.pipelines import pipelines
 from tests.sim.workloads.registers import register
 from tests.sim.workloads.session import CheckedSession
-from tests.sim.workloads.world import World
+from tests.sim.workloads.world import WorkloadWorld
 
-Workload = Callable[[CheckedSession, World], Awaitable[None]]
+Workload = Callable[[CheckedSession, WorkloadWorld], Awaitable[None]]
 
 WORKLOADS: dict[str, Workload] = {
     one.__name__: one
@@ -195,7 +195,7 @@ class Simulation:
     rng: Random
     trace: Trace
     timeline: Timeline = field(default_factory=Timeline)
-    world: World = field(init=False)
+    world: WorkloadWorld = field(init=False)
     invariants: Invariants = field(init=False)
     cluster: CheckedCluster = field(init=False)
     operator: Operator = field(init=False)
@@ -229,7 +229,7 @@ class Simulation:
         )
         self.operator = Operator(self.cluster)
         self.injector = FaultInjector(self.cluster, self.operator)
-        self.world = World(
+        self.world = WorkloadWorld(
             self.cluster,
             self.rng,
             Exclusivity(profile.keeps_drift),

@@ -21,19 +21,19 @@ from coord.tree.acl import (
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.records import ACL, MAX_ACL_ENTRIES
-from tests.tree.world import ANYONE, AclList, Client, World
+from tests.tree.world import ANYONE, AclList, Client, MachineWorld
 
 HOME: tuple[Identity, ...] = (("ip", "10.0.0.1"),)
 BOB: tuple[Identity, ...] = (*HOME, ("digest", "bob:hash"))
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def world() -> MachineWorld:
+    return MachineWorld()
 
 
 @pytest.fixture
-def client(world: World) -> Client:
+def client(world: MachineWorld) -> Client:
     return world.session()
 
 
@@ -190,7 +190,7 @@ def test_digest_hashes_are_hidden_without_admin() -> None:
     assert shown_to(stored, HOME) == acl((1, "world", "anyone"), (31, "digest", "bob:x"), (1, "ip", "10.0.0.1"))
 
 
-def test_session_has_address_and_added_identities(world: World, client: Client) -> None:
+def test_session_has_address_and_added_identities(world: MachineWorld, client: Client) -> None:
     client.add_auth("digest", "bob:hash")
     client.add_auth("digest", "bob:hash")
 
@@ -200,7 +200,7 @@ def test_session_has_address_and_added_identities(world: World, client: Client) 
     assert session.identities == BOB
 
 
-def test_acl_of_authenticated_session_excludes_others(world: World, client: Client) -> None:
+def test_acl_of_authenticated_session_excludes_others(world: MachineWorld, client: Client) -> None:
     client.add_auth("digest", "bob:hash")
     client.create("/bobs", acl=((31, "auth", ""),))
     stranger = world.session()
@@ -213,7 +213,7 @@ def test_acl_of_authenticated_session_excludes_others(world: World, client: Clie
     assert isinstance(stranger.set_data("/bobs"), Znode)
 
 
-def test_closed_parent_does_not_protect_an_open_child(world: World) -> None:
+def test_closed_parent_does_not_protect_an_open_child(world: MachineWorld) -> None:
     owner, stranger = world.session(address="10.0.0.1"), world.session(address="10.0.0.2")
     owner.create("/closed", acl=((31, "ip", "10.0.0.1"),))
     owner.create("/closed/child")
@@ -222,7 +222,7 @@ def test_closed_parent_does_not_protect_an_open_child(world: World) -> None:
     assert isinstance(stranger.set_data("/closed/child"), Znode)
 
 
-def test_attach_resets_identities_to_address(world: World, client: Client) -> None:
+def test_attach_resets_identities_to_address(world: MachineWorld, client: Client) -> None:
     """Identities belong to the connection; the client sends its credentials again."""
     client.add_auth("digest", "bob:hash")
 
@@ -233,7 +233,7 @@ def test_attach_resets_identities_to_address(world: World, client: Client) -> No
     assert session.identities == (("ip", "10.9.9.9"),)
 
 
-def test_address_counts_as_identity(world: World) -> None:
+def test_address_counts_as_identity(world: MachineWorld) -> None:
     inside, outside = world.session(address="10.1.2.3"), world.session(address="11.1.2.3")
     inside.create("/a", acl=((31, "ip", "10.0.0.0/8"),))
 
@@ -250,7 +250,7 @@ def test_address_counts_as_identity(world: World) -> None:
         ((2**31 - 1, "ip", "fd00::1"), (0, "world", "anyone")),
     ],
 )
-def test_acl_is_stored_as_requested(world: World, client: Client, asked: AclList) -> None:
+def test_acl_is_stored_as_requested(world: MachineWorld, client: Client, asked: AclList) -> None:
     """Applies to create and set_acl."""
     client.create("/created", acl=asked)
     client.create("/set")

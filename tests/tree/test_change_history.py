@@ -4,12 +4,12 @@ import tracemalloc
 
 import pytest
 
-from tests.tree.world import ANYONE, World
+from tests.tree.world import ANYONE, MachineWorld
 
 
 @pytest.mark.parametrize("length", [0, 4000, 30_000])
 def test_history_keeps_the_newest_changes_within_its_limit(length: int) -> None:
-    world = World()
+    world = MachineWorld()
     client, history = world.session(), world.machine.history
     client.create("/a")
     history.max_bytes = 100_000
@@ -27,7 +27,7 @@ def test_history_keeps_the_newest_changes_within_its_limit(length: int) -> None:
 
 
 def test_history_begins_at_the_snapshot() -> None:
-    world = World()
+    world = MachineWorld()
     world.session().create("/a")
 
     world.restart_from_snapshot()
@@ -38,7 +38,7 @@ def test_history_begins_at_the_snapshot() -> None:
 
 def test_history_counts_the_acls_that_only_it_keeps_alive() -> None:
     """A short command can delete a znode with a long ACL."""
-    world = World()
+    world = MachineWorld()
     client, history = world.session(), world.machine.history
     history.max_bytes = 100_000
     paths = [f"/{number}" for number in range(50)]

@@ -11,7 +11,7 @@ from coord.tree.commands import CommandKind
 from coord.tree.machine import Created, Machine
 from coord.tree.members import Joining, MembersChange
 from coord.tree.watches import Watches
-from tests.tree.world import ANYONE, HERE, World, batch_of
+from tests.tree.world import ANYONE, HERE, MachineWorld, batch_of
 
 HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
 
@@ -190,7 +190,7 @@ def test_create_survives_encoding(
     name: str, data: bytes | None, acl: list[tuple[int, str, str]], has_lease: bool
 ) -> None:
     """The command is encoded here and decoded by the machine, with any combination of path, data, ACL and lease."""
-    world = World()
+    world = MachineWorld()
     client = world.session()
     lease = client.grant() if has_lease else 0
 

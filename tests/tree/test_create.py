@@ -15,7 +15,7 @@ from tests.tree.world import (
     SEQUENTIAL,
     AclList,
     Client,
-    World,
+    MachineWorld,
 )
 
 NO_ACCESS: AclList = ((31, "digest", "stranger:x"),)
@@ -23,12 +23,12 @@ INVALID: AclList = ((31, "no-such-scheme", "x"),)
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def world() -> MachineWorld:
+    return MachineWorld()
 
 
 @pytest.fixture
-def client(world: World) -> Client:
+def client(world: MachineWorld) -> Client:
     return world.session()
 
 
@@ -37,7 +37,7 @@ def path_of(outcome: Outcome) -> str:
     return outcome.path
 
 
-def test_create_returns_path_and_znode(world: World, client: Client) -> None:
+def test_create_returns_path_and_znode(world: MachineWorld, client: Client) -> None:
     outcome = client.create("/a", b"hi")
 
     assert isinstance(outcome, Created)
@@ -78,13 +78,13 @@ def test_invalid_path_is_bad_argument(client: Client, path: str) -> None:
 
 
 @pytest.mark.parametrize("path", ["/..a", "/a..", "/...", "/a.", "/é", "/\ud7ff", "/a b", "/~", "/\ufdd0", "/\xa0"])
-def test_unusual_valid_name_is_created(world: World, client: Client, path: str) -> None:
+def test_unusual_valid_name_is_created(world: MachineWorld, client: Client, path: str) -> None:
     """Only the names `.` and `..` and certain characters are invalid."""
     assert path_of(client.create(path)) == path
     assert world.children("/") == sorted(["zookeeper", path[1:]])
 
 
-def test_too_long_or_deep_path_is_bad_argument(world: World, client: Client) -> None:
+def test_too_long_or_deep_path_is_bad_argument(world: MachineWorld, client: Client) -> None:
     path = ""
     for _ in range(MAX_DEPTH):
         path += "/a"
@@ -185,7 +185,7 @@ def test_sequential_name_may_be_only_the_number(client: Client) -> None:
     assert path_of(client.create("/q/.", mode=SEQUENTIAL)) == "/q/.0000000001"
 
 
-def test_sequence_wraps_at_32_bits(world: World, client: Client) -> None:
+def test_sequence_wraps_at_32_bits(world: MachineWorld, client: Client) -> None:
     """The number is a signed 32-bit int. A negative number is written as its sign and ten digits."""
     client.create("/p")
     creates_so_far(world, "/p", 2**31 - 1)
@@ -194,12 +194,12 @@ def test_sequence_wraps_at_32_bits(world: World, client: Client) -> None:
     assert path_of(client.create("/p/s-", mode=SEQUENTIAL)) == "/p/s--2147483648"
 
 
-def creates_so_far(world: World, path: str, creates: int) -> None:
+def creates_so_far(world: MachineWorld, path: str, creates: int) -> None:
     """Set the number of children ever created, as if they had all been deleted."""
     world.machine.znodes[path] = replace(world.znode(path), creates=creates)
 
 
-def test_stat_shows_session_as_ephemeral_owner(world: World, client: Client) -> None:
+def test_stat_shows_session_as_ephemeral_owner(world: MachineWorld, client: Client) -> None:
     client.create("/e", mode=EPHEMERAL)
     client.create("/p")
 
@@ -207,7 +207,7 @@ def test_stat_shows_session_as_ephemeral_owner(world: World, client: Client) -> 
     assert world.stat("/p").ephemeral_owner == 0
 
 
-def test_null_and_empty_data_differ(world: World, client: Client) -> None:
+def test_null_and_empty_data_differ(world: MachineWorld, client: Client) -> None:
     """getData returns length -1 for null data. The Stat shows data_length 0 for both."""
     client.create("/null", None)
     client.create("/empty", b"")
@@ -217,7 +217,7 @@ def test_null_and_empty_data_differ(world: World, client: Client) -> None:
     assert world.stat("/null").data_length == world.stat("/empty").data_length == 0
 
 
-def test_null_data_can_have_acl_and_lease(world: World, client: Client) -> None:
+def test_null_data_can_have_acl_and_lease(world: MachineWorld, client: Client) -> None:
     """The encoding of the log keeps these values separate."""
     lease = client.grant()
 
@@ -236,7 +236,7 @@ def test_double_slash_path_is_bad_argument(client: Client) -> None:
     assert client.create("//", mode=SEQUENTIAL) == Code.BAD_ARGUMENTS
 
 
-def test_alert_before_numbers_overflow(world: World, client: Client) -> None:
+def test_alert_before_numbers_overflow(world: MachineWorld, client: Client) -> None:
     """Numbers above 2^31 - 1 wrap to negative ones. The alert is created when half of the numbers are used."""
     client.create("/p")
     creates_so_far(world, "/p", NEAR_OVERFLOW - 2)

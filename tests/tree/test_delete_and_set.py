@@ -8,18 +8,18 @@ from msgspec.structs import replace
 from coord.tree.machine import Outcome
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
-from tests.tree.world import EPHEMERAL, SEQUENTIAL, AclList, Client, World, stat_of
+from tests.tree.world import EPHEMERAL, SEQUENTIAL, AclList, Client, MachineWorld, stat_of
 
 READ_ONLY: AclList = ((1, "world", "anyone"),)
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def world() -> MachineWorld:
+    return MachineWorld()
 
 
 @pytest.fixture
-def client(world: World) -> Client:
+def client(world: MachineWorld) -> Client:
     return world.session()
 
 
@@ -49,7 +49,7 @@ def test_delete_checks_permission_before_existence(client: Client) -> None:
     assert client.delete("/p/none") == Code.NO_AUTH
 
 
-def test_delete_needs_no_permission_on_znode(world: World, client: Client) -> None:
+def test_delete_needs_no_permission_on_znode(world: MachineWorld, client: Client) -> None:
     """DELETE permission on the parent is needed instead."""
     client.create("/a", acl=READ_ONLY)
 
@@ -75,7 +75,7 @@ def test_version_minus_two_matches_nothing(client: Client) -> None:
     assert client.set_acl("/a", READ_ONLY, version=-2) == Code.BAD_VERSION
 
 
-def test_deleted_ephemeral_is_removed_from_session(world: World, client: Client) -> None:
+def test_deleted_ephemeral_is_removed_from_session(world: MachineWorld, client: Client) -> None:
     """Otherwise closing the session would delete a new znode with the same path and another owner."""
     other = world.session()
     client.create("/e", mode=EPHEMERAL)
@@ -102,7 +102,7 @@ def test_set_checks_permission_before_version(client: Client) -> None:
     assert client.set_acl("/a", READ_ONLY, version=7) == Code.NO_AUTH
 
 
-def test_set_data_changes_mzxid_mtime_and_version(world: World, client: Client) -> None:
+def test_set_data_changes_mzxid_mtime_and_version(world: MachineWorld, client: Client) -> None:
     """All other fields of the Stat except data_length stay the same."""
     client.create("/a", b"old")
     before = world.stat("/a")
@@ -116,7 +116,7 @@ def test_set_data_changes_mzxid_mtime_and_version(world: World, client: Client) 
     assert isinstance(client.set_data("/a", version=1), Znode)
 
 
-def test_set_acl_changes_only_aversion(world: World, client: Client) -> None:
+def test_set_acl_changes_only_aversion(world: MachineWorld, client: Client) -> None:
     client.create("/a")
     before = world.stat("/a")
     world.wall_ms += 5
@@ -134,7 +134,7 @@ def test_set_acl_checks_path_then_acl_then_existence(client: Client) -> None:
     assert client.set_acl("/no", READ_ONLY) == Code.NO_NODE
 
 
-def test_create_sets_all_zxids_and_times(world: World, client: Client) -> None:
+def test_create_sets_all_zxids_and_times(world: MachineWorld, client: Client) -> None:
     """All versions start at 0."""
     client.create("/a", b"xyz")
 
@@ -142,7 +142,7 @@ def test_create_sets_all_zxids_and_times(world: World, client: Client) -> None:
     assert tuple(world.stat("/a")) == (zxid, zxid, now, now, 0, 0, 0, 0, 3, 0, zxid)
 
 
-def test_child_changes_parent_cversion_and_pzxid(world: World, client: Client) -> None:
+def test_child_changes_parent_cversion_and_pzxid(world: MachineWorld, client: Client) -> None:
     """cversion counts creates and deletes. mzxid and version of the parent do not change."""
     client.create("/p")
     before = world.stat("/p")
@@ -158,7 +158,7 @@ def test_child_changes_parent_cversion_and_pzxid(world: World, client: Client) -
     assert after_delete == before._replace(cversion=2, pzxid=zxid)
 
 
-def test_grandchild_does_not_change_stat(world: World, client: Client) -> None:
+def test_grandchild_does_not_change_stat(world: MachineWorld, client: Client) -> None:
     client.create("/p")
     client.create("/p/a")
     before = world.stat("/p")
@@ -168,7 +168,7 @@ def test_grandchild_does_not_change_stat(world: World, client: Client) -> None:
     assert world.stat("/p") == before
 
 
-def test_versions_wrap_at_32_bits(world: World, client: Client) -> None:
+def test_versions_wrap_at_32_bits(world: MachineWorld, client: Client) -> None:
     client.create("/a")
     world.machine.znodes["/a"] = replace(world.znode("/a"), version=2**31 - 1, aversion=2**31 - 1)
 
@@ -180,14 +180,14 @@ def test_versions_wrap_at_32_bits(world: World, client: Client) -> None:
 
 def test_cversion_wraps_at_32_bits() -> None:
     """cversion is 2 · creates - num_children, computed as a Java int."""
-    znode = replace(World().znode("/"), creates=2**30, child_count=0)
+    znode = replace(MachineWorld().znode("/"), creates=2**30, child_count=0)
 
     assert stat_of(znode).cversion == -(2**31)
 
 
-def test_new_tree_has_system_znodes_with_zxid_0(world: World) -> None:
+def test_new_tree_has_system_znodes_with_zxid_0(world: MachineWorld) -> None:
     """ZooKeeper shows cversion -1 for a new root."""
-    fresh = World()
+    fresh = MachineWorld()
 
     assert sorted(fresh.machine.znodes) == [
         "/",
@@ -200,7 +200,7 @@ def test_new_tree_has_system_znodes_with_zxid_0(world: World) -> None:
     assert fresh.stat("/zookeeper/config").aversion == -1
 
 
-def test_extensions_znode_is_read_only(world: World, client: Client) -> None:
+def test_extensions_znode_is_read_only(world: MachineWorld, client: Client) -> None:
     """Clients read it to find out which extensions the server supports."""
     import json
 
@@ -212,7 +212,7 @@ def test_extensions_znode_is_read_only(world: World, client: Client) -> None:
     assert client.create("/zookeeper/ext/a") == Code.NO_AUTH
 
 
-def test_children_are_sorted_by_name(world: World, client: Client) -> None:
+def test_children_are_sorted_by_name(world: MachineWorld, client: Client) -> None:
     """ZooKeeper promises no order."""
     for name in ("c", "a", "b"):
         client.create(f"/{name}")
@@ -223,7 +223,7 @@ def test_children_are_sorted_by_name(world: World, client: Client) -> None:
     assert world.children("/b") == []
 
 
-def test_descendants_exclude_znode_itself(world: World, client: Client) -> None:
+def test_descendants_exclude_znode_itself(world: MachineWorld, client: Client) -> None:
     """This is the result of getAllChildrenNumber."""
     for path in ("/p", "/p/a", "/p/a/b", "/p2"):
         client.create(path)
@@ -233,7 +233,7 @@ def test_descendants_exclude_znode_itself(world: World, client: Client) -> None:
     assert world.machine.tree.descendants("/") == len(world.machine.znodes) - 1
 
 
-def test_data_bytes_counts_paths_and_data(world: World, client: Client) -> None:
+def test_data_bytes_counts_paths_and_data(world: MachineWorld, client: Client) -> None:
     """`mntr` shows it as approximate_data_size. Null data counts as 0."""
     before = world.machine.tree.data_bytes()
 
@@ -243,7 +243,7 @@ def test_data_bytes_counts_paths_and_data(world: World, client: Client) -> None:
     assert world.machine.tree.data_bytes() - before == 3 + 5 + 2
 
 
-def test_cached_reply_is_never_stale(world: World, client: Client) -> None:
+def test_cached_reply_is_never_stale(world: MachineWorld, client: Client) -> None:
     """The reply to getData is cached with the znode. set_data, set_acl and changes of children must replace it."""
     client.create("/p", b"data")
 
@@ -265,7 +265,7 @@ def test_cached_reply_is_never_stale(world: World, client: Client) -> None:
         assert world.znode("/p").get_data_body() == body()
 
 
-def test_large_reply_is_not_cached(world: World, client: Client) -> None:
+def test_large_reply_is_not_cached(world: MachineWorld, client: Client) -> None:
     """Large data would be held in memory twice. It is copied for each reply."""
     client.create("/big", bytes(1_000_000))
 

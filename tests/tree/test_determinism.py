@@ -10,7 +10,7 @@ from pathlib import Path
 from coord.tree.machine import Created
 from coord.tree.znode import Znode
 from tests.tree.workload import play
-from tests.tree.world import World
+from tests.tree.world import MachineWorld
 
 ROOT = Path(__file__).parents[2]
 
@@ -43,7 +43,7 @@ def test_digest_depends_only_on_history() -> None:
 
 def test_garbage_collector_ignores_znodes() -> None:
     """A collection over 10^6 tracked objects stops the server for a quarter of a second."""
-    world = World()
+    world = MachineWorld()
     client = world.session()
     created = client.create("/a", b"data")
     client.create("/a/b", b"data")
@@ -61,7 +61,7 @@ def test_garbage_collector_ignores_znodes() -> None:
 
 def test_znode_with_100_bytes_takes_less_than_500() -> None:
     """This includes data, paths, zxids, times, the parent's list of children, and the share of the dictionaries."""
-    world = World()
+    world = MachineWorld()
     client = world.session()
     client.create("/p")
     world.machine.history.max_bytes = 0  # the history has a limit of its own
@@ -76,7 +76,7 @@ def test_znode_with_100_bytes_takes_less_than_500() -> None:
     assert (after - before) / znodes < 500
 
 
-def _create_many(world: World, session: int, znodes: int) -> None:
+def _create_many(world: MachineWorld, session: int, znodes: int) -> None:
     from coord.tree import commands
     from tests.tree.world import ANYONE, HERE, batch_of
 

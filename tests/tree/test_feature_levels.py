@@ -21,20 +21,20 @@ from coord.tree.outcomes import Created, MultiFailed
 from coord.tree.snapshots import Loader, freeze
 from coord.version import __version__
 from coord_protocol.errors import Code
-from tests.tree.world import CONTAINER, HERE, Client, World, creating
+from tests.tree.world import CONTAINER, HERE, Client, MachineWorld, creating
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 
 
-def world(known: int = LATEST_FEATURE_LEVEL) -> World:
+def world(known: int = LATEST_FEATURE_LEVEL) -> MachineWorld:
     """Return a world with members 1 and 2, which have not announced a level yet."""
-    made = World()
+    made = MachineWorld()
     made.machine = Machine(made.watches, known)
     configure(made, ONE, TWO)
     return made
 
 
-def configure(world: World, *members: MemberId) -> None:
+def configure(world: MachineWorld, *members: MemberId) -> None:
     configuration = encode_configuration(Configuration(members))
     run = EntryBatch(Index(world.zxid + 1), 1, Term(1), configuration, is_configuration=True)
     world.machine.apply(run, HERE, lambda zxid, outcome: None)

@@ -14,7 +14,7 @@ from coord.tree.origins import LastApplied
 from coord.tree.watches import Watches
 from coord.tree.znode import Znode
 from coord_protocol.records import EventType
-from tests.tree.world import ANYONE, EPHEMERAL, HERE, World, batch_of
+from tests.tree.world import ANYONE, EPHEMERAL, HERE, MachineWorld, batch_of
 
 ONE, TWO = Origin(MemberId(1), 1), Origin(MemberId(2), 1)
 
@@ -188,7 +188,7 @@ def test_unknown_log_version_stops_server() -> None:
 
 def test_only_first_cluster_identity_counts() -> None:
     """Two leaders in succession may both propose one. Passwords must not change after the first."""
-    world = World()
+    world = MachineWorld()
     assert world.machine.cluster is None
 
     world.apply(commands.init_cluster(2**64 - 1, b"s" * 32), commands.init_cluster(7, b"t" * 32))
@@ -199,15 +199,15 @@ def test_only_first_cluster_identity_counts() -> None:
 
 
 def test_root_of_an_existing_cluster_is_not_closed() -> None:
-    world = World()
+    world = MachineWorld()
 
     world.apply(commands.init_cluster(1, b"secret"), commands.init_cluster(2, b"secret", closed_root=True))
 
     assert world.znode("/").acl == ((31, "world", "anyone"),)
 
 
-def with_two_members() -> World:
-    world = World()
+def with_two_members() -> MachineWorld:
+    world = MachineWorld()
     configuration = Configuration((MemberId(1), MemberId(2)))
     batch = EntryBatch(Index(world.machine.applied_index + 1), 1, Term(1), encode_configuration(configuration), True)
     world.machine.apply(batch, ONE, lambda zxid, outcome: None)
@@ -263,7 +263,7 @@ def test_cached_configuration_is_replaced() -> None:
 
 def test_digest_excludes_watches() -> None:
     """Watches are local: each member has other clients."""
-    worlds = [World(), World()]
+    worlds = [MachineWorld(), MachineWorld()]
     worlds[0].watches.add_recursive(7, "/")
     for world in worlds:
         client = world.session()
@@ -281,7 +281,7 @@ DERIVED = {"children", "body"}
 @pytest.mark.parametrize("name", [name for name in Znode.__struct_fields__ if name not in DERIVED])
 def test_digest_covers_every_field_of_znode(name: str) -> None:
     """So any difference between members is detected. `child_count` covers `children`."""
-    world = World()
+    world = MachineWorld()
     world.session().create("/a", b"data")
     before = world.machine.digest()
     znode = world.znode("/a")
@@ -308,7 +308,7 @@ def test_digest_covers_every_field_of_znode(name: str) -> None:
 )
 def test_digest_covers_every_field_of_lease(name: str, other: object) -> None:
     """The order of the keys is that in which they are deleted."""
-    world = World()
+    world = MachineWorld()
     client = world.session()
     client.create("/a", mode=EPHEMERAL)
     client.create("/b", mode=EPHEMERAL)
@@ -320,7 +320,7 @@ def test_digest_covers_every_field_of_lease(name: str, other: object) -> None:
 
 
 def test_digest_covers_rest_of_state() -> None:
-    machine = World().machine
+    machine = MachineWorld().machine
     digests = [machine.digest()]
     machine.applied_index = 7
     digests.append(machine.digest())

@@ -20,7 +20,7 @@ from coord.tree.quotas import parse_quota
 from coord.tree.snapshots import freeze
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
-from tests.tree.world import ANYONE, EPHEMERAL, TTL, AclList, Client, World, creating, deleting
+from tests.tree.world import ANYONE, EPHEMERAL, TTL, AclList, Client, MachineWorld, creating, deleting
 
 LIMIT = 200_000
 LIMITS = "/zookeeper/quota/t/zookeeper_limits"
@@ -122,21 +122,21 @@ STORE_NOTHING = {
 
 
 @pytest.fixture
-def world() -> World:
-    world = World()
+def world() -> MachineWorld:
+    world = MachineWorld()
     world.machine.history.max_bytes = 0  # the history has a limit of its own: see `test_change_history.py`
     return world
 
 
 @pytest.fixture
-def client(world: World) -> Client:
+def client(world: MachineWorld) -> Client:
     client = world.session()
     client.add_auth("digest", "x" * (MAX_ID_LENGTH - 2) + ":x")
     client.create("/t")
     return client
 
 
-def fill(world: World, client: Client, store: Store) -> int:
+def fill(world: MachineWorld, client: Client, store: Store) -> int:
     """Store until the counted memory stops growing, then read and save everything. Return the real memory."""
     machine = world.machine
     tracemalloc.start()
@@ -170,7 +170,7 @@ def test_each_command_of_a_client_that_stores_something_is_tried() -> None:
 
 @pytest.mark.ci
 @pytest.mark.parametrize("name", STORES | OUTSIDE_OF_QUOTAS)
-def test_real_memory_is_at_most_twice_the_limit_of_the_state(world: World, client: Client, name: str) -> None:
+def test_real_memory_is_at_most_twice_the_limit_of_the_state(world: MachineWorld, client: Client, name: str) -> None:
     world.do(commands.limit_state(LIMIT))
 
     memory = fill(world, client, (STORES | OUTSIDE_OF_QUOTAS)[name][1])
@@ -183,7 +183,7 @@ def test_real_memory_is_at_most_twice_the_limit_of_the_state(world: World, clien
 @pytest.mark.parametrize("limits", [b"byteHardLimit=50000", b"countHardLimit=20"])
 @pytest.mark.parametrize("name", STORES)
 def test_hard_quota_bounds_memory_whichever_field_carries_the_bytes(
-    world: World, client: Client, monkeypatch: pytest.MonkeyPatch, name: str, limits: bytes
+    world: MachineWorld, client: Client, monkeypatch: pytest.MonkeyPatch, name: str, limits: bytes
 ) -> None:
     monkeypatch.setattr(quotas, "BASE_OVERHEAD_BYTES", 100_000)
     client.create(LIMITS, limits)
@@ -198,7 +198,7 @@ def test_hard_quota_bounds_memory_whichever_field_carries_the_bytes(
 
 
 def test_quota_allows_its_number_of_ordinary_znodes(
-    world: World, client: Client, monkeypatch: pytest.MonkeyPatch
+    world: MachineWorld, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An ordinary znode has a path of up to 200 characters, and up to four entries in its ACL."""
     monkeypatch.setattr(quotas, "BASE_OVERHEAD_BYTES", 0)
@@ -210,7 +210,7 @@ def test_quota_allows_its_number_of_ordinary_znodes(
     assert all(isinstance(outcome, Created) for outcome in outcomes)
 
 
-def test_refusal_for_overhead_is_reported_once_a_minute(world: World, client: Client) -> None:
+def test_refusal_for_overhead_is_reported_once_a_minute(world: MachineWorld, client: Client) -> None:
     client.create(LIMITS, b"byteHardLimit=0")
     acl = acl_of("", 250, "x" * 1000)
 
@@ -220,7 +220,7 @@ def test_refusal_for_overhead_is_reported_once_a_minute(world: World, client: Cl
     assert world.machine.tree.alerts == [WritesRefused("/t", quotas.BASE_OVERHEAD_BYTES)]
 
 
-def test_sessions_releases_and_deletions_go_on_at_the_limit(world: World, client: Client) -> None:
+def test_sessions_releases_and_deletions_go_on_at_the_limit(world: MachineWorld, client: Client) -> None:
     lease = client.grant()
     client.create("/t/data", b"12345")
     client.create("/t/lock", mode=EPHEMERAL)
@@ -238,7 +238,7 @@ def test_sessions_releases_and_deletions_go_on_at_the_limit(world: World, client
     assert world.children("/t") == []
 
 
-def test_operator_can_set_quotas_and_acls_at_the_limit(world: World, client: Client) -> None:
+def test_operator_can_set_quotas_and_acls_at_the_limit(world: MachineWorld, client: Client) -> None:
     client.add_auth(*SUPER)
     world.do(commands.limit_state(1))
 
@@ -246,7 +246,7 @@ def test_operator_can_set_quotas_and_acls_at_the_limit(world: World, client: Cli
     assert isinstance(client.set_acl("/t", acl_of("", 1)), Znode)
 
 
-def test_leases_alone_cannot_fill_the_state(world: World, client: Client) -> None:
+def test_leases_alone_cannot_fill_the_state(world: MachineWorld, client: Client) -> None:
     """No ACL keeps a stranger from granting leases."""
     world.do(commands.limit_state(LIMIT))
 
@@ -255,7 +255,7 @@ def test_leases_alone_cannot_fill_the_state(world: World, client: Client) -> Non
     assert isinstance(client.create("/t/data", bytes(LIMIT // 2)), Created)
 
 
-def test_lease_and_tree_share_their_paths_after_a_snapshot(world: World, client: Client) -> None:
+def test_lease_and_tree_share_their_paths_after_a_snapshot(world: MachineWorld, client: Client) -> None:
     client.create("/t/lock", mode=EPHEMERAL)
 
     world.restart_from_snapshot()
@@ -264,7 +264,7 @@ def test_lease_and_tree_share_their_paths_after_a_snapshot(world: World, client:
     assert any(path is other for other in world.machine.znodes)
 
 
-def test_member_that_loaded_a_snapshot_refuses_the_same_writes(world: World, client: Client) -> None:
+def test_member_that_loaded_a_snapshot_refuses_the_same_writes(world: MachineWorld, client: Client) -> None:
     def figures(machine: Machine) -> tuple[object, ...]:
         assert machine.tree.quotas is not None
         return machine.state_bytes, machine.tree.max_bytes, machine.tree.quotas.usage("/t"), machine.digest()

@@ -13,7 +13,7 @@ from tests.tree.world import (
     EPHEMERAL_SEQUENTIAL,
     SEQUENTIAL,
     Client,
-    World,
+    MachineWorld,
     checking,
     creating,
     deleting,
@@ -23,12 +23,12 @@ from tests.tree.world import (
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def world() -> MachineWorld:
+    return MachineWorld()
 
 
 @pytest.fixture
-def client(world: World) -> Client:
+def client(world: MachineWorld) -> Client:
     return world.session()
 
 
@@ -37,7 +37,7 @@ def results_of(outcome: Outcome) -> list[tuple[int, Outcome]]:
     return outcome.results
 
 
-def test_operations_share_one_zxid_and_time(world: World, client: Client) -> None:
+def test_operations_share_one_zxid_and_time(world: MachineWorld, client: Client) -> None:
     client.multi(creating("/a"), creating("/a/b"), setting("/a"))
 
     a, b = world.stat("/a"), world.stat("/a/b")
@@ -45,7 +45,7 @@ def test_operations_share_one_zxid_and_time(world: World, client: Client) -> Non
     assert a.ctime == a.mtime == b.ctime == world.wall_ms
 
 
-def test_results_have_order_and_opcodes_of_operations(world: World, client: Client) -> None:
+def test_results_have_order_and_opcodes_of_operations(world: MachineWorld, client: Client) -> None:
     client.create("/x")
     operations = [(7, creating("/a")), (-5, setting("/a")), (7, checking("/a", 1)), (0, deleting("/x"))]
 
@@ -75,7 +75,7 @@ def test_result_shows_state_after_its_operation(client: Client) -> None:
     ]
 
 
-def test_operation_sees_earlier_ones(world: World, client: Client) -> None:
+def test_operation_sees_earlier_ones(world: MachineWorld, client: Client) -> None:
     """This includes sequence numbers."""
     outcome = client.multi(
         creating("/q"),
@@ -133,7 +133,7 @@ def test_check_needs_only_read_permission(client: Client) -> None:
     assert client.multi(checking("/writable")) == MultiFailed(position=0, code=Code.NO_AUTH, count=1)
 
 
-def test_refused_multi_has_no_effect(world: World, client: Client) -> None:
+def test_refused_multi_has_no_effect(world: MachineWorld, client: Client) -> None:
     """The operations before the refused one change everything that an operation can change."""
     client.create("/p")
     client.create("/p/first", mode=EPHEMERAL)
@@ -167,13 +167,13 @@ def test_refused_multi_has_no_effect(world: World, client: Client) -> None:
     assert world.take_events() == [(7, EventType.CHILDREN_CHANGED, "/p")], "the watch was not used up"
 
 
-def keys_of(world: World, client: Client) -> tuple[list[str], int]:
+def keys_of(world: MachineWorld, client: Client) -> tuple[list[str], int]:
     lease = world.machine.leases.table[client.session]
     assert isinstance(lease, Lease)
     return lease.znodes_in_order(), lease.znodes_made
 
 
-def test_refused_multi_keeps_order_of_ephemerals(world: World, client: Client) -> None:
+def test_refused_multi_keeps_order_of_ephemerals(world: MachineWorld, client: Client) -> None:
     """Closing a session deletes its znodes in the order of their creation, including those whose delete was
     reverted."""
     for name in ("a", "b", "c"):
@@ -186,7 +186,7 @@ def test_refused_multi_keeps_order_of_ephemerals(world: World, client: Client) -
     assert [path for _, _, path in world.take_events()] == ["/a", "/b", "/c"]
 
 
-def test_refused_multi_restores_last_child(world: World, client: Client) -> None:
+def test_refused_multi_restores_last_child(world: MachineWorld, client: Client) -> None:
     """A parent drops its list of children with the last child. Reverting the delete must restore it."""
     client.create("/p")
     client.create("/p/only")
@@ -196,7 +196,7 @@ def test_refused_multi_restores_last_child(world: World, client: Client) -> None
     assert world.children("/p") == ["only"]
 
 
-def test_events_have_order_of_operations(world: World, client: Client) -> None:
+def test_events_have_order_of_operations(world: MachineWorld, client: Client) -> None:
     """For each create or delete, the event of the znode comes before that of its parent. One-shot watches fire once."""
     client.create("/p")
     client.create("/p/old")
@@ -215,7 +215,7 @@ def test_events_have_order_of_operations(world: World, client: Client) -> None:
     ]
 
 
-def test_event_has_acl_at_time_of_operation(world: World, client: Client) -> None:
+def test_event_has_acl_at_time_of_operation(world: MachineWorld, client: Client) -> None:
     """This holds even if a later operation of the same multi replaces the znode."""
     secret = ((31, "ip", "10.0.0.1"),)
     client.create("/a", acl=secret)
@@ -226,14 +226,14 @@ def test_event_has_acl_at_time_of_operation(world: World, client: Client) -> Non
     assert [acl == secret for acl in world.event_acls] == [True, False]
 
 
-def test_multi_of_moved_session_is_refused(world: World, client: Client) -> None:
+def test_multi_of_moved_session_is_refused(world: MachineWorld, client: Client) -> None:
     """The whole multi returns SESSION_MOVED, not one of its operations."""
     world.do(commands.attach_session(client.session, 10_000, "10.0.0.1"))
 
     assert client.multi(creating("/a")) == Code.SESSION_MOVED
 
 
-def test_ephemeral_in_multi_belongs_to_session(world: World, client: Client) -> None:
+def test_ephemeral_in_multi_belongs_to_session(world: MachineWorld, client: Client) -> None:
     """The session and epoch fields of the operations are ignored."""
     client.multi(creating("/e", mode=EPHEMERAL))
 

@@ -8,20 +8,20 @@ from coord.tree.snapshots import Loader, freeze
 from coord.tree.watches import Watches
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
-from tests.tree.world import CONTAINER, SEQUENTIAL_TTL, TTL, Client, World, creating
+from tests.tree.world import CONTAINER, SEQUENTIAL_TTL, TTL, Client, MachineWorld, creating
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def world() -> MachineWorld:
+    return MachineWorld()
 
 
 @pytest.fixture
-def client(world: World) -> Client:
+def client(world: MachineWorld) -> Client:
     return world.session()
 
 
-def test_container_is_deleted_after_last_child(world: World, client: Client) -> None:
+def test_container_is_deleted_after_last_child(world: MachineWorld, client: Client) -> None:
     client.create("/locks", mode=CONTAINER)
     client.create("/locks/one")
     world.do(commands.prune(["/locks"]))
@@ -33,7 +33,7 @@ def test_container_is_deleted_after_last_child(world: World, client: Client) -> 
     assert not world.exists("/locks")
 
 
-def test_container_without_earlier_child_is_kept(world: World, client: Client) -> None:
+def test_container_without_earlier_child_is_kept(world: MachineWorld, client: Client) -> None:
     """The client that created it is about to create a child."""
     client.create("/locks", mode=CONTAINER)
 
@@ -42,7 +42,7 @@ def test_container_without_earlier_child_is_kept(world: World, client: Client) -
     assert world.exists("/locks")
 
 
-def test_znode_is_deleted_after_its_ttl(world: World, client: Client) -> None:
+def test_znode_is_deleted_after_its_ttl(world: MachineWorld, client: Client) -> None:
     client.create("/t", mode=TTL, ttl_ms=1_000)
     world.clock_ms += 900
     client.set_data("/t")
@@ -56,7 +56,7 @@ def test_znode_is_deleted_after_its_ttl(world: World, client: Client) -> None:
     assert not world.exists("/t")
 
 
-def test_step_of_wall_clock_deletes_nothing(world: World, client: Client) -> None:
+def test_step_of_wall_clock_deletes_nothing(world: MachineWorld, client: Client) -> None:
     """TTLs are counted by the lease clock."""
     client.create("/t", mode=TTL, ttl_ms=3_600_000)
     world.wall_ms += 86_400_000
@@ -66,7 +66,7 @@ def test_step_of_wall_clock_deletes_nothing(world: World, client: Client) -> Non
     assert world.exists("/t")
 
 
-def test_znode_with_ttl_is_kept_while_it_has_children(world: World, client: Client) -> None:
+def test_znode_with_ttl_is_kept_while_it_has_children(world: MachineWorld, client: Client) -> None:
     client.create("/t", mode=TTL, ttl_ms=1)
     client.create("/t/child")
     world.clock_ms += 100
@@ -76,7 +76,7 @@ def test_znode_with_ttl_is_kept_while_it_has_children(world: World, client: Clie
     assert world.exists("/t/child")
 
 
-def test_prune_ignores_other_znodes(world: World, client: Client) -> None:
+def test_prune_ignores_other_znodes(world: MachineWorld, client: Client) -> None:
     """A prune command that is late or wrong must not delete ordinary znodes."""
     client.create("/plain")
     client.create("/mine", mode=1)
@@ -88,7 +88,7 @@ def test_prune_ignores_other_znodes(world: World, client: Client) -> None:
     assert world.exists("/mine")
 
 
-def test_prune_fires_watches(world: World, client: Client) -> None:
+def test_prune_fires_watches(world: MachineWorld, client: Client) -> None:
     """The events are those of a delete."""
     client.create("/p")
     client.create("/p/t", mode=TTL, ttl_ms=1)
@@ -102,7 +102,7 @@ def test_prune_fires_watches(world: World, client: Client) -> None:
     assert world.stat("/p").pzxid == world.zxid
 
 
-def test_stat_shows_no_owner(world: World, client: Client) -> None:
+def test_stat_shows_no_owner(world: MachineWorld, client: Client) -> None:
     """Curator takes a znode with any other ephemeral_owner for ephemeral."""
     client.create("/c", mode=CONTAINER)
     client.create("/t", mode=TTL, ttl_ms=5_000)
@@ -110,7 +110,7 @@ def test_stat_shows_no_owner(world: World, client: Client) -> None:
     assert world.stat("/c").ephemeral_owner == world.stat("/t").ephemeral_owner == 0
 
 
-def test_znode_with_ttl_can_be_sequential(world: World, client: Client) -> None:
+def test_znode_with_ttl_can_be_sequential(world: MachineWorld, client: Client) -> None:
     outcome = client.create("/t-", mode=SEQUENTIAL_TTL, ttl_ms=5_000)
 
     assert isinstance(outcome, Created)
@@ -118,11 +118,11 @@ def test_znode_with_ttl_can_be_sequential(world: World, client: Client) -> None:
 
 
 @pytest.mark.parametrize("ttl_ms", [0, -1, 2**40])
-def test_invalid_ttl_is_bad_argument(world: World, client: Client, ttl_ms: int) -> None:
+def test_invalid_ttl_is_bad_argument(world: MachineWorld, client: Client, ttl_ms: int) -> None:
     assert client.create("/t", mode=TTL, ttl_ms=ttl_ms) == Code.BAD_ARGUMENTS
 
 
-def test_refused_multi_reverts_prune_index(world: World, client: Client) -> None:
+def test_refused_multi_reverts_prune_index(world: MachineWorld, client: Client) -> None:
     """The invariants check this index after each entry batch."""
     client.create("/c", mode=CONTAINER)
 
@@ -131,7 +131,7 @@ def test_refused_multi_reverts_prune_index(world: World, client: Client) -> None
     assert list(world.machine.tree.expirable) == ["/c"]
 
 
-def test_snapshot_restores_prune_index(world: World, client: Client) -> None:
+def test_snapshot_restores_prune_index(world: MachineWorld, client: Client) -> None:
     client.create("/c", mode=CONTAINER)
     client.create("/t", mode=TTL, ttl_ms=5_000)
     client.create("/plain")

@@ -9,31 +9,31 @@ from coord.tree.snapshots import Loader, freeze
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH, parse_policy, subtrees_containing
-from tests.tree.world import Client, World, creating, setting
+from tests.tree.world import Client, MachineWorld, creating, setting
 
 LINEARIZABLE = b"reads=linearizable"
 SESSION = b"reads=session"
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def world() -> MachineWorld:
+    return MachineWorld()
 
 
 @pytest.fixture
-def client(world: World) -> Client:
+def client(world: MachineWorld) -> Client:
     client = world.session()
     client.create("/config")
     client.create(POLICY_PATH)
     return client
 
 
-def needs_quorum(world: World, path: str) -> bool:
+def needs_quorum(world: MachineWorld, path: str) -> bool:
     policies = world.machine.tree.policies
     return policies is not None and policies.kind_of(path) in (SubtreeKind.LINEARIZABLE, SubtreeKind.CHAIN)
 
 
-def test_nearest_policy_applies(world: World, client: Client) -> None:
+def test_nearest_policy_applies(world: MachineWorld, client: Client) -> None:
     client.create(f"{POLICY_PATH}/config", LINEARIZABLE)
     client.create(f"{POLICY_PATH}/config/cache", SESSION)
     client.create(f"{POLICY_PATH}/config/parent")
@@ -42,7 +42,7 @@ def test_nearest_policy_applies(world: World, client: Client) -> None:
     assert {path: needs_quorum(world, path) for path in expected} == expected
 
 
-def test_policy_ends_with_its_znode(world: World, client: Client) -> None:
+def test_policy_ends_with_its_znode(world: MachineWorld, client: Client) -> None:
     policy = f"{POLICY_PATH}/config"
     client.create(policy, LINEARIZABLE)
     client.set_data(policy, b"")
@@ -55,7 +55,7 @@ def test_policy_ends_with_its_znode(world: World, client: Client) -> None:
     assert world.machine.tree.policies is None
 
 
-def test_refused_multi_leaves_policies_unchanged(world: World, client: Client) -> None:
+def test_refused_multi_leaves_policies_unchanged(world: MachineWorld, client: Client) -> None:
     policy = f"{POLICY_PATH}/config"
     client.create(policy, LINEARIZABLE)
     outcome = client.multi(setting(policy, SESSION), creating(f"{policy}/a", LINEARIZABLE), creating("/config"))
@@ -78,7 +78,7 @@ KINDS = (b"reads=session", b"reads=any", LINEARIZABLE, b"kind=chain", b"kind=crd
 @pytest.mark.parametrize("is_outer_first", [True, False])
 def test_cluster_and_clients_agree_on_nested_policies(outer: bytes, inner: bytes, is_outer_first: bool) -> None:
     """Clients use `Policy.may_contain` to explain a refusal. The cases with a CRDT subtree outside are below."""
-    world = World()
+    world = MachineWorld()
     client = world.session()
     for path in ("/a", "/a/b", POLICY_PATH, f"{POLICY_PATH}/a", f"{POLICY_PATH}/a/b"):
         client.create(path)
@@ -94,7 +94,7 @@ def test_cluster_and_clients_agree_on_nested_policies(outer: bytes, inner: bytes
 
 
 @pytest.mark.parametrize("inner", [LINEARIZABLE, b"kind=chain"])
-def test_crdt_subtree_contains_no_linearizable_subtree(world: World, client: Client, inner: bytes) -> None:
+def test_crdt_subtree_contains_no_linearizable_subtree(world: MachineWorld, client: Client, inner: bytes) -> None:
     outer_path, inner_path = f"{POLICY_PATH}/config", f"{POLICY_PATH}/config/a"
     client.create(inner_path, inner)
     assert client.set_data(outer_path, b"kind=crdt type=set") == Code.BAD_ARGUMENTS
@@ -103,17 +103,17 @@ def test_crdt_subtree_contains_no_linearizable_subtree(world: World, client: Cli
     assert client.set_data(inner_path, inner) == Code.BAD_ARGUMENTS
 
 
-def test_snapshot_contains_policies(world: World, client: Client) -> None:
+def test_snapshot_contains_policies(world: MachineWorld, client: Client) -> None:
     client.create(f"{POLICY_PATH}/config", LINEARIZABLE)
     frozen, loader = freeze(world.machine), Loader()
     while (piece := frozen.next_piece(3, 1 << 20)) is not None:
         loader.add(piece)
-    restored = World()
+    restored = MachineWorld()
     restored.machine.adopt(loader.finish())
     assert needs_quorum(restored, "/config")
 
 
-def test_crdt_data_has_no_linearizable_reads(world: World, client: Client) -> None:
+def test_crdt_data_has_no_linearizable_reads(world: MachineWorld, client: Client) -> None:
     """Such a policy would have no effect: other members may have accepted writes that no majority knows."""
     policy = f"{POLICY_PATH}/config"
     client.create(policy)
@@ -124,7 +124,7 @@ def test_crdt_data_has_no_linearizable_reads(world: World, client: Client) -> No
     assert client.create(f"{policy}/a", LINEARIZABLE) == Code.BAD_ARGUMENTS
 
 
-def test_invalid_text_in_a_loaded_state_is_ignored(world: World, client: Client) -> None:
+def test_invalid_text_in_a_loaded_state_is_ignored(world: MachineWorld, client: Client) -> None:
     client.create(f"{POLICY_PATH}/config")
     znodes = world.machine.znodes
     znodes[f"{POLICY_PATH}/config"] = replace(znodes[f"{POLICY_PATH}/config"], data=b"mine")
@@ -132,7 +132,7 @@ def test_invalid_text_in_a_loaded_state_is_ignored(world: World, client: Client)
 
 
 def test_policies_are_not_searched_for_paths_that_no_znode_has(
-    world: World, client: Client, monkeypatch: pytest.MonkeyPatch
+    world: MachineWorld, client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each step of a search copies a part of the path, which a client may have made a megabyte long."""
     client.create(f"{POLICY_PATH}/config", LINEARIZABLE)

@@ -7,18 +7,18 @@ from coord.tree.machine import Created
 from coord.tree.outcomes import MultiFailed
 from coord.tree.znode import Znode
 from coord_protocol.errors import Code
-from tests.tree.world import EPHEMERAL, Client, World, creating, deleting, setting
+from tests.tree.world import EPHEMERAL, Client, MachineWorld, creating, deleting, setting
 
 QUOTA = "/zookeeper/quota/app"
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def world() -> MachineWorld:
+    return MachineWorld()
 
 
 @pytest.fixture
-def client(world: World) -> Client:
+def client(world: MachineWorld) -> Client:
     client = world.session()
     client.create("/app", b"12345")
     return client
@@ -31,11 +31,11 @@ def set_quota(client: Client, limits: bytes, quota: str = QUOTA) -> None:
     client.create(f"{quota}/zookeeper_stats", b"count=0,bytes=0")
 
 
-def use(world: World, quota: str = QUOTA) -> bytes | None:
+def use(world: MachineWorld, quota: str = QUOTA) -> bytes | None:
     return world.znode(f"{quota}/zookeeper_stats").data
 
 
-def test_stats_count_subtree_and_its_root(world: World, client: Client) -> None:
+def test_stats_count_subtree_and_its_root(world: MachineWorld, client: Client) -> None:
     set_quota(client, b"count=10,bytes=-1")
     assert use(world) == b"count=1,bytes=5"
 
@@ -52,7 +52,7 @@ def test_stats_count_subtree_and_its_root(world: World, client: Client) -> None:
     assert use(world) == b"count=1,bytes=5"
 
 
-def test_stats_change_only_their_data(world: World, client: Client) -> None:
+def test_stats_change_only_their_data(world: MachineWorld, client: Client) -> None:
     """Version and mzxid stay the same, and no watch fires."""
     set_quota(client, b"count=10,bytes=-1")
     before = world.stat(f"{QUOTA}/zookeeper_stats")
@@ -64,7 +64,7 @@ def test_stats_change_only_their_data(world: World, client: Client) -> None:
     assert not world.take_events()
 
 
-def test_soft_limit_causes_alert_only(world: World, client: Client) -> None:
+def test_soft_limit_causes_alert_only(world: MachineWorld, client: Client) -> None:
     set_quota(client, b"count=2,bytes=6")
 
     for name in ("a", "b", "c"):
@@ -76,7 +76,7 @@ def test_soft_limit_causes_alert_only(world: World, client: Client) -> None:
     ]
 
 
-def test_hard_limit_refuses_growth(world: World, client: Client) -> None:
+def test_hard_limit_refuses_growth(world: MachineWorld, client: Client) -> None:
     set_quota(client, b"count=-1,bytes=-1=;byteHardLimit=7;countHardLimit=2")
     client.create("/app/a", b"12")
 
@@ -86,7 +86,7 @@ def test_hard_limit_refuses_growth(world: World, client: Client) -> None:
     assert client.create("/app/a", b"") == Code.NODE_EXISTS, "checked before the quota"
 
 
-def test_full_quota_allows_delete_and_smaller_data(world: World, client: Client) -> None:
+def test_full_quota_allows_delete_and_smaller_data(world: MachineWorld, client: Client) -> None:
     """The quota may be exceeded from the start."""
     client.create("/app/a", b"12345")
     set_quota(client, b"byteHardLimit=1;countHardLimit=1")
@@ -95,7 +95,7 @@ def test_full_quota_allows_delete_and_smaller_data(world: World, client: Client)
     assert client.delete("/app/a") is None
 
 
-def test_change_counts_for_each_quota_above_it(world: World, client: Client) -> None:
+def test_change_counts_for_each_quota_above_it(world: MachineWorld, client: Client) -> None:
     """Otherwise a client could evade a hard limit with its own quota further down."""
     client.create("/app/in", b"1")
     set_quota(client, b"countHardLimit=3")
@@ -108,7 +108,7 @@ def test_change_counts_for_each_quota_above_it(world: World, client: Client) -> 
     assert client.create("/app/in/b") == Code.QUOTA_EXCEEDED
 
 
-def test_limits_can_be_changed_and_deleted(world: World, client: Client) -> None:
+def test_limits_can_be_changed_and_deleted(world: MachineWorld, client: Client) -> None:
     set_quota(client, b"countHardLimit=1")
     client.set_data(f"{QUOTA}/zookeeper_limits", b"countHardLimit=2")
     assert isinstance(client.create("/app/a"), Created)
@@ -120,7 +120,7 @@ def test_limits_can_be_changed_and_deleted(world: World, client: Client) -> None
     assert use(world) == b"count=2,bytes=5", "the stats are no longer updated"
 
 
-def test_refused_multi_changes_neither_use_nor_limits(world: World, client: Client) -> None:
+def test_refused_multi_changes_neither_use_nor_limits(world: MachineWorld, client: Client) -> None:
     set_quota(client, b"countHardLimit=5")
     before = world.znode(f"{QUOTA}/zookeeper_stats")
 
@@ -139,7 +139,7 @@ def test_refused_multi_changes_neither_use_nor_limits(world: World, client: Clie
     assert world.machine.tree.quotas.limits["/app"].hard_znodes == 5
 
 
-def test_refused_multi_does_not_create_first_quota(world: World, client: Client) -> None:
+def test_refused_multi_does_not_create_first_quota(world: MachineWorld, client: Client) -> None:
     """The index of quotas is created within the multi. The invariants compare it with the znodes."""
     limits = creating(f"{QUOTA}/zookeeper_limits", b"countHardLimit=0")
 
@@ -148,7 +148,7 @@ def test_refused_multi_does_not_create_first_quota(world: World, client: Client)
     assert isinstance(client.create("/app/a"), Created)
 
 
-def test_stats_show_true_usage_after_any_change_of_the_quota(world: World, client: Client) -> None:
+def test_stats_show_true_usage_after_any_change_of_the_quota(world: MachineWorld, client: Client) -> None:
     set_quota(client, b"countHardLimit=9")
     client.set_data(f"{QUOTA}/zookeeper_stats", b"count=7,bytes=7")
     assert use(world) == b"count=1,bytes=5"
@@ -159,7 +159,7 @@ def test_stats_show_true_usage_after_any_change_of_the_quota(world: World, clien
     assert use(world) == b"count=2,bytes=5"
 
 
-def test_stats_follow_expired_sessions(world: World, client: Client) -> None:
+def test_stats_follow_expired_sessions(world: MachineWorld, client: Client) -> None:
     set_quota(client, b"count=9")
     client.create("/app/a", mode=EPHEMERAL)
 
@@ -168,7 +168,7 @@ def test_stats_follow_expired_sessions(world: World, client: Client) -> None:
     assert use(world) == b"count=1,bytes=5"
 
 
-def test_snapshot_restores_quotas(world: World, client: Client) -> None:
+def test_snapshot_restores_quotas(world: MachineWorld, client: Client) -> None:
     set_quota(client, b"countHardLimit=2")
 
     world.restart_from_snapshot()

@@ -17,20 +17,20 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.records import EventType
 from tests.tree.invariants import check_invariants
-from tests.tree.world import ANYONE, EPHEMERAL, EPHEMERAL_SEQUENTIAL, SEQUENTIAL, Client, World, creating
+from tests.tree.world import ANYONE, EPHEMERAL, EPHEMERAL_SEQUENTIAL, SEQUENTIAL, Client, MachineWorld, creating
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def world() -> MachineWorld:
+    return MachineWorld()
 
 
 @pytest.fixture
-def client(world: World) -> Client:
+def client(world: MachineWorld) -> Client:
     return world.session()
 
 
-def attach(world: World, client: Client, timeout_ms: int = 10_000, address: str = "10.0.0.1") -> Client:
+def attach(world: MachineWorld, client: Client, timeout_ms: int = 10_000, address: str = "10.0.0.1") -> Client:
     session = world.do(commands.attach_session(client.session, timeout_ms, address))
     assert isinstance(session, Lease)
     return Client(world, session.id, session.epoch)
@@ -39,14 +39,14 @@ def attach(world: World, client: Client, timeout_ms: int = 10_000, address: str 
 # Accepted and refused commands
 
 
-def test_session_id_is_zxid_of_its_create(world: World) -> None:
+def test_session_id_is_zxid_of_its_create(world: MachineWorld) -> None:
     """ZooKeeper's clients accept any positive 64-bit id."""
     client = world.session()
 
     assert client.session == client.epoch == world.zxid > 0
 
 
-def test_unknown_session_is_expired(world: World) -> None:
+def test_unknown_session_is_expired(world: MachineWorld) -> None:
     """A client must learn that its session has expired. The session must not be created again silently."""
     stranger = Client(world, 4711, 4711)
 
@@ -56,7 +56,7 @@ def test_unknown_session_is_expired(world: World) -> None:
     assert world.do(commands.attach_session(4711, 1000, "10.0.0.1")) == Code.SESSION_EXPIRED
 
 
-def test_commands_of_earlier_connection_are_refused(world: World, client: Client) -> None:
+def test_commands_of_earlier_connection_are_refused(world: MachineWorld, client: Client) -> None:
     """As in ZooKeeper, such commands return SESSION_MOVED."""
     newer = attach(world, client)
 
@@ -66,7 +66,7 @@ def test_commands_of_earlier_connection_are_refused(world: World, client: Client
     assert isinstance(newer.create("/now"), Created)
 
 
-def test_attach_keeps_ephemerals(world: World, client: Client) -> None:
+def test_attach_keeps_ephemerals(world: MachineWorld, client: Client) -> None:
     """Ephemeral znodes belong to the session, not to its connection."""
     client.create("/e", mode=EPHEMERAL)
 
@@ -75,7 +75,7 @@ def test_attach_keeps_ephemerals(world: World, client: Client) -> None:
     assert not world.exists("/e"), "they are still the session's"
 
 
-def test_departed_lists_connections_without_session(world: World, client: Client) -> None:
+def test_departed_lists_connections_without_session(world: MachineWorld, client: Client) -> None:
     """Their session has ended, or has moved to another connection. The server closes them."""
     newer = attach(world, client)
     assert world.machine.departed == [(client.session, client.epoch)]
@@ -89,7 +89,7 @@ def test_departed_lists_connections_without_session(world: World, client: Client
     assert world.machine.departed == [(other.session, other.epoch)]
 
 
-def test_lease_cannot_be_used_as_session(world: World, client: Client) -> None:
+def test_lease_cannot_be_used_as_session(world: MachineWorld, client: Client) -> None:
     """Sessions and leases share one range of ids."""
     lease = client.grant()
 
@@ -97,7 +97,7 @@ def test_lease_cannot_be_used_as_session(world: World, client: Client) -> None:
     assert world.do(commands.attach_session(lease, 1000, "10.0.0.1")) == Code.SESSION_EXPIRED
 
 
-def test_command_of_faulty_member_with_lease_as_session_does_no_harm(world: World, client: Client) -> None:
+def test_command_of_faulty_member_with_lease_as_session_does_no_harm(world: MachineWorld, client: Client) -> None:
     """No server sends such commands. A plain lease has no connection, hence epoch 0."""
     lease = client.grant()
 
@@ -107,7 +107,7 @@ def test_command_of_faulty_member_with_lease_as_session_does_no_harm(world: Worl
     assert world.machine.leases.plain_bytes == 0
 
 
-def test_close_deletes_session_and_ephemerals(world: World, client: Client) -> None:
+def test_close_deletes_session_and_ephemerals(world: MachineWorld, client: Client) -> None:
     client.create("/p")
     client.create("/p/e", mode=EPHEMERAL)
     client.create("/p/s-", mode=EPHEMERAL_SEQUENTIAL)
@@ -120,7 +120,7 @@ def test_close_deletes_session_and_ephemerals(world: World, client: Client) -> N
     assert client.create("/a") == Code.SESSION_EXPIRED
 
 
-def test_commands_after_close_are_refused(world: World, client: Client) -> None:
+def test_commands_after_close_are_refused(world: MachineWorld, client: Client) -> None:
     """An ephemeral create must not succeed after closeSession in the same entry batch (ZOOKEEPER-1208)."""
     outcomes = world.apply(
         commands.close_session(client.session, client.epoch),
@@ -131,7 +131,7 @@ def test_commands_after_close_are_refused(world: World, client: Client) -> None:
     assert not world.exists("/e")
 
 
-def test_info_shows_session_name(world: World) -> None:
+def test_info_shows_session_name(world: MachineWorld) -> None:
     client = world.session(name="first")
     world.do(commands.name_session(client.session, client.epoch, "worker 7"))
 
@@ -144,11 +144,11 @@ def test_info_shows_session_name(world: World) -> None:
 # Expiry
 
 
-def info_of(world: World, lease: int) -> LeaseInfo:
+def info_of(world: MachineWorld, lease: int) -> LeaseInfo:
     return world.machine.leases.table[lease].info(world.machine.clock_ms)
 
 
-def test_session_expires_after_its_deadline(world: World) -> None:
+def test_session_expires_after_its_deadline(world: MachineWorld) -> None:
     """A session never expires early. The first entry with a later clock ends it."""
     client = world.session(timeout_ms=2_000)
     client.create("/e", mode=EPHEMERAL)
@@ -162,7 +162,7 @@ def test_session_expires_after_its_deadline(world: World) -> None:
     assert client.create("/a") == Code.SESSION_EXPIRED
 
 
-def test_expiry_has_first_zxid_of_entry_batch(world: World) -> None:
+def test_expiry_has_first_zxid_of_entry_batch(world: MachineWorld) -> None:
     """All sessions that expire with an entry batch end before its commands, as one change."""
     client, other = world.session(timeout_ms=2_000), world.session(timeout_ms=60_000)
     client.create("/e", mode=EPHEMERAL)
@@ -178,7 +178,7 @@ def test_expiry_has_first_zxid_of_entry_batch(world: World) -> None:
     assert world.stat("/").pzxid == world.zxid - 1
 
 
-def test_every_command_renews_session(world: World) -> None:
+def test_every_command_renews_session(world: MachineWorld) -> None:
     """This includes refused commands."""
     client = world.session(timeout_ms=2_000)
 
@@ -197,7 +197,7 @@ def test_every_command_renews_session(world: World) -> None:
     assert client.is_alive
 
 
-def test_keep_alive_skips_ended_and_moved_sessions(world: World, client: Client) -> None:
+def test_keep_alive_skips_ended_and_moved_sessions(world: MachineWorld, client: Client) -> None:
     """One entry contains the keep-alives of many sessions. An ended session must not affect the others."""
     moved, alive = world.session(timeout_ms=2_000), world.session(timeout_ms=2_000)
     attach(world, moved, timeout_ms=2_000)
@@ -211,7 +211,7 @@ def test_keep_alive_skips_ended_and_moved_sessions(world: World, client: Client)
     assert not moved.is_alive, "a sign of life of the earlier connection counts for nothing"
 
 
-def test_attach_sets_new_timeout(world: World) -> None:
+def test_attach_sets_new_timeout(world: MachineWorld) -> None:
     """A shorter timeout takes effect at once."""
     client = world.session(timeout_ms=60_000)
     attach(world, client, timeout_ms=2_000)
@@ -221,7 +221,7 @@ def test_attach_sets_new_timeout(world: World) -> None:
     assert not client.is_alive
 
 
-def test_attach_renews_session(world: World) -> None:
+def test_attach_renews_session(world: MachineWorld) -> None:
     client = world.session(timeout_ms=2_000)
     world.pass_time(2_000)
     newer = attach(world, client, timeout_ms=2_000)
@@ -231,7 +231,7 @@ def test_attach_renews_session(world: World) -> None:
     assert newer.is_alive
 
 
-def test_lease_clock_never_goes_back(world: World) -> None:
+def test_lease_clock_never_goes_back(world: MachineWorld) -> None:
     """A new leader may write a lower clock; it is ignored."""
     client = world.session(timeout_ms=2_000)
     world.clock_ms -= 900
@@ -244,7 +244,7 @@ def test_lease_clock_never_goes_back(world: World) -> None:
     assert client.is_alive
 
 
-def test_sessions_expire_by_deadline_then_id(world: World) -> None:
+def test_sessions_expire_by_deadline_then_id(world: MachineWorld) -> None:
     """All members must delete znodes in the same order, because watches show it."""
     late, early, same = world.session(5_000), world.session(3_000), world.session(3_000)
     for name, client in (("late", late), ("same", same), ("early", early)):
@@ -266,7 +266,7 @@ def test_session_expires_exactly_after_its_span(
     steps: list[tuple[int, int, int]],
 ) -> None:
     """Sessions expire neither early nor late. `steps`: (session, its TTL, time until the next step)."""
-    world = World()
+    world = MachineWorld()
     clients: dict[int, Client] = {}
     spans: dict[int, int] = {}
     heard_at: dict[int, int] = {}
@@ -286,7 +286,7 @@ def test_session_expires_exactly_after_its_span(
                 del clients[name]
 
 
-def test_scan_runs_only_after_bound(world: World) -> None:
+def test_scan_runs_only_after_bound(world: MachineWorld) -> None:
     """`next_deadline_ms` tells leaders how long to wait: nothing expires earlier. It is None if nothing can expire."""
     leases = world.machine.leases
     assert leases.next_deadline_ms is None
@@ -310,7 +310,7 @@ def test_grace_is_limited() -> None:
 # Plain leases
 
 
-def test_lease_outlives_session_that_created_it(world: World, client: Client) -> None:
+def test_lease_outlives_session_that_created_it(world: MachineWorld, client: Client) -> None:
     """The znodes of a lease are deleted when the lease ends, not when a session ends."""
     lease = client.grant(ttl_ms=20_000)
     client.create("/k", lease=lease)
@@ -332,7 +332,7 @@ def test_key_of_lease_cannot_have_children(client: Client) -> None:
     assert client.create("/k/a") == Code.NO_CHILDREN_FOR_EPHEMERALS
 
 
-def test_create_with_unknown_lease_is_refused(world: World, client: Client) -> None:
+def test_create_with_unknown_lease_is_refused(world: MachineWorld, client: Client) -> None:
     """Only an existing plain lease is valid. It is checked before the path."""
     lease = client.grant()
     client.revoke(lease)
@@ -342,7 +342,7 @@ def test_create_with_unknown_lease_is_refused(world: World, client: Client) -> N
     assert client.create("/k", lease=client.session) == Code.NO_LEASE
 
 
-def test_lease_keep_alive_returns_remaining_times(world: World, client: Client) -> None:
+def test_lease_keep_alive_returns_remaining_times(world: MachineWorld, client: Client) -> None:
     """-1 means that the lease does not exist. Sessions cannot be renewed in this way."""
     one, two = client.grant(2_000), client.grant(3_000)
     client.revoke(two)
@@ -351,7 +351,7 @@ def test_lease_keep_alive_returns_remaining_times(world: World, client: Client) 
     assert client.keep_lease_alive() == []
 
 
-def test_renewed_lease_does_not_expire(world: World, client: Client) -> None:
+def test_renewed_lease_does_not_expire(world: MachineWorld, client: Client) -> None:
     lease = client.grant(2_000)
     for _ in range(3):
         world.pass_time(2_000)
@@ -360,7 +360,7 @@ def test_renewed_lease_does_not_expire(world: World, client: Client) -> None:
     assert world.machine.leases.lease(lease) is not None
 
 
-def test_revoke_deletes_znodes(world: World, client: Client) -> None:
+def test_revoke_deletes_znodes(world: MachineWorld, client: Client) -> None:
     """An ended lease and a session return NO_LEASE."""
     lease = client.grant()
     client.create("/k", lease=lease)
@@ -372,7 +372,7 @@ def test_revoke_deletes_znodes(world: World, client: Client) -> None:
     assert client.is_alive
 
 
-def test_info_shows_name_remaining_time_and_znodes(world: World, client: Client) -> None:
+def test_info_shows_name_remaining_time_and_znodes(world: MachineWorld, client: Client) -> None:
     lease = client.grant(5_000, name="backup", meta=b"\0\1")
     client.create("/b", lease=lease)
     client.create("/a", lease=lease)
@@ -382,7 +382,7 @@ def test_info_shows_name_remaining_time_and_znodes(world: World, client: Client)
     assert info_of(world, lease) == LeaseInfo(lease, "lease", "backup", 5_000, 3_500, [], b"\0\1", "", 2, 0, False)
 
 
-def test_remaining_time_excludes_grace(world: World, client: Client) -> None:
+def test_remaining_time_excludes_grace(world: MachineWorld, client: Client) -> None:
     """The result is never negative."""
     lease = client.grant(2_000)
     world.pass_time(2_100)
@@ -390,7 +390,7 @@ def test_remaining_time_excludes_grace(world: World, client: Client) -> None:
     assert info_of(world, lease).remaining_ms == 0
 
 
-def test_count_returns_sessions_leases_and_znodes(world: World, client: Client) -> None:
+def test_count_returns_sessions_leases_and_znodes(world: MachineWorld, client: Client) -> None:
     """`mntr` shows these numbers."""
     client.create("/k", lease=client.grant())
     client.create("/e", mode=EPHEMERAL)
@@ -398,7 +398,7 @@ def test_count_returns_sessions_leases_and_znodes(world: World, client: Client) 
     assert world.machine.leases.count() == (1, 1, 2)
 
 
-def test_set_data_keeps_ephemeral_owner(world: World, client: Client) -> None:
+def test_set_data_keeps_ephemeral_owner(world: MachineWorld, client: Client) -> None:
     client.create("/e", mode=EPHEMERAL)
 
     assert isinstance(client.set_data("/e"), Znode)
@@ -410,7 +410,7 @@ def test_set_data_keeps_ephemeral_owner(world: World, client: Client) -> None:
 # Operators
 
 
-def test_operator_ends_lease_and_its_keys(world: World, client: Client) -> None:
+def test_operator_ends_lease_and_its_keys(world: MachineWorld, client: Client) -> None:
     lease = client.grant()
     client.create("/k", lease=lease)
     operator = world.session()
@@ -422,7 +422,7 @@ def test_operator_ends_lease_and_its_keys(world: World, client: Client) -> None:
     assert world.machine.departed == []
 
 
-def test_operator_ends_session(world: World, client: Client) -> None:
+def test_operator_ends_session(world: MachineWorld, client: Client) -> None:
     """The effect is that of closeSession: ephemeral znodes are deleted in one change, and the session's connection is
     closed."""
     client.create("/e", mode=EPHEMERAL)
@@ -437,7 +437,7 @@ def test_operator_ends_session(world: World, client: Client) -> None:
     assert world.take_events() == [(1, EventType.DELETED, "/e")]
 
 
-def test_operator_may_end_its_own_session(world: World) -> None:
+def test_operator_may_end_its_own_session(world: MachineWorld) -> None:
     operator = world.session()
     operator.add_auth("super", "")
 
@@ -445,7 +445,7 @@ def test_operator_may_end_its_own_session(world: World) -> None:
     assert operator.create("/a") == Code.SESSION_EXPIRED
 
 
-def test_other_clients_cannot_end_leases(world: World, client: Client) -> None:
+def test_other_clients_cannot_end_leases(world: MachineWorld, client: Client) -> None:
     """Identities of other schemes do not count, even if they contain the name "super"."""
     lease = client.grant()
     stranger = world.session()
@@ -460,7 +460,7 @@ def test_other_clients_cannot_end_leases(world: World, client: Client) -> None:
 # Many sessions and leases
 
 
-def test_mass_expiry_is_done_in_small_steps(world: World, client: Client) -> None:
+def test_mass_expiry_is_done_in_small_steps(world: MachineWorld, client: Client) -> None:
     """The whole entry batch shares one count: many leases with few znodes are as much work as one lease with many."""
     machine = world.machine
     connection = client.session, client.epoch
@@ -478,7 +478,7 @@ def test_mass_expiry_is_done_in_small_steps(world: World, client: Client) -> Non
     assert [ended.lease.id for ended in machine.ended] == sorted(granted, key=lambda id_: (granted.index(id_) % 3, id_))
 
 
-def test_deadlines_are_compared_in_steps(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_deadlines_are_compared_in_steps(world: MachineWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tree_leases, "MAX_HEAP_ENTRIES_PER_STEP", 10)
     client = world.session(20_000)
     connection = client.session, client.epoch
@@ -496,7 +496,7 @@ def test_deadlines_are_compared_in_steps(world: World, monkeypatch: pytest.Monke
 
 def test_sessions_that_grow_in_small_steps_leave_room_for_new_sessions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tree_leases, "MAX_SESSIONS_BYTES", 40_000)
-    world = World()
+    world = MachineWorld()
     clients = [world.session() for _ in range(5)]
 
     outcomes = [client.add_auth("digest", f"{number:300}:x") for client in clients for number in range(10)]

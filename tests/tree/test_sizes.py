@@ -8,7 +8,7 @@ from coord.tree.sizes import MAX_PENDING_PARENTS, ZNODE, Sizes
 from coord.tree.snapshots import Loader, freeze
 from coord_protocol.paths import parent_of
 from tests.tree.invariants import check_invariants
-from tests.tree.world import ANYONE, EPHEMERAL, World
+from tests.tree.world import ANYONE, EPHEMERAL, MachineWorld
 
 PARENTS = 3 * MAX_PENDING_PARENTS
 
@@ -32,7 +32,7 @@ def test_propagate_splits_each_path_once(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_few_parents_wait_at_each_pause() -> None:
-    world = World()
+    world = MachineWorld()
     client = world.session()
     connection = client.session, client.epoch
     world.apply(*(commands.create(*connection, f"/{number}", b"", ANYONE, 0) for number in range(PARENTS)))
@@ -48,7 +48,7 @@ def test_few_parents_wait_at_each_pause() -> None:
 
 def test_snapshot_with_many_parents_is_loaded_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "MAX_PARENTS", 7)
-    world = World()
+    world = MachineWorld()
     client = world.session()
     connection = client.session, client.epoch
     world.apply(*(commands.create(*connection, depth * "/a", b"", ANYONE, 0) for depth in range(1, 31)))

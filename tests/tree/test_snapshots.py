@@ -14,7 +14,7 @@ from coord.tree.snapshots import DamagedState, Frozen, Loader, freeze
 from coord.tree.watches import Watches
 from tests.tree.history import History, encoded
 from tests.tree.model import Model
-from tests.tree.world import ANYONE, World, batch_of, creating, deleting
+from tests.tree.world import ANYONE, MachineWorld, batch_of, creating, deleting
 
 ORIGIN = Origin(MemberId(1), 1)
 
@@ -124,15 +124,15 @@ def test_random_histories_survive_snapshot() -> None:
     """The histories include versions that wrap, and all other features of the model."""
     for seed in range(10):
         random = Random(seed)
-        world = World()
+        world = MachineWorld()
         history = History(random, Model())
         for _ in range(60):
             world.apply(encoded(history.command()))
         assert loaded(pieces_of(freeze(world.machine))).digest() == world.machine.digest()
 
 
-def small() -> World:
-    world = World()
+def small() -> MachineWorld:
+    world = MachineWorld()
     client = world.session()
     client.create("/a")
     client.create("/a/b", mode=1)
@@ -155,7 +155,7 @@ def test_loaded_state_shares_objects() -> None:
 
 
 def test_pieces_are_small() -> None:
-    world = World()
+    world = MachineWorld()
     client = world.session()
     for number in range(50):
         client.create(f"/{number}", bytes(1000))
@@ -165,7 +165,7 @@ def test_pieces_are_small() -> None:
 
 
 def test_pieces_with_acls_and_metadata_are_limited() -> None:
-    world = World()
+    world = MachineWorld()
     client = world.session()
     for number in range(30):
         client.create(f"/{number}", b"", [(1, "digest", f"user{number}:{'x' * 900}")])
@@ -178,7 +178,7 @@ def test_pieces_with_acls_and_metadata_are_limited() -> None:
 def test_state_is_copied_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "MAX_COPIED_LEASES", 10)
     monkeypatch.setattr(snapshots, "MAX_COPIED_ZNODES", 10)
-    world = World()
+    world = MachineWorld()
     client = world.session()
     connection = client.session, client.epoch
     world.apply(*(commands.create(*connection, f"/{number}", b"", ANYONE, 1) for number in range(95)))

@@ -12,7 +12,7 @@ from coord.tree.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, MAX_SUBTREE_LENGTH
 from coord_protocol.records import EventType
-from tests.tree.world import ANYONE, CONTAINER, EPHEMERAL, TTL, Client, World, creating, deleting, setting
+from tests.tree.world import ANYONE, CONTAINER, EPHEMERAL, TTL, Client, MachineWorld, creating, deleting, setting
 
 POLICY = "/zookeeper/policy/tenant"
 QUOTA = "/zookeeper/quota/tenant"
@@ -25,12 +25,12 @@ CLOSED = [(31, "ip", OWNER), (1, "world", "anyone")]
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def world() -> MachineWorld:
+    return MachineWorld()
 
 
 @pytest.fixture
-def owner(world: World) -> Client:
+def owner(world: MachineWorld) -> Client:
     """The administrator of the root. The tenant may do everything in /tenant, except to administer its root."""
     owner = world.session(address=OWNER)
     owner.create("/tenant", acl=[(31, "ip", OWNER), (31 - ADMIN, "ip", TENANT)])
@@ -39,14 +39,14 @@ def owner(world: World) -> Client:
 
 
 @pytest.fixture
-def tenant(world: World, owner: Client) -> Client:
+def tenant(world: MachineWorld, owner: Client) -> Client:
     """A client that administers /tenant/own."""
     tenant = world.session(address=TENANT)
     tenant.create("/tenant/own", acl=[(31, "ip", TENANT)])
     return tenant
 
 
-def system_znodes(world: World) -> dict[str, Znode]:
+def system_znodes(world: MachineWorld) -> dict[str, Znode]:
     return {path: znode for path, znode in world.machine.znodes.items() if path.startswith("/zookeeper")}
 
 
@@ -76,7 +76,7 @@ def test_each_command_of_a_client_that_names_a_znode_is_tried() -> None:
 @pytest.mark.parametrize("address", [TENANT, STRANGER])
 @pytest.mark.parametrize("exist", [False, True], ids=["new", "existing"])
 def test_client_without_admin_permission_changes_no_system_znode(
-    world: World, owner: Client, address: str, *, exist: bool
+    world: MachineWorld, owner: Client, address: str, *, exist: bool
 ) -> None:
     if exist:
         for path, data in MEANINGFUL.items():
@@ -92,7 +92,7 @@ def test_client_without_admin_permission_changes_no_system_znode(
     assert system_znodes(world) == before
 
 
-def test_administrator_of_a_subtree_needs_no_permission_on_its_parents(world: World, tenant: Client) -> None:
+def test_administrator_of_a_subtree_needs_no_permission_on_its_parents(world: MachineWorld, tenant: Client) -> None:
     world.watches.add_recursive(1, "/zookeeper")
 
     assert isinstance(tenant.create(f"{POLICY}/own", b"reads=linearizable"), Created)
@@ -102,7 +102,7 @@ def test_administrator_of_a_subtree_needs_no_permission_on_its_parents(world: Wo
     assert tenant.set_data(POLICY, b"reads=linearizable") == Code.NO_AUTH
 
 
-def test_refused_create_leaves_no_parents(world: World, tenant: Client) -> None:
+def test_refused_create_leaves_no_parents(world: MachineWorld, tenant: Client) -> None:
     before = system_znodes(world)
 
     assert tenant.create(f"{POLICY}/own", b"no policy") == Code.BAD_ARGUMENTS
@@ -111,7 +111,7 @@ def test_refused_create_leaves_no_parents(world: World, tenant: Client) -> None:
     assert system_znodes(world) == before
 
 
-def test_added_parents_are_deleted_when_they_are_empty(world: World, owner: Client, tenant: Client) -> None:
+def test_added_parents_are_deleted_when_they_are_empty(world: MachineWorld, owner: Client, tenant: Client) -> None:
     tenant.create(f"{POLICY}/own/a", b"reads=linearizable")
     owner.set_data(POLICY, b"reads=linearizable")
     tenant.delete(f"{POLICY}/own/a")
@@ -146,7 +146,9 @@ def test_added_parents_are_deleted_when_they_are_empty(world: World, owner: Clie
     ],
     ids=lambda value: str(value)[:40],
 )
-def test_not_even_an_operator_stores_what_has_no_meaning(world: World, owner: Client, path: str, data: bytes) -> None:
+def test_not_even_an_operator_stores_what_has_no_meaning(
+    world: MachineWorld, owner: Client, path: str, data: bytes
+) -> None:
     owner.add_auth(*SUPER)
     for parent in (LIMITS, STATS, POLICY + "/x" * (MAX_SUBTREE_DEPTH - 1)):
         assert isinstance(owner.create(parent), Created)
@@ -158,14 +160,16 @@ def test_not_even_an_operator_stores_what_has_no_meaning(world: World, owner: Cl
 
 @pytest.mark.parametrize("mode", [EPHEMERAL, CONTAINER, TTL, AUTOMATIC])
 @pytest.mark.parametrize("path", MEANINGFUL)
-def test_no_client_can_make_a_system_znode_disappear_later(world: World, owner: Client, path: str, mode: int) -> None:
+def test_no_client_can_make_a_system_znode_disappear_later(
+    world: MachineWorld, owner: Client, path: str, mode: int
+) -> None:
 
     assert owner.create(path, MEANINGFUL[path], mode=mode, ttl_ms=1000 if mode == TTL else 0) == Code.BAD_ARGUMENTS
     assert owner.create(path, MEANINGFUL[path], lease=owner.grant()) == Code.BAD_ARGUMENTS
 
 
 def test_acls_of_system_znodes_belong_to_the_administrator_of_the_root(
-    world: World, owner: Client, tenant: Client
+    world: MachineWorld, owner: Client, tenant: Client
 ) -> None:
     own = [(31, "ip", TENANT)]
     tenant.create(f"{POLICY}/own", acl=own)
@@ -181,7 +185,7 @@ def test_acls_of_system_znodes_belong_to_the_administrator_of_the_root(
     assert world.znode(STATS).acl == tuple(own)
 
 
-def test_only_operators_add_system_znodes_to_a_full_state(world: World, owner: Client, tenant: Client) -> None:
+def test_only_operators_add_system_znodes_to_a_full_state(world: MachineWorld, owner: Client, tenant: Client) -> None:
     world.do(commands.limit_state(1))
 
     assert tenant.create(f"{QUOTA}/own") == owner.create(QUOTA) == Code.QUOTA_EXCEEDED
@@ -191,7 +195,7 @@ def test_only_operators_add_system_znodes_to_a_full_state(world: World, owner: C
 
 @pytest.mark.parametrize("parent", [POLICY, QUOTA])
 def test_number_of_system_znodes_is_limited_and_half_is_reserved(
-    world: World, owner: Client, tenant: Client, monkeypatch: pytest.MonkeyPatch, parent: str
+    world: MachineWorld, owner: Client, tenant: Client, monkeypatch: pytest.MonkeyPatch, parent: str
 ) -> None:
     monkeypatch.setattr(system, "MAX_SYSTEM_ZNODES", 20)
 

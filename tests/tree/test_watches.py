@@ -12,7 +12,7 @@ from coord.tree.outcomes import MAX_EVENTS_PER_STEP
 from coord.tree.watches import RESERVED_WATCH_BYTES, WATCH_BYTES, TooManyWatches, WatchCount, Watches
 from coord_protocol.records import EventType
 from coord_protocol.requests import WatcherType
-from tests.tree.world import ANYONE, EPHEMERAL, HERE, PERSISTENT, Client, World, batch_of
+from tests.tree.world import ANYONE, EPHEMERAL, HERE, PERSISTENT, Client, MachineWorld, batch_of
 
 CREATED = EventType.CREATED
 DELETED = EventType.DELETED
@@ -23,16 +23,16 @@ ME, YOU = 7, 8
 
 
 @pytest.fixture
-def world() -> World:
-    return World()
+def world() -> MachineWorld:
+    return MachineWorld()
 
 
 @pytest.fixture
-def client(world: World) -> Client:
+def client(world: MachineWorld) -> Client:
     return world.session()
 
 
-def test_create_fires_data_and_parent_child_watches(world: World, client: Client) -> None:
+def test_create_fires_data_and_parent_child_watches(world: MachineWorld, client: Client) -> None:
     """The event of the znode comes before that of its parent."""
     world.watches.add_child(ME, "/")
     world.watches.add_data(ME, "/a")
@@ -43,7 +43,7 @@ def test_create_fires_data_and_parent_child_watches(world: World, client: Client
     assert world.take_events() == [(ME, CREATED, "/a"), (ME, CHILDREN_CHANGED, "/")]
 
 
-def test_set_data_fires_only_data_watches(world: World, client: Client) -> None:
+def test_set_data_fires_only_data_watches(world: MachineWorld, client: Client) -> None:
     client.create("/a")
     world.watches.add_data(ME, "/a")
     world.watches.add_child(YOU, "/a")
@@ -54,7 +54,7 @@ def test_set_data_fires_only_data_watches(world: World, client: Client) -> None:
     assert world.take_events() == [(ME, DATA_CHANGED, "/a")]
 
 
-def test_delete_fires_data_child_and_parent_watches(world: World, client: Client) -> None:
+def test_delete_fires_data_child_and_parent_watches(world: MachineWorld, client: Client) -> None:
     """A connection with both a data and a child watch gets one event."""
     client.create("/a")
     world.watches.add_child(ME, "/a")
@@ -74,7 +74,7 @@ def test_delete_fires_data_child_and_parent_watches(world: World, client: Client
     assert world.take_events() == [], "all of them were used up, notified or not"
 
 
-def test_set_acl_fires_no_watch(world: World, client: Client) -> None:
+def test_set_acl_fires_no_watch(world: MachineWorld, client: Client) -> None:
     client.create("/a")
     for add in (world.watches.add_data, world.watches.add_persistent, world.watches.add_recursive):
         add(ME, "/a")
@@ -84,7 +84,7 @@ def test_set_acl_fires_no_watch(world: World, client: Client) -> None:
     assert world.take_events() == []
 
 
-def test_refused_command_fires_no_watch(world: World, client: Client) -> None:
+def test_refused_command_fires_no_watch(world: MachineWorld, client: Client) -> None:
     client.create("/a")
     world.watches.add_recursive(ME, "/")
     world.watches.add_child(ME, "/")
@@ -96,7 +96,7 @@ def test_refused_command_fires_no_watch(world: World, client: Client) -> None:
     assert world.take_events() == []
 
 
-def test_one_shot_watch_fires_once(world: World, client: Client) -> None:
+def test_one_shot_watch_fires_once(world: MachineWorld, client: Client) -> None:
     client.create("/a")
     world.watches.add_data(ME, "/a")
     world.watches.add_child(ME, "/a")
@@ -108,7 +108,7 @@ def test_one_shot_watch_fires_once(world: World, client: Client) -> None:
     assert world.take_events() == [(ME, DATA_CHANGED, "/a"), (ME, CHILDREN_CHANGED, "/a")]
 
 
-def test_duplicate_watch_fires_once(world: World, client: Client) -> None:
+def test_duplicate_watch_fires_once(world: MachineWorld, client: Client) -> None:
     client.create("/a")
     world.watches.add_data(ME, "/a")
     world.watches.add_data(ME, "/a")
@@ -118,7 +118,7 @@ def test_duplicate_watch_fires_once(world: World, client: Client) -> None:
     assert world.take_events() == [(ME, DATA_CHANGED, "/a")]
 
 
-def test_persistent_watch_gets_all_events(world: World, client: Client) -> None:
+def test_persistent_watch_gets_all_events(world: MachineWorld, client: Client) -> None:
     """A persistent watch stays after it has fired. Changes below the znode are reported only as "children changed"."""
     world.watches.add_persistent(ME, "/p")
 
@@ -138,7 +138,7 @@ def test_persistent_watch_gets_all_events(world: World, client: Client) -> None:
     ]
 
 
-def test_recursive_watch_covers_subtree(world: World, client: Client) -> None:
+def test_recursive_watch_covers_subtree(world: MachineWorld, client: Client) -> None:
     """A recursive watch never gets "children changed", and does not cover siblings whose name starts with the same
     text."""
     world.watches.add_recursive(ME, "/p")
@@ -157,7 +157,7 @@ def test_recursive_watch_covers_subtree(world: World, client: Client) -> None:
     ]
 
 
-def test_recursive_watch_on_root_covers_everything(world: World, client: Client) -> None:
+def test_recursive_watch_on_root_covers_everything(world: MachineWorld, client: Client) -> None:
     world.watches.add_recursive(ME, "/")
 
     client.create("/a")
@@ -166,7 +166,7 @@ def test_recursive_watch_on_root_covers_everything(world: World, client: Client)
     assert world.take_events() == [(ME, CREATED, "/a"), (ME, CREATED, "/a/b")]
 
 
-def test_connection_gets_each_event_once(world: World, client: Client) -> None:
+def test_connection_gets_each_event_once(world: MachineWorld, client: Client) -> None:
     """This holds even if several of its watches match."""
     client.create("/p")
     for add, path in (
@@ -194,7 +194,7 @@ def test_connection_gets_each_event_once(world: World, client: Client) -> None:
     ]
 
 
-def test_event_has_zxid_and_acl_of_change(world: World, client: Client) -> None:
+def test_event_has_zxid_and_acl_of_change(world: MachineWorld, client: Client) -> None:
     """The ACL is that of the changed znode; for "children changed" it is that of the parent."""
     secret = ((31, "ip", "10.0.0.1"),)
     world.watches.add_recursive(ME, "/")
@@ -209,7 +209,7 @@ def test_event_has_zxid_and_acl_of_change(world: World, client: Client) -> None:
     assert world.event_acls == [secret], "a deleted znode's own"
 
 
-def test_event_comes_before_reply(world: World, client: Client) -> None:
+def test_event_comes_before_reply(world: MachineWorld, client: Client) -> None:
     """A client must get the event before any reply that reveals the change, including the reply to the writer."""
     from coord.tree import commands
     from tests.tree.world import HERE, batch_of
@@ -229,7 +229,7 @@ def test_event_comes_before_reply(world: World, client: Client) -> None:
     assert seen == [1]
 
 
-def test_close_fires_watches_for_each_ephemeral(world: World, client: Client) -> None:
+def test_close_fires_watches_for_each_ephemeral(world: MachineWorld, client: Client) -> None:
     """Each ephemeral znode causes the events of a delete, all with the same zxid."""
     client.create("/p")
     for name in ("b", "a"):
@@ -250,7 +250,7 @@ def test_close_fires_watches_for_each_ephemeral(world: World, client: Client) ->
     assert world.stat("/p").pzxid == world.zxid
 
 
-def test_watches_end_with_their_connection(world: World, client: Client) -> None:
+def test_watches_end_with_their_connection(world: MachineWorld, client: Client) -> None:
     client.create("/a")
     for connection in (ME, YOU):
         world.watches.add_data(connection, "/a")
@@ -374,7 +374,7 @@ def test_watches_are_checked_and_removed_by_type(watcher_type: WatcherType, add:
     assert not watches.connections
 
 
-def test_remove_any_removes_all_types(world: World) -> None:
+def test_remove_any_removes_all_types(world: MachineWorld) -> None:
     watches = world.watches
     for add in (watches.add_data, watches.add_child, watches.add_persistent, watches.add_recursive):
         add(ME, "/a")
@@ -386,7 +386,7 @@ def test_remove_any_removes_all_types(world: World) -> None:
     assert watches.count() == WatchCount(connections=2, paths=2, watches=2)
 
 
-def test_count_returns_connections_paths_and_watches(world: World) -> None:
+def test_count_returns_connections_paths_and_watches(world: MachineWorld) -> None:
     """`wchs` and `mntr` show these numbers. A path that is watched in two ways counts twice."""
     world.watches.add_data(ME, "/a")
     world.watches.add_child(ME, "/a")
@@ -395,7 +395,7 @@ def test_count_returns_connections_paths_and_watches(world: World) -> None:
     assert world.watches.count() == WatchCount(connections=2, paths=3, watches=3)
 
 
-def test_set_watches_returns_missed_events(world: World, client: Client) -> None:
+def test_set_watches_returns_missed_events(world: MachineWorld, client: Client) -> None:
     """The events come in the order of the lists: data, exist, child. The other watches are added."""
     for path in ("/same", "/changed", "/there", "/p", "/q"):
         client.create(path)
@@ -437,7 +437,7 @@ def test_set_watches_returns_missed_events(world: World, client: Client) -> None
     ] == [["/same", "/absent"], ["/p"], ["/changed"], ["/q"]]
 
 
-def test_set_watches_ignores_changes_already_seen(world: World, client: Client) -> None:
+def test_set_watches_ignores_changes_already_seen(world: MachineWorld, client: Client) -> None:
     """The change at the last seen zxid itself was seen."""
     client.create("/a")
     client.set_data("/a")
@@ -449,7 +449,7 @@ def test_set_watches_ignores_changes_already_seen(world: World, client: Client) 
     assert missed == [(CHILDREN_CHANGED, "/a")]
 
 
-def test_event_for_many_connections_is_sent_in_steps(world: World, client: Client) -> None:
+def test_event_for_many_connections_is_sent_in_steps(world: MachineWorld, client: Client) -> None:
     """One change must not take a whole turn of the main loop, however many connections watch it."""
     connections = range(2500)
     for connection in connections:

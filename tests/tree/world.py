@@ -31,7 +31,7 @@ Event = tuple[int, EventType, str]
 """Connection, type, path."""
 
 
-class World:
+class MachineWorld:
     """A cluster with one member, which receives all commands."""
 
     def __init__(self) -> None:
@@ -112,7 +112,7 @@ class World:
 class Client:
     """A connection with a session. Its methods return the outcome of the command."""
 
-    def __init__(self, world: World, session: int, epoch: int) -> None:
+    def __init__(self, world: MachineWorld, session: int, epoch: int) -> None:
         self.world = world
         self.session = session
         self.epoch = epoch

@@ -17,7 +17,7 @@ from coord_protocol.requests import OpCode
 from tests.sim.cluster import CheckedCluster
 from tests.sim.faults.moves import Add, Mistype, Order, Remove, Replace, ReplaceAll, Return, SwapPart
 from tests.sim.workloads.session import CheckedSession
-from tests.sim.workloads.world import World
+from tests.sim.workloads.world import WorkloadWorld
 
 POLL_INTERVAL = 0.05
 RETRY_INTERVAL = 0.2
@@ -36,7 +36,7 @@ class Operator:
     def enqueue(self, order: Order, not_before: float) -> None:
         self._orders.append((not_before, order))
 
-    async def work(self, client: CheckedSession, world: World) -> None:
+    async def work(self, client: CheckedSession, world: WorkloadWorld) -> None:
         while self._orders or not world.is_stopping:
             await trio.sleep(POLL_INTERVAL)
             if world.is_stopping:

@@ -15,7 +15,7 @@ from coord_protocol.errors import ConnectionLost, LeaseLost, LockLost, LockTimeo
 from tests.sim.checks.exclusivity import belief_in
 
 if TYPE_CHECKING:
-    from tests.sim.workloads.world import World
+    from tests.sim.workloads.world import WorkloadWorld
 
 T = TypeVar("T")
 
@@ -43,7 +43,7 @@ Difference = Callable[[Znodes], object]
 class Program:
     client: Client
     host: Host
-    world: "World"
+    world: "WorkloadWorld"
     connect: Callable[[Host], AbstractAsyncContextManager[Client]]
     """Opens a further client with the same servers and options."""
     _count: int = 0

@@ -37,7 +37,7 @@ from tests.sim.programs.once import Effects
 from tests.sim.programs.program import EXPECTED, Program
 
 if TYPE_CHECKING:
-    from tests.sim.workloads.world import World
+    from tests.sim.workloads.world import WorkloadWorld
 
 LOG: Final = "/log"
 MACHINE: Final = "/machine"
@@ -50,7 +50,7 @@ CRASH_EVERY: Final = 2.5
 """Mean seconds between the starts of two processes that crash, on each machine."""
 
 
-def carry_logs_over(old: "World", new: "World") -> None:
+def carry_logs_over(old: "WorkloadWorld", new: "WorkloadWorld") -> None:
     """Make the entries and commands that a restored cluster has the initial ones of its programs."""
     for path in (LOG, MACHINE_LOG):
         if path in old.effects:
@@ -59,13 +59,13 @@ def carry_logs_over(old: "World", new: "World") -> None:
             new.effects[path] = Effects(old.effects[path].attempts, set(values), set(values))
 
 
-def _values_in(world: "World", path: str, last: int | None = None) -> list[str]:
+def _values_in(world: "WorkloadWorld", path: str, last: int | None = None) -> list[str]:
     """Return the values in the committed entries of `LOG` or `MACHINE_LOG`, up to the position `last`."""
     entries = world.committed.log(path).entries[:last]
     return [data.decode() for data in entries] if path == LOG else [one for data in entries for one in _lines_in(data)]
 
 
-def _check_once(world: "World", path: str) -> None:
+def _check_once(world: "WorkloadWorld", path: str) -> None:
     if difference := world.effects[path].difference(_values_in(world, path)):
         rule = "a log has each append once" if path == LOG else "each command is applied once"
         raise Violation(rule, difference)
@@ -259,7 +259,7 @@ def _lines_in(entry: bytes) -> list[str]:
     return [json.loads(command)[1]["line"] for command in split_commands(entry)]
 
 
-def _check_state(world: "World", replica: Replicated[Journal]) -> None:
+def _check_state(world: "WorkloadWorld", replica: Replicated[Journal]) -> None:
     lines = _values_in(world, MACHINE_LOG, replica.position)
     if replica.state.lines != lines:
         text = f"at position {replica.position}, a replica has {replica.state.lines}, and the log has {lines}"

@@ -17,7 +17,7 @@ from coord_protocol.policies import DataType, Policy, SubtreeConsistency, policy
 from coord_protocol.requests import DeleteRequest, OpCode, SetDataRequest
 from tests.sim.workloads.basic import set_data
 from tests.sim.workloads.session import CheckedSession, SimulatedRequest
-from tests.sim.workloads.world import CHAIN_ROOT, SET, World, children, create, ensure, ensure_policy, read
+from tests.sim.workloads.world import CHAIN_ROOT, SET, WorkloadWorld, children, create, ensure, ensure_policy, read
 
 BULK_BYTES: Final = 3 << 20
 """Bytes after which a client of `bulk` stops. More would only make the run slow."""
@@ -26,7 +26,7 @@ MAX_ELEMENTS: Final = 60
 """Number of elements after which a client of `elements` stops."""
 
 
-async def bulk(client: CheckedSession, world: World) -> None:
+async def bulk(client: CheckedSession, world: WorkloadWorld) -> None:
     rng, root = world.rng, CHAIN_ROOT if world.has_chain else "/b"
     await ensure(client, world, root)
     if world.has_chain:
@@ -52,7 +52,7 @@ async def bulk(client: CheckedSession, world: World) -> None:
     await client.send(OpCode.DELETE, DeleteRequest(path, -1))
 
 
-async def elements(client: CheckedSession, world: World) -> None:
+async def elements(client: CheckedSession, world: WorkloadWorld) -> None:
     await ensure(client, world, SET)
     await ensure_policy(client, world, SET, Policy(type=DataType.SET))
     count = 0
@@ -75,7 +75,7 @@ async def elements(client: CheckedSession, world: World) -> None:
     await client.send(OpCode.CLOSE_SESSION, b"")  # waiting for the end of its long timeout would make the run slow
 
 
-async def policies(client: CheckedSession, world: World) -> None:
+async def policies(client: CheckedSession, world: WorkloadWorld) -> None:
     await ensure(client, world, "/y")
     await ensure_policy(client, world, "/y", Policy(SubtreeConsistency.LINEARIZABLE))
     count = 0
@@ -93,7 +93,7 @@ async def policies(client: CheckedSession, world: World) -> None:
         )
 
 
-def _name(path: str, world: World, share: float = 0.3) -> str:
+def _name(path: str, world: WorkloadWorld, share: float = 0.3) -> str:
     """Return `path`, or in `share` of the cases a path that begins with it and has the maximum length."""
     return path.ljust(MAX_PATH_LENGTH, "n") if world.rng.random() < share else path
 

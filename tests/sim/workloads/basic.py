@@ -32,7 +32,7 @@ from coord_protocol.requests import (
     SetDataResponse,
 )
 from tests.sim.workloads.session import CheckedSession, SimulatedRequest
-from tests.sim.workloads.world import World, children, create, ensure, exists, read, sync
+from tests.sim.workloads.world import WorkloadWorld, children, create, ensure, exists, read, sync
 
 AUDIT_READS = 50
 """Number of reads that the auditor sends at once. More reads would delay its pings too much, because a simulated server
@@ -41,7 +41,7 @@ may serve only one request in a turn (`coord.sim.timing.clock.RandomStopwatch`).
 # -- queue
 
 
-async def queue(client: CheckedSession, world: World) -> None:
+async def queue(client: CheckedSession, world: WorkloadWorld) -> None:
     await ensure(client, world, "/q")
     count = 0
     while not world.is_stopping:
@@ -68,7 +68,7 @@ async def queue(client: CheckedSession, world: World) -> None:
 # -- pair
 
 
-async def pair(client: CheckedSession, world: World) -> None:
+async def pair(client: CheckedSession, world: WorkloadWorld) -> None:
     for path in ("/p", "/p/a", "/p/b"):
         await ensure(client, world, path)
     count = 0
@@ -93,7 +93,7 @@ async def pair(client: CheckedSession, world: World) -> None:
             world.ledger.judge_multi(client.who, culprit, (2, Code.BAD_VERSION.value) if fails else None)
 
 
-async def _read_pair(client: CheckedSession, world: World) -> None:
+async def _read_pair(client: CheckedSession, world: WorkloadWorld) -> None:
     """Read both znodes. The second read must show the same state or a later one."""
     calls = [read(client, world, path) for path in ("/p/a", "/p/b")]
     await sync(client, world)
@@ -107,7 +107,7 @@ async def _read_pair(client: CheckedSession, world: World) -> None:
 # -- watch
 
 
-async def watch(client: CheckedSession, world: World) -> None:
+async def watch(client: CheckedSession, world: WorkloadWorld) -> None:
     await ensure(client, world, "/w")
     paths = [f"/w/{number}" for number in range(world.keys)]
     for path in paths:
@@ -172,7 +172,7 @@ async def _join_and_leave(client: CheckedSession, path: str) -> None:
 # -- probe
 
 
-async def probe(client: CheckedSession, world: World) -> None:
+async def probe(client: CheckedSession, world: WorkloadWorld) -> None:
     """Send syncs without waiting for answers, so that some reach a leader that does not know the commit index yet."""
     while not world.is_stopping:
         await trio.sleep(world.rng.uniform(0.0, 0.08))
@@ -184,7 +184,7 @@ async def probe(client: CheckedSession, world: World) -> None:
 # -- ephemeral
 
 
-async def ephemeral(client: CheckedSession, world: World) -> None:
+async def ephemeral(client: CheckedSession, world: WorkloadWorld) -> None:
     for path in (
         "/e",
         "/zookeeper/quota/e",
@@ -215,7 +215,7 @@ async def ephemeral(client: CheckedSession, world: World) -> None:
 # -- audit
 
 
-async def audit(client: CheckedSession, world: World) -> None:
+async def audit(client: CheckedSession, world: WorkloadWorld) -> None:
     """Read and check all shared data, after all other clients have finished."""
     await client.connected()
     found: dict[str, str] | None = None
@@ -232,7 +232,7 @@ async def audit(client: CheckedSession, world: World) -> None:
         world.ledger.judge_final_pair(first, second)
 
 
-async def _read_queue(client: CheckedSession, world: World) -> dict[str, str] | None:
+async def _read_queue(client: CheckedSession, world: WorkloadWorld) -> dict[str, str] | None:
     """Return the payloads in the queue, by path, or None if the connection broke."""
     listing = children(client, "/q")
     await listing

@@ -18,7 +18,7 @@ from coord_protocol.requests import GetDataResponse, OpCode, SetDataRequest
 from tests.sim.checks.chain import CHAIN_POLICY
 from tests.sim.programs.program import Znodes
 from tests.sim.workloads.session import CheckedSession
-from tests.sim.workloads.world import CHAIN_ROOT, World, ensure, ensure_policy, read, sync
+from tests.sim.workloads.world import CHAIN_ROOT, WorkloadWorld, ensure, ensure_policy, read, sync
 
 SUBTREES: Final = ("/w", "/e", "/p/a", "/q", "/d", "/grants", "/queues", "/groups", "/log", "/machine", "/watched")
 """Subtrees of other workloads. "/p/b" stays plain, so the multis of `pair` span plain znodes and chain znodes."""
@@ -26,7 +26,7 @@ SUBTREES: Final = ("/w", "/e", "/p/a", "/q", "/d", "/grants", "/queues", "/group
 OTHER_POLICIES: Final = (b"", b"", str(Policy(SubtreeConsistency.LINEARIZABLE)).encode())
 
 
-def carry_registers_over(world: World, znodes: Znodes) -> None:
+def carry_registers_over(world: WorkloadWorld, znodes: Znodes) -> None:
     """Tell the clients of a recovered cluster which registers it has, and whether their policy is set."""
     for path in (f"{CHAIN_ROOT}/{key}" for key in range(world.keys)):
         if path in znodes:
@@ -36,14 +36,14 @@ def carry_registers_over(world: World, znodes: Znodes) -> None:
         world.chain_since = inf
 
 
-async def chain_spread(client: CheckedSession, world: World) -> None:
+async def chain_spread(client: CheckedSession, world: WorkloadWorld) -> None:
     await ensure(client, world, POLICY_PATH)
     await ensure(client, world, policy_path("/p"))
     for root in SUBTREES:
         await ensure(client, world, policy_path(root), CHAIN_POLICY)
 
 
-async def chain_switch(client: CheckedSession, world: World) -> None:
+async def chain_switch(client: CheckedSession, world: WorkloadWorld) -> None:
     await ensure_policy(client, world, CHAIN_ROOT, Policy(is_chain=True))
     while not world.is_stopping:
         await trio.sleep(world.rng.expovariate(1 / 0.7))
@@ -53,7 +53,7 @@ async def chain_switch(client: CheckedSession, world: World) -> None:
         world.chain_since = await _write_policy(client, world, CHAIN_POLICY)
 
 
-async def chain_end(client: CheckedSession, world: World) -> None:
+async def chain_end(client: CheckedSession, world: WorkloadWorld) -> None:
     """Clear all chain policies. Otherwise the members would renew their leases, and the cluster would never be idle."""
     paths = [policy_path(root) for root in (CHAIN_ROOT, *SUBTREES)]
     while paths:
@@ -64,7 +64,7 @@ async def chain_end(client: CheckedSession, world: World) -> None:
         paths = [path for path, call in calls.items() if call.error not in (Code.OK, Code.NO_NODE)]
 
 
-async def _write_policy(client: CheckedSession, world: World, text: bytes) -> float:
+async def _write_policy(client: CheckedSession, world: WorkloadWorld, text: bytes) -> float:
     """Return the zxid of the write; infinity if the workloads stop first.
 
     The write is conditional, so that an earlier attempt without an answer cannot take effect after it.

@@ -15,12 +15,12 @@ from coord_protocol.requests import AddWatchMode, GetDataRequest, GetDataRespons
 from tests.sim.programs.tally import PATH as COUNTER
 from tests.sim.workloads.basic import set_data, watch_for_ever
 from tests.sim.workloads.session import CheckedSession, SimulatedRequest
-from tests.sim.workloads.world import CHAIN_ROOT, World, ensure, exists, read, sync
+from tests.sim.workloads.world import CHAIN_ROOT, WorkloadWorld, ensure, exists, read, sync
 
 PATH = "/d"
 
 
-async def pipelines(client: CheckedSession, world: World) -> None:
+async def pipelines(client: CheckedSession, world: WorkloadWorld) -> None:
     rng = world.rng
     requests: list[Callable[[], SimulatedRequest]] = [
         lambda: set_data(client, PATH, rng.randbytes(4)),

@@ -26,7 +26,7 @@ from tests.sim.workloads.session import CheckedSession, SimulatedRequest
 from tests.sim.workloads.world import (
     CHAIN_ROOT,
     SESSION_GONE,
-    World,
+    WorkloadWorld,
     children,
     create,
     ensure,
@@ -37,7 +37,7 @@ from tests.sim.workloads.world import (
 )
 
 
-async def register(client: CheckedSession, world: World) -> None:
+async def register(client: CheckedSession, world: WorkloadWorld) -> None:
     root = CHAIN_ROOT if world.has_chain else "/r"
     await ensure(client, world, root)
     has_policy = world.has_chain or world.keys % 2 == 1
@@ -70,7 +70,7 @@ class RegisterUser:
     """One client of the registers."""
 
     client: CheckedSession
-    world: World
+    world: WorkloadWorld
     versions: dict[str, int] = field(default_factory=dict)
     """Newest version that the client knows, by path. Compare-and-set uses it."""
 

@@ -42,7 +42,7 @@ from tests.sim.checks.exclusivity import belief_in
 from tests.sim.consistency.session_checker import SessionChecker
 
 if TYPE_CHECKING:
-    from tests.sim.workloads.world import World
+    from tests.sim.workloads.world import WorkloadWorld
 
 
 OnAnswer = Callable[["SimulatedRequest"], None]
@@ -88,7 +88,7 @@ class SimulatedRequest(Request):
 class CheckedSession:
     """A `Session` together with its `SessionObserver`."""
 
-    def __init__(self, host: Host, members: Iterable[int], timeout: float, world: "World") -> None:
+    def __init__(self, host: Host, members: Iterable[int], timeout: float, world: "WorkloadWorld") -> None:
         rng = host.rng
         self.session = Session(
             HostProvider(list(map(client_address_of, members)), shuffle=rng.shuffle, jitter=rng.random),

@@ -46,7 +46,7 @@ SESSION_GONE = (Code.SESSION_EXPIRED, Code.SESSION_MOVED)
 
 
 @dataclass(slots=True)
-class World:
+class WorkloadWorld:
     """Objects that all workloads of a run share."""
 
     cluster: CheckedCluster
@@ -108,7 +108,7 @@ def create(path: str, data: bytes, mode: CreateMode = CreateMode.PERSISTENT) -> 
     return CreateRequest(path, data, OPEN_ACL_UNSAFE, mode)
 
 
-async def ensure(client: CheckedSession, world: World, path: str, data: bytes = b"") -> None:
+async def ensure(client: CheckedSession, world: WorkloadWorld, path: str, data: bytes = b"") -> None:
     """Create `path`, unless it exists."""
     while not world.is_stopping:
         await client.connected()
@@ -119,7 +119,7 @@ async def ensure(client: CheckedSession, world: World, path: str, data: bytes = 
         await trio.sleep(0.05)  # a policy may have to wait until all members know its kind
 
 
-async def ensure_policy(client: CheckedSession, world: World, root: str, policy: Policy) -> None:
+async def ensure_policy(client: CheckedSession, world: WorkloadWorld, root: str, policy: Policy) -> None:
     """Give the subtree at `root` this policy, unless it has one."""
     await ensure(client, world, POLICY_PATH)
     await ensure(client, world, policy_path(root), str(policy).encode())
@@ -128,7 +128,7 @@ async def ensure_policy(client: CheckedSession, world: World, root: str, policy:
 # -- requests with checked answers
 
 
-def sync(client: CheckedSession, world: World, path: str = "/") -> SimulatedRequest:
+def sync(client: CheckedSession, world: WorkloadWorld, path: str = "/") -> SimulatedRequest:
     """Send a sync. Its answer must include everything that was applied on any member when it was sent (Ongaro's thesis,
     section 6.4)."""
     known = world.frontier()
@@ -145,7 +145,7 @@ def sync(client: CheckedSession, world: World, path: str = "/") -> SimulatedRequ
 
 def read(
     client: CheckedSession,
-    world: World,
+    world: WorkloadWorld,
     path: str,
     watch: bool = False,
     judge: Callable[[Stat | None, bytes | None], None] | None = None,
