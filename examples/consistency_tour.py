@@ -12,7 +12,7 @@ from pathlib import Path
 import trio
 
 from coord.cli.tour.histories import replay
-from coord.local.cluster import running
+from coord.testing.local.cluster import running
 
 
 async def main(directory: Path) -> None:

@@ -11,10 +11,10 @@ import trio
 from hypothesis import HealthCheck, settings
 
 import coord
-from coord.local.ports import free_ports
+from coord.core.state.commands import CONTAINER, CommandKind
+from coord.core.state.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, FeatureLevel
 from coord.server.configuration.environment import VARIABLES
-from coord.tree.commands import CONTAINER, CommandKind
-from coord.tree.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, FeatureLevel
+from coord.testing.local.ports import free_ports
 from coord_client.profiles.settings import OPTIONS
 from tests.servers import serving, zookeeper_command
 

@@ -19,8 +19,8 @@ from coord_client.connection import Request
 from coord_client.logs import log
 from coord_client.session import Session
 from coord_client.signals import new_event, running_trio
+from coord_protocol.dns import POLL
 from coord_protocol.errors import ConnectionLost, NoAuth, NoNode, NotReadOnly, OperationTimeout, SessionExpired
-from coord_protocol.names import POLL
 from coord_protocol.requests import ExistsRequest, OpCode
 
 _asyncio_tasks: set[object] = set()  # references to the running tasks, as asyncio keeps only weak ones

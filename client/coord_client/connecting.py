@@ -25,9 +25,9 @@ from coord_client.session import Session
 from coord_client.signals import check_event_loop
 from coord_client.timeouts import seconds_of
 from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type, wrong_type
+from coord_protocol.dns import LOOK_UP_TIMEOUT
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.frames import MAX_FRAME_BYTES
-from coord_protocol.names import LOOK_UP_TIMEOUT
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 
 MAX_SESSION_TIMEOUT: Final = 2**31 // 1000  # seconds; the handshake has milliseconds in 32 bits

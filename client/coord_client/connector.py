@@ -15,8 +15,8 @@ from coord_client.options import SessionOptions
 from coord_client.sasl import awaits_ticket
 from coord_client.transport import Transport
 from coord_protocol.address import Address
+from coord_protocol.dns import POLL, Answer, Name, describe, look_up
 from coord_protocol.errors import ConnectionLost
-from coord_protocol.names import POLL, Answer, Name, describe, look_up
 
 if TYPE_CHECKING:
     from random import Random

@@ -1,7 +1,7 @@
 """Send ZooKeeper's four-letter words to a server. A server answers them without a session, even without a leader.
 
 These functions block for up to `timeout` seconds to connect, and again for the answer. The first look-up of a host
-name has a limit of its own (`coord_protocol.names`). They raise `OSError` if the name has no address, the server
+name has a limit of its own (`coord_protocol.dns`). They raise `OSError` if the name has no address, the server
 accepts no connection, or the TLS handshake fails. In asynchronous code, call them in a thread.
 """
 
@@ -12,7 +12,7 @@ from typing import Final
 from coord_client.renewal import Renewable, Tls
 from coord_client.timeouts import seconds_of
 from coord_protocol.address import Address
-from coord_protocol.names import connect_blocking
+from coord_protocol.dns import connect_blocking
 
 DEFAULT_TIMEOUT: Final = 1.0  # seconds; a running server answers at once, and a paused server never
 

@@ -22,8 +22,8 @@ from typing import Final, Generic, TypeAlias, TypeVar
 import anyio
 
 from coord_client.logs import log
+from coord_protocol.dns import POLL, in_daemon_thread
 from coord_protocol.errors import LocalProtocolError
-from coord_protocol.names import POLL, in_daemon_thread
 
 RENEWAL_TIMEOUT: Final = 0.1  # seconds that a connection attempt waits for renewed files; reading them takes a few ms
 

@@ -20,8 +20,8 @@ import anyio
 
 from coord_protocol import digest_md5
 from coord_protocol.arguments import wrong_type
+from coord_protocol.dns import POLL, in_daemon_thread
 from coord_protocol.errors import AuthFailed, LocalProtocolError
-from coord_protocol.names import POLL, in_daemon_thread
 
 SASL_SCHEMES: Final = ("sasl", "kerberos")
 DEFAULT_SERVICE: Final = "zookeeper"

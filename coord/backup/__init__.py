@@ -9,5 +9,5 @@
     bootstrap.py    creating the data directory of a member of a new cluster, from a backup or from survivors
     verification.py checking all files of a backup or of a stopped member
 
-`coord.tree.restore` describes how the new cluster relates to the old cluster.
+`coord.core.state.restore` describes how the new cluster relates to the old cluster.
 """

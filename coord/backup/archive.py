@@ -1,7 +1,7 @@
 """A backup's directory.
 
     backup.json                     the list of files of the backup (`manifest.py`)
-    state-INDEX-ID.snap             a snapshot file, as a server writes it (`coord.storage.snapshot_format`)
+    state-INDEX-ID.snap             a snapshot file, as a server writes it (`coord.server.storage.snapshot_format`)
     log-FIRST-LAST.log              log entries after the snapshot (`log_files.py`); there may be several such files
     *.part                          unfinished files
     lock                            held by the process that writes or reads the backup
@@ -18,11 +18,11 @@ from dataclasses import replace
 from coord.backup.errors import NoBackup, OtherCluster
 from coord.backup.log_files import LogFile, encode_head
 from coord.backup.manifest import MANIFEST_NAME, Manifest, Part, read_manifest, write_manifest
-from coord.raft.types import EntryBatch, LogId
-from coord.storage.errors import DamagedFile
-from coord.storage.files import LOCK_NAME, ReadableFiles, RealFiles, list_directory
-from coord.storage.records import encode_batch
-from coord.storage.snapshot_format import SnapshotReader
+from coord.core.raft.types import EntryBatch, LogId
+from coord.server.storage.errors import DamagedFile
+from coord.server.storage.files import LOCK_NAME, ReadableFiles, RealFiles, list_directory
+from coord.server.storage.records import encode_batch
+from coord.server.storage.snapshot_format import SnapshotReader
 
 STATE_PART = "state.part"
 LOG_PART = "log.part"

@@ -8,17 +8,17 @@ import msgspec
 
 from coord.backup.errors import BootstrapError
 from coord.backup.validation import Dropped, validate
-from coord.raft.configuration import Configuration, MemberInfo
-from coord.raft.types import EntryBatch, LogId, MemberId
-from coord.storage.bootstrap import bootstrap_directory
-from coord.storage.files import Files
-from coord.storage.identity import Identity
-from coord.storage.wal import SEGMENT_BYTES
-from coord.tree.commands import UnreadableLog
-from coord.tree.machine import Machine, Origin, Outcome
-from coord.tree.restore import NoCluster, RestoredCluster, restore_cluster
-from coord.tree.snapshots import DamagedState, Loader, freeze
-from coord.tree.watches import Watches
+from coord.core.raft.membership import Configuration, MemberInfo
+from coord.core.raft.types import EntryBatch, LogId, MemberId
+from coord.core.state.commands import UnreadableLog
+from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.restore import NoCluster, RestoredCluster, restore_cluster
+from coord.core.state.snapshots import DamagedState, Loader, freeze
+from coord.core.state.watches import Watches
+from coord.server.storage.bootstrap import bootstrap_directory
+from coord.server.storage.files import Files
+from coord.server.storage.identity import Identity
+from coord.server.storage.wal import SEGMENT_BYTES
 
 PIECE_ZNODES = 1500
 PIECE_BYTES = 256 * 1024  # limits of a piece, the same as in servers

@@ -16,7 +16,7 @@ import trio
 
 from coord.backup.archive import Archive, LogDraft
 from coord.backup.manifest import Manifest
-from coord.raft.types import EntryBatch, Index, LogId, Term
+from coord.core.raft.types import EntryBatch, Index, LogId, Term
 from coord_client import Client
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_client.operators import as_operator

@@ -1,4 +1,4 @@
-"""Errors of making and using backups. A damaged file raises `coord.storage.errors.DamagedFile` instead.
+"""Errors of making and using backups. A damaged file raises `coord.server.storage.errors.DamagedFile` instead.
 
 BackupError
 ├── NoBackup         there is no backup, or the directory holds something else
@@ -8,7 +8,7 @@ BackupError
 
 from typing import Final
 
-from coord.storage.errors import StorageError
+from coord.server.storage.errors import StorageError
 
 
 class BackupError(Exception):

@@ -7,7 +7,7 @@
     20   8  index    )
     28   8  term     ) of the entry before the file's first entry
     36  16  log hash )
-    52      records as in the write-ahead log (`coord.storage.wal`), of kind ENTRY_BATCH or CONFIGURATION
+    52      records as in the write-ahead log (`coord.server.storage.wal`), of kind ENTRY_BATCH or CONFIGURATION
 
 Each record has its CRC, and the hash of the whole log up to and including that record. This detects changed bytes, and
 files in the wrong order.
@@ -17,10 +17,10 @@ from collections.abc import Iterator
 from struct import Struct
 from zlib import crc32
 
-from coord.raft.types import EntryBatch, Index, LogId, Term
-from coord.storage.errors import DamagedFile, NewerFormat
-from coord.storage.files import ReadableFiles
-from coord.storage.records import CHECK, FORMAT, RECORD_HEAD, RecordKind, decode_records, follows
+from coord.core.raft.types import EntryBatch, Index, LogId, Term
+from coord.server.storage.errors import DamagedFile, NewerFormat
+from coord.server.storage.files import ReadableFiles
+from coord.server.storage.records import CHECK, FORMAT, RECORD_HEAD, RecordKind, decode_records, follows
 
 MAGIC = b"CBL1"
 HEAD_FIELDS = Struct(">IQQQ16s")  # format, cluster, index, term, log hash

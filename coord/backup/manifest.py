@@ -9,9 +9,9 @@ from dataclasses import asdict, dataclass
 from hashlib import sha256
 
 from coord.backup.errors import NoBackup
-from coord.raft.types import Index, LogId, Term
-from coord.storage.errors import DamagedFile, NewerFormat
-from coord.storage.files import Files, ReadableFiles, replace_file
+from coord.core.raft.types import Index, LogId, Term
+from coord.server.storage.errors import DamagedFile, NewerFormat
+from coord.server.storage.files import Files, ReadableFiles, replace_file
 
 FORMAT = 1
 MANIFEST_NAME = "backup.json"

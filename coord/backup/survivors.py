@@ -13,14 +13,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from coord.backup.errors import BootstrapError
-from coord.raft.types import EntryBatch, Index, Integrity, LogId, MemberId
-from coord.storage.errors import CorruptLog, CorruptSnapshot
-from coord.storage.files import ReadableFiles
-from coord.storage.identity import Identity, read_identity
-from coord.storage.recovery import Recovered, recover
-from coord.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, intact_head
-from coord.storage.snapshot_format import Head, SnapshotReader, name_of
-from coord.tree.machine import Machine
+from coord.core.raft.types import EntryBatch, Index, Integrity, LogId, MemberId
+from coord.core.state.machine import Machine
+from coord.server.storage.errors import CorruptLog, CorruptSnapshot
+from coord.server.storage.files import ReadableFiles
+from coord.server.storage.identity import Identity, read_identity
+from coord.server.storage.recovery import Recovered, recover
+from coord.server.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, intact_head
+from coord.server.storage.snapshot_format import Head, SnapshotReader, name_of
 
 
 class Survivor:
@@ -110,7 +110,7 @@ def _snapshot_and_log(
     found: Recovered, snapshots: ReadableFiles, directory: str
 ) -> tuple[Head | None, list[EntryBatch], LogId, bytes]:
     """Return the head of the newest usable snapshot, the entry batches after that snapshot, the log's last position and
-    the log hash there. A server applies the same rules when it starts (`coord.storage.store`)."""
+    the log hash there. A server applies the same rules when it starts (`coord.server.storage.store`)."""
     names = sorted((name for name in snapshots.names() if SNAPSHOT_NAME.fullmatch(name)), reverse=True)
     damaged: list[str] = []
     start, history = found.history.start, found.history

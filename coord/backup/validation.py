@@ -20,15 +20,15 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from coord.backup.errors import BootstrapError
-from coord.config import LARGEST_FRAME_BYTES
-from coord.crdt.entries import Value, is_value_of
-from coord.tree import system
-from coord.tree.acl import CLOSED, SUPER, is_storable, shared
-from coord.tree.machine import Machine
-from coord.tree.policies import is_policy_path, policy_in
-from coord.tree.quotas import STATS
-from coord.tree.tree import CONFIG_PATH, ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
-from coord.tree.znode import AUTOMATIC_EXPIRY, NO_EXPIRY, Znode
+from coord.core.config import LARGEST_FRAME_BYTES
+from coord.core.crdt.entries import Value, is_value_of
+from coord.core.state import system
+from coord.core.state.acl import CLOSED, SUPER, is_storable, shared
+from coord.core.state.machine import Machine
+from coord.core.state.policies import is_policy_path, policy_in
+from coord.core.state.quotas import STATS
+from coord.core.state.tree import CONFIG_PATH, ROOT, SYSTEM_PATHS, SYSTEM_ROOT, Tree
+from coord.core.state.znode import AUTOMATIC_EXPIRY, NO_EXPIRY, Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, is_valid_path, parent_of

@@ -6,11 +6,11 @@ from coord.backup.errors import NoBackup
 from coord.backup.manifest import MANIFEST_NAME
 from coord.backup.survivors import Survivor
 from coord.backup.validation import validate
-from coord.storage.errors import DamagedFile
-from coord.storage.files import ReadableFiles
-from coord.storage.identity import IDENTITY_NAME
-from coord.storage.recovery import recover
-from coord.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, intact_head
+from coord.server.storage.errors import DamagedFile
+from coord.server.storage.files import ReadableFiles
+from coord.server.storage.identity import IDENTITY_NAME
+from coord.server.storage.recovery import recover
+from coord.server.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, intact_head
 
 
 def verify(files: ReadableFiles) -> str:

@@ -17,7 +17,7 @@ from coord.packaging.zoo_variables import translate
 from coord.platform.sockets import open_listener
 from coord.server.configuration.zookeeper.translation import EVERYWHERE, Translation
 from coord_protocol.address import Address
-from coord_protocol.names import describe
+from coord_protocol.dns import describe
 
 SERVER_COMMANDS: Final = (
     ["coord", "serve"],

@@ -16,7 +16,7 @@ from coord.packaging.zoo_variables import translate
 from coord.platform.sockets import is_wildcard
 from coord.server.configuration.environment import settings_in
 from coord_protocol.address import Address
-from coord_protocol.names import SHORT_LOOKUP_TIMEOUT, connect_blocking
+from coord_protocol.dns import SHORT_LOOKUP_TIMEOUT, connect_blocking
 
 TIMEOUT: Final = 4.0  # seconds for each port; together less than the timeout in the Dockerfile
 REQUESTS: Final = {"client": b"srvr", "admin": b"GET /health/live HTTP/1.0\r\n\r\n"}

@@ -9,7 +9,7 @@ from typing import Final
 
 from coord.server.configuration.settings import ConfigError
 from coord.server.configuration.zookeeper.translation import data_directory
-from coord.storage.identity import IDENTITY_NAME
+from coord.server.storage.identity import IDENTITY_NAME
 
 OFFICIAL: Final = "data"
 OTHERS: Final = {"var/lib/zookeeper/data": "var/lib/zookeeper", "bitnami/zookeeper/data": "bitnami"}

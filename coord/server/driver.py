@@ -2,9 +2,9 @@
 
 A server works in turns. Each turn handles all inputs that became ready since the last one, and then sends one frame to
 each peer, one write to the disk and one chunk to each client. While the disk or the network is busy, the next turn's
-batch grows. Back-pressure results from this. The leader's proposer and `coord.storage.disk` add group commit.
+batch grows. Back-pressure results from this. The leader's proposer and `coord.server.storage.disk` add group commit.
 
-The order of the steps at the end of `drive` matters (see `coord.raft`):
+The order of the steps at the end of `drive` matters (see `coord.core.raft`):
 
   send     Raft's messages go first, so that the leader's entries are replicated while the leader writes them to its own
            disk (Ongaro's thesis, section 10.2.1). Votes and acknowledgements must be durable before they are sent, so
@@ -18,19 +18,19 @@ The order of the steps at the end of `drive` matters (see `coord.raft`):
   work     The disk writes a piece of a snapshot, if a snapshot is in progress. A piece takes a millisecond, and delays
            only the next turn.
 
-`coord.sim` runs this coroutine with a virtual hub, disk and clock. It awaits only `hub.gather`.
+`coord.testing.sim` runs this coroutine with a virtual hub, disk and clock. It awaits only `hub.gather`.
 """
 
 from collections.abc import Sequence
 from typing import NoReturn, Protocol
 
-from coord.frontend.inputs import Replies
-from coord.raft import Persist
-from coord.raft.types import MemberId
-from coord.replica.inputs import Input
-from coord.replica.messages import PeerMessage
-from coord.replica.replica import Replica
-from coord.replica.snapshots.disk_work import SnapshotWork
+from coord.core.frontend.inputs import Replies
+from coord.core.raft import Persist
+from coord.core.raft.types import MemberId
+from coord.core.replica.disk_requests import SnapshotWork
+from coord.core.replica.inputs import Input
+from coord.core.replica.messages import PeerMessage
+from coord.core.replica.replica import Replica
 
 
 class Hub(Protocol):

@@ -3,7 +3,10 @@
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from coord.admin.statistics import (
+from coord.core.frontend.visibility import Viewer
+from coord.core.state.tree import Tree
+from coord.core.state.watches import WatchCount
+from coord.server.monitoring.statistics import (
     AnswerCache,
     ClientStatistics,
     ConnectionStatistics,
@@ -17,9 +20,6 @@ from coord.admin.statistics import (
     Totals,
     ZooKeeperSettings,
 )
-from coord.frontend.visibility import Viewer
-from coord.tree.tree import Tree
-from coord.tree.watches import WatchCount
 from coord_protocol.status import MemberStatus, Part, Role
 from tests import statuses
 
@@ -111,7 +111,7 @@ def with_clients(statistics: Statistics, **changes: Any) -> Statistics:
 
 @dataclass
 class FixedSource:
-    """Implements `coord.admin.statistics.StatisticsSource` with fixed statistics."""
+    """Implements `coord.server.monitoring.statistics.StatisticsSource` with fixed statistics."""
 
     statistics: Statistics = FOLLOWER
     resets: list[str] = field(default_factory=list)

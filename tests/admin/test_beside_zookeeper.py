@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from kazoo.client import KazooClient
 
-from coord.local.ports import free_ports
+from coord.testing.local.ports import free_ports
 from coord_client.four_letter_words import ask
 from tests.admin.http_client import OPERATOR, SUPER_DIGEST
 from tests.servers import serving, zookeeper_command

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from coord.admin.commands import Commands
-from coord.admin.statistics import MAX_LISTED, NOT_SERVING
+from coord.server.monitoring.commands import Commands
+from coord.server.monitoring.statistics import MAX_LISTED, NOT_SERVING
 from tests.admin.example import CLIENTS, FOLLOWER, LEADER, STANDALONE, WITHOUT_LEADER, FixedSource, with_clients
 
 # All commands of ZooKeeper 3.9.5 with their aliases, except those that transfer files.

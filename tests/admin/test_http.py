@@ -8,12 +8,12 @@ import pytest
 import trio
 import trio.testing
 
-from coord.admin import http
-from coord.admin.http import MAX_HEAD_BYTES, HttpServer
 from coord.server.configuration.settings import Settings
+from coord.server.monitoring import http
+from coord.server.monitoring.http import MAX_HEAD_BYTES, HttpServer
 from coord.server.network.listeners import CannotListen
 from coord.server.server import serve
-from coord.storage.memory import MemoryFiles
+from coord.server.storage.memory import MemoryFiles
 from coord_protocol.address import Address
 from tests.admin.example import FixedSource
 from tests.admin.http_client import OPERATOR, SUPER_DIGEST, get

@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.admin.metrics import METRICS, exposition
-from coord.local.ports import LOOPBACK, free_ports
-from coord.raft.types import MemberId
+from coord.core.raft.types import MemberId
 from coord.server.configuration.settings import Settings
 from coord.server.monitor import why_not_ready
+from coord.server.monitoring.metrics import METRICS, exposition
 from coord.server.server import serve
-from coord.storage.memory import MemoryFiles
+from coord.server.storage.memory import MemoryFiles
+from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember

@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.apps.application import Application, Site, State
 from tests.apps.hosts import Host, expect, request
 

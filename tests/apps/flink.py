@@ -4,7 +4,7 @@ import shutil
 from pathlib import Path
 from typing import Any, Final
 
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client.sync import connect
 from coord_protocol.errors import CoordError
 from tests.apps.application import Application, Site, State

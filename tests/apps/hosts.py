@@ -14,7 +14,7 @@ from typing import Any, Final, TypeVar
 
 import psutil
 
-from coord.local.ports import LOOPBACK
+from coord.testing.local.ports import LOOPBACK
 from tests.bench.machine import environment_with_bytecode
 from tests.waiting import wait_until
 

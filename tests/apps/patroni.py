@@ -8,7 +8,7 @@ from typing import Final
 
 import psutil
 
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.apps.application import Application, Site, State
 from tests.apps.hosts import WAIT_TIMEOUT, Host, expect, get_json
 

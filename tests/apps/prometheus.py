@@ -3,7 +3,7 @@
 import json
 from typing import Final
 
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client.sync import connect
 from tests.apps.application import Application, Site, State
 from tests.apps.hosts import expect, get_json

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.apps.application import Application, Site, State
 from tests.apps.hosts import Host, expect, get_json
 from tests.java import SHORT_LIVED

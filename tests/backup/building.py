@@ -6,18 +6,18 @@ from pathlib import Path
 
 from coord.backup.archive import Archive, SavedBackup
 from coord.backup.bootstrap import NewMember, load
-from coord.raft.configuration import Configuration, MemberInfo, encode_configuration
-from coord.raft.ready import Persist
-from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, LogId, MemberId, Term
-from coord.replica.snapshots.disk_work import BeginSnapshot, EndSnapshot, SnapshotSaved, WritePiece
-from coord.storage import RealFiles, Store
-from coord.storage.files import StoppedFiles
-from coord.storage.history import LogSummary
-from coord.storage.records import EMPTY_LOG_HASH, encode_batch
-from coord.storage.snapshot_format import END, END_DATA, HEAD, STATE, Head, encode_head, encode_piece
-from coord.tree import commands
-from coord.tree.machine import Machine, OnOutcome, Origin
-from coord.tree.snapshots import freeze
+from coord.core.raft.membership import Configuration, MemberInfo, encode_configuration
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import BEGINNING, EntryBatch, HardState, Index, LogId, MemberId, Term
+from coord.core.replica.disk_requests import BeginSnapshot, EndSnapshot, SnapshotSaved, WritePiece
+from coord.core.state import commands
+from coord.core.state.machine import Machine, OnOutcome, Origin
+from coord.core.state.snapshots import freeze
+from coord.server.storage import RealFiles, Store
+from coord.server.storage.files import StoppedFiles
+from coord.server.storage.history import LogSummary
+from coord.server.storage.records import EMPTY_LOG_HASH, encode_batch
+from coord.server.storage.snapshot_format import END, END_DATA, HEAD, STATE, Head, encode_head, encode_piece
 from tests.tree.world import SEQUENTIAL, MachineWorld
 
 CLUSTER = 0xC0FFEE

@@ -7,8 +7,8 @@ import pytest
 
 from coord.backup.archive import Archive
 from coord.backup.errors import NoBackup, OtherCluster
-from coord.storage import DirectoryInUse, StorageError
-from coord.storage.errors import DamagedFile, NewerFormat
+from coord.server.storage import DirectoryInUse, StorageError
+from coord.server.storage.errors import DamagedFile, NewerFormat
 from tests.backup.building import BOOTSTRAP_MS, CLUSTER, History, loaded, opened
 
 

@@ -8,16 +8,16 @@ from msgspec.structs import replace
 from coord.backup.bootstrap import NewMember, bootstrap_member, load
 from coord.backup.errors import BootstrapError
 from coord.backup.survivors import Survivor
-from coord.raft.stored import Stored
-from coord.raft.types import LogId, MemberId
-from coord.storage import RealFiles, Store
-from coord.storage.errors import DirectoryNotEmpty
-from coord.storage.files import StoppedFiles
-from coord.tree.machine import Machine
-from coord.tree.restore import INDEX_JUMP, RestoredCluster
-from coord.tree.snapshots import Loader
-from coord.tree.watches import Watches
-from coord.tree.znode import NEAR_OVERFLOW
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import LogId, MemberId
+from coord.core.state.machine import Machine
+from coord.core.state.restore import INDEX_JUMP, RestoredCluster
+from coord.core.state.snapshots import Loader
+from coord.core.state.watches import Watches
+from coord.core.state.znode import NEAR_OVERFLOW
+from coord.server.storage import RealFiles, Store
+from coord.server.storage.errors import DirectoryNotEmpty
+from coord.server.storage.files import StoppedFiles
 from tests.backup.building import BOOTSTRAP_MS, CLUSTER, MEMBERS, SECRET, History, new_member, opened
 from tests.tree.invariants import check_invariants
 from tests.tree.world import EPHEMERAL

@@ -8,10 +8,10 @@ import pytest
 from coord.backup.bootstrap import load
 from coord.backup.errors import BootstrapError
 from coord.backup.survivors import Survivor, losses, most_up_to_date
-from coord.raft.ready import Persist
-from coord.raft.types import Integrity, MemberId
-from coord.storage import CorruptLog, CorruptSnapshot, DirectoryInUse, RealFiles, Store
-from coord.storage.files import StoppedFiles
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import Integrity, MemberId
+from coord.server.storage import CorruptLog, CorruptSnapshot, DirectoryInUse, RealFiles, Store
+from coord.server.storage.files import StoppedFiles
 from tests.backup.building import History
 
 

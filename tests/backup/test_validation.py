@@ -16,15 +16,15 @@ from coord.backup.errors import BootstrapError
 from coord.backup.validation import validate
 from coord.backup.verification import verify
 from coord.cli.recovery.restore import restore
-from coord.crdt.delta import Delta, DeltaId
-from coord.crdt.entries import Element, Entry, Highest, Sum, Text
-from coord.storage import RealFiles
-from coord.storage.files import StoppedFiles
-from coord.tree import commands
-from coord.tree.commands import CommandKind
-from coord.tree.machine import Created
-from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS
-from coord.tree.snapshots import HEAD, LEASES, ZNODES
+from coord.core.crdt.delta import Delta, DeltaId
+from coord.core.crdt.entries import Element, Entry, Highest, Sum, Text
+from coord.core.state import commands
+from coord.core.state.commands import CommandKind
+from coord.core.state.machine import Created
+from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
+from coord.core.state.snapshots import HEAD, LEASES, ZNODES
+from coord.server.storage import RealFiles
+from coord.server.storage.files import StoppedFiles
 from coord_protocol.policies import POLICY_PATH
 from tests.backup.building import History, new_member, opened
 from tests.tree.invariants import check_invariants

@@ -8,8 +8,8 @@ import pytest
 
 from coord.backup.errors import BackupError
 from coord.backup.verification import verify
-from coord.storage.errors import StorageError
-from coord.storage.files import StoppedFiles
+from coord.server.storage.errors import StorageError
+from coord.server.storage.files import StoppedFiles
 from tests.backup.building import History
 
 

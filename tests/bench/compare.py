@@ -17,7 +17,7 @@ from pathlib import Path
 import click
 
 from coord.cli.bench.load import LoadError
-from coord.local.ports import NoFreePorts
+from coord.testing.local.ports import NoFreePorts
 from tests.bench.ensembles import Ensemble, Kind
 from tests.bench.figures import CONSENSUS, LOADS, RESOURCES, SUITES, figures_of, floors
 from tests.bench.kinds import Coord, Etcd, ZooKeeper

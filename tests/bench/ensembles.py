@@ -16,7 +16,7 @@ from types import TracebackType
 from typing import Protocol, Self
 
 from coord.cli.bench.load import LoadError
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_protocol.address import Address
 from tests.bench.machine import children_of, cpu_of, environment_with_bytecode, resident_of
 from tests.bench.places import ONE_MACHINE, Place

@@ -10,7 +10,7 @@ from http.client import HTTPConnection, HTTPException
 
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.scenario import znode_fixture
-from coord.local.ports import LOOPBACK
+from coord.testing.local.ports import LOOPBACK
 from coord_client.four_letter_words import ask
 from coord_protocol.address import Address
 from tests.bench.ensembles import Layout

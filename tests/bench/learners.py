@@ -15,8 +15,8 @@ import trio
 
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.scenario import Scenario, run_scenario
-from coord.local.cluster import LocalCluster
-from coord.local.ports import free_ports
+from coord.testing.local.cluster import LocalCluster
+from coord.testing.local.ports import free_ports
 from coord_protocol.address import Address
 from tests.bench.compare import machine
 from tests.bench.machine import exact_cpu_of, require, resident_of

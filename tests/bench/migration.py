@@ -19,7 +19,7 @@ from typing import Final
 
 import click
 
-from coord.local.ports import LOOPBACK
+from coord.testing.local.ports import LOOPBACK
 from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.kinds import Coord
 from tests.bench.machine import cpu_of, environment_with_bytecode

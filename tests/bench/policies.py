@@ -15,8 +15,8 @@ import click
 import trio
 
 from coord.cli.bench.scenario import Scenario, run_scenario
-from coord.local.cluster import LocalCluster, running
-from coord.local.ports import free_ports
+from coord.testing.local.cluster import LocalCluster, running
+from coord.testing.local.ports import free_ports
 from coord_client import Client, connect
 from coord_client.four_letter_words import monitor
 from coord_protocol.address import Address

@@ -10,7 +10,7 @@ from tempfile import TemporaryDirectory
 import click
 
 from coord.cli.bench.scenario import Scenario
-from coord.local.ports import LOOPBACK
+from coord.testing.local.ports import LOOPBACK
 from coord_client.sync import connect
 from tests.bench.compare import machine, tell
 from tests.bench.ensembles import Ensemble, Layout

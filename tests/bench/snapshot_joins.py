@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from coord.cli.bench.load import LoadError, Measured
 from coord.cli.bench.scenario import Scenario, run_scenario
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.bench.compare import tell
 from tests.bench.ensembles import STOP_TIMEOUT, Ensemble
 from tests.bench.machine import environment_with_bytecode

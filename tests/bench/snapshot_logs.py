@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from coord.cli.bench.scenario import Scenario, run_scenario
-from coord.storage.wal import SEGMENT_BYTES
+from coord.server.storage.wal import SEGMENT_BYTES
 from tests.bench.compare import tell
 from tests.bench.ensembles import Ensemble
 from tests.bench.snapshot_servers import TurnCoord, data_of, plant
@@ -52,7 +52,7 @@ def measure_log(log_bytes: int | None, znodes: int, seconds: float) -> Sizes:
 
 
 def bound(sizes: Sizes, log_bytes: int) -> int:
-    """Upper bound of the log's size on disk, as documented in `coord.config`.
+    """Upper bound of the log's size on disk, as documented in `coord.core.config`.
 
     One segment is added for entries that are written during a snapshot: it holds two seconds of writes at full speed,
     and a snapshot of this size takes less than one.

@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from coord.cli.bench.load import LoadError
-from coord.config import SNAPSHOT_LOG_BYTES
-from coord.local.ports import NoFreePorts
+from coord.core.config import SNAPSHOT_LOG_BYTES
+from coord.testing.local.ports import NoFreePorts
 from tests.bench.compare import machine
 from tests.bench.snapshot_joins import measure_join
 from tests.bench.snapshot_logs import bound, measure_log

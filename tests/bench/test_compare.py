@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from coord.cli.bench.load import LoadError
-from coord.local.ports import free_ports
+from coord.testing.local.ports import free_ports
 from tests.bench.compare import FRESH, SIGNALS, Plan, Results, compare, main
 from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.etcd import _rate, body

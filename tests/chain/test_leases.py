@@ -4,13 +4,13 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.raft.messages import Append
-from coord.raft.types import MemberId
-from coord.replica.events import SnapshotInstalled
-from coord.replica.inputs import Input, Persisted
-from coord.replica.messages import ChainReport, Forward, PeerMessage, RelayedAppend
-from coord.tree.acl import OPEN
-from coord.tree.chain import MAX_DURATION_MS
+from coord.core.raft.messages import Append
+from coord.core.raft.types import MemberId
+from coord.core.replica.events import SnapshotInstalled
+from coord.core.replica.inputs import Input, Persisted
+from coord.core.replica.messages import ChainReport, Forward, PeerMessage, RelayedAppend
+from coord.core.state.acl import OPEN
+from coord.core.state.chain import MAX_DURATION_MS
 from coord_protocol.errors import Code
 from coord_protocol.policies import policy_path
 from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode
@@ -230,7 +230,7 @@ def test_close_of_a_session_does_not_wait_for_ever_at_a_member_that_gets_only_he
 def test_member_with_a_long_election_timeout_asks_for_a_lease_that_the_leader_admits(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("coord.backends.chain.member.LEASE_DURATION", 10_000)
+    monkeypatch.setattr("coord.core.backends.chain.member.LEASE_DURATION", 10_000)
 
     machine = chain_world().leader.machine
 

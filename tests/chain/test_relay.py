@@ -5,12 +5,12 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from coord.config import MAX_BATCH_BYTES
-from coord.raft.messages import Append
-from coord.raft.types import Index, MemberId, Round, Term
-from coord.replica.events import PeerRefused
-from coord.replica.inputs import FromPeer
-from coord.replica.messages import PeerMessage, RelayedAppend
+from coord.core.config import MAX_BATCH_BYTES
+from coord.core.raft.messages import Append
+from coord.core.raft.types import Index, MemberId, Round, Term
+from coord.core.replica.events import PeerRefused
+from coord.core.replica.inputs import FromPeer
+from coord.core.replica.messages import PeerMessage, RelayedAppend
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import policy_path
@@ -78,7 +78,7 @@ def test_leader_sends_more_batches_than_fit_into_one_append_itself() -> None:
     world, (head, middle, tail) = start()
     links = links_with(world, b"payload")
 
-    with applied({"raft.types.MAX_BATCHES": 1}):
+    with applied({"core.raft.types.MAX_BATCHES": 1}):
         for client in middle, tail:
             send_set(client, b"payload".ljust(MAX_BATCH_BYTES))
         world.settle()

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.frontend.connection import MAX_LARGE_BYTES
-from coord.raft.types import MemberId
-from coord.replica.messages import ChainReport
-from coord.tree.acl import OPEN
+from coord.core.frontend.connection import MAX_LARGE_BYTES
+from coord.core.raft.types import MemberId
+from coord.core.replica.messages import ChainReport
+from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import PING_XID

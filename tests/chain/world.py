@@ -4,10 +4,10 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from coord.raft.types import MemberId
-from coord.replica.inputs import FromPeer, Input
-from coord.replica.messages import PeerMessage
-from coord.tree.acl import OPEN
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import FromPeer, Input
+from coord.core.replica.messages import PeerMessage
+from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import policy_path
 from coord_protocol.requests import CreateRequest, GetDataRequest, GetDataResponse, OpCode, SetDataRequest

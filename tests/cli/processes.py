@@ -11,7 +11,7 @@ from pathlib import Path
 
 import trio
 
-from coord.local.processes import lines_of
+from coord.testing.local.processes import lines_of
 from tests.platform.processes import PROC
 
 TEST_TIMEOUT = 60.0  # seconds; reached only by a failing test

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from coord import embedded
-from coord.local.blocking import Cluster
+from coord.testing.local.blocking import Cluster
 from coord_client import connect
 from coord_client.crdt import send
 from coord_protocol.extensions import CrdtRequest

@@ -7,7 +7,7 @@ from typing import Final
 
 import pytest
 
-from coord.local.ports import free_ports
+from coord.testing.local.ports import free_ports
 from coord_client.sync import connect
 from tests.cli.commands import ON_A_TERMINAL, Shell, Terminal
 from tests.waiting import wait_until

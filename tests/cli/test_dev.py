@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from coord.cli.demo.dev import PEER_PORT_OFFSET
-from coord.local.ports import BLOCK, free_ports
+from coord.testing.local.ports import BLOCK, free_ports
 from coord_client import connect
 from tests.cli.processes import coord
 

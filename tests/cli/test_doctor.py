@@ -17,8 +17,8 @@ from coord.cli.servers.doctor.configuration import check_configuration
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad
 from coord.cli.servers.doctor.machine import check_data, judge_syncs
 from coord.cli.servers.doctor.servers import Probe, check_servers, probe_cluster
-from coord.local.cluster import running
-from coord.local.ports import free_ports
+from coord.testing.local.cluster import running
+from coord.testing.local.ports import free_ports
 from coord_client import Create
 from coord_client.profiles.values import parse_acl
 from coord_client.sync import connect

@@ -12,13 +12,13 @@ import trio
 from coord.cli.servers.doctor.findings import Finding, Verdict
 from coord.cli.servers.doctor.servers import Probe, check_servers
 from coord.cli.servers.doctor.timing import check_timing
-from coord.durations import Durations
-from coord.local.cluster import running
-from coord.raft.ready import TransferAborted
-from coord.replica.inputs import HandOver
+from coord.core.durations import Durations
+from coord.core.raft.ready import TransferAborted
+from coord.core.replica.inputs import HandOver
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.plausibility import BUSY_STALL, implausible_settings
+from coord.testing.local.cluster import running
 from coord_protocol.address import Address
 from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse

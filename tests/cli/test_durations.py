@@ -9,7 +9,7 @@ import pytest
 
 from coord.cli import main
 from coord.cli.common.parameters import Duration
-from coord.config import Seconds, TimingSettings
+from coord.core.config import Seconds, TimingSettings
 from coord.server.configuration.durations import parse_duration
 from coord.server.configuration.environment import settings_in
 from coord.server.configuration.loading import load_settings

@@ -9,8 +9,8 @@ import pytest
 
 import coord
 from coord.cli import COMMANDS, main
-from coord.tree.acl import digest_of
-from coord.tree.command_bodies import MAX_META_BYTES
+from coord.core.state.acl import digest_of
+from coord.core.state.command_bodies import MAX_META_BYTES
 from coord_client import ACL, Create, connection, operators
 from coord_client.sync import Client, connect
 from coord_protocol.frames import MAX_FRAME_BYTES

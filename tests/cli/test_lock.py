@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.local.ports import free_ports
+from coord.testing.local.ports import free_ports
 from coord_client.sync import connect
 from tests.cli.commands import TEST_TIMEOUT, Shell, is_alive, numbers_in
 from tests.cli.holders import holding

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.local.cluster import LocalCluster, running
+from coord.testing.local.cluster import LocalCluster, running
 from tests.cli.commands import Ended, Shell
 from tests.waiting import until
 

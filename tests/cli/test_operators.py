@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import coord
-from coord.local.ports import free_ports
+from coord.testing.local.ports import free_ports
 from coord_client import CREATOR_ALL_ACL, NoAuth
 from coord_client.sync import connect
 from tests.cli.commands import Shell

@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from coord.cli.servers.doctor.handshake import find_obstacle
-from coord.local.cluster import LocalCluster, running
-from coord.local.ports import free_ports
+from coord.testing.local.cluster import LocalCluster, running
+from coord.testing.local.ports import free_ports
 from coord_client import Client, ConnectionLost, connect
 from coord_protocol.address import Address
 from tests.certificates import Authority

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from coord.cli.common.exit_codes import ExitCode
-from coord.local.blocking import Cluster
+from coord.testing.local.blocking import Cluster
 from tests.cli.commands import Shell
 from tests.waiting import wait_until
 

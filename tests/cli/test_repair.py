@@ -7,9 +7,9 @@ import pytest
 from click.testing import CliRunner, Result
 
 from coord.cli.recovery.repair import repair
-from coord.raft.ready import Persist
-from coord.raft.types import Integrity, MemberId
-from coord.storage import RealFiles, Store
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import Integrity, MemberId
+from coord.server.storage import RealFiles, Store
 from tests.backup.building import History
 
 

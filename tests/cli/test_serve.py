@@ -11,12 +11,12 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl
 
 from coord.cli.servers.serve import warn_of_readable_secrets
-from coord.local.ports import free_ports
+from coord.core.state.acl import digest_of
 from coord.server.configuration.environment import VARIABLES
 from coord.server.configuration.keys import FORMS, KEYS
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.zookeeper.translation import Translation, translate_file
-from coord.tree.acl import digest_of
+from coord.testing.local.ports import free_ports
 from tests.cli.commands import TEST_TIMEOUT, Shell
 from tests.servers import serving
 from tests.waiting import wait_until

@@ -4,12 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from coord.local.ports import free_ports
-from coord.raft.ready import Persist
-from coord.raft.types import EntryBatch, Index, MemberId
-from coord.storage.files import RealFiles
-from coord.storage.store import Store
-from coord.tree import commands
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import EntryBatch, Index, MemberId
+from coord.core.state import commands
+from coord.server.storage.files import RealFiles
+from coord.server.storage.store import Store
+from coord.testing.local.ports import free_ports
 from tests.cli.commands import Shell
 from tests.servers import coord_command, serving
 

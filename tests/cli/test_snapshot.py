@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.local.ports import free_ports
+from coord.testing.local.ports import free_ports
 from tests.cli.commands import Shell
 from tests.servers import coord_command, serving
 

@@ -10,9 +10,9 @@ from rich.console import Console
 
 from coord.cli.common.survey import StatusAnswer
 from coord.cli.servers.status import status, table, unfinished_upgrade
-from coord.local.cluster import running
-from coord.local.embedded import embedded
-from coord.local.ports import free_ports
+from coord.testing.local.cluster import running
+from coord.testing.local.embedded import embedded
+from coord.testing.local.ports import free_ports
 from coord_protocol.address import Address
 from coord_protocol.status import FeatureLevelStatus, MemberStatus, Part, Role
 from tests import statuses

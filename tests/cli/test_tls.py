@@ -12,9 +12,9 @@ import pytest
 from coord.cli import main
 from coord.cli.common import znode_paths
 from coord.cli.common.cluster import ClusterOptions
-from coord.local.embedded import Embedding
-from coord.local.ports import free_ports
 from coord.server.configuration.settings import Settings, TlsSettings
+from coord.testing.local.embedded import Embedding
+from coord.testing.local.ports import free_ports
 from coord_client.four_letter_words import ask, monitor
 from coord_protocol.address import Address
 from tests.certificates import Authority, Papers

@@ -6,8 +6,8 @@ import pytest
 from click.testing import CliRunner
 
 from coord.cli import main
-from coord.local.cluster import running
-from coord.local.ports import free_ports
+from coord.testing.local.cluster import running
+from coord.testing.local.ports import free_ports
 from coord_client import connect
 from tests.cli.processes import coord
 

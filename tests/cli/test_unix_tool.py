@@ -18,7 +18,7 @@ import click
 import pytest
 
 from coord.cli import CONNECTION_OPTIONS, main
-from coord.local.ports import free_ports
+from coord.testing.local.ports import free_ports
 from coord_client.sync import connect
 from tests.backup.building import History
 from tests.cli.commands import TEST_TIMEOUT, Ended, Shell

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 import trio
 
-from coord.local.cluster import running
-from coord.local.embedded import embedded
-from coord.local.ports import free_ports
+from coord.testing.local.cluster import running
+from coord.testing.local.embedded import embedded
+from coord.testing.local.ports import free_ports
 from tests.cli.commands import TEST_TIMEOUT, Shell
 from tests.servers import SERVER_KINDS
 

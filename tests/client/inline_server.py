@@ -20,10 +20,10 @@ from typing import Final, NamedTuple
 
 import anyio
 
-from coord.tree.change_history import WATCH_HISTORY_BYTES
-from coord.tree.leases import Lease
-from coord.tree.members import ClusterIdentity
-from coord.tree.znode import Znode
+from coord.core.state.change_history import WATCH_HISTORY_BYTES
+from coord.core.state.leases import Lease
+from coord.core.state.members import ClusterIdentity
+from coord.core.state.znode import Znode
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION, EndLeaseRequest

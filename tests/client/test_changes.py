@@ -7,7 +7,7 @@ import anyio
 import pytest
 
 import coord
-from coord.frontend.handlers import changes as handler
+from coord.core.frontend.handlers import changes as handler
 from coord_client import ChangeSet, ChangeStream, Client, EventType, connect
 from coord_protocol.address import Address
 from coord_protocol.errors import (

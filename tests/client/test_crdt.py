@@ -8,9 +8,9 @@ import trio
 
 import coord
 from coord import SimulatedWorld
-from coord.backends.crdt.backend import CrdtBackend
-from coord.local.cluster import LocalCluster
-from coord.local.ports import free_ports
+from coord.core.backends.crdt.backend import CrdtBackend
+from coord.testing.local.cluster import LocalCluster
+from coord.testing.local.ports import free_ports
 from coord_client import Client, ExtensionError, ExtensionUnavailable, LocalProtocolError, NotEmpty, Policy, connect
 from coord_client.recipes import Counter, TreeCache
 from coord_client.sync import connect as connect_in_thread

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from coord.tree.leases import grace_ms
+from coord.core.state.leases import grace_ms
 from coord_client import Client, LeaseKey
 from coord_protocol.errors import (
     Code,

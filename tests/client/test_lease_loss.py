@@ -8,7 +8,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from coord.tree.leases import grace_ms
+from coord.core.state.leases import grace_ms
 from coord_client import Client, Lease
 from coord_protocol.errors import (
     Code,

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 import pytest
 
-from coord.tree.leases import grace_ms
+from coord.core.state.leases import grace_ms
 from coord_client import Client
 from coord_client.recipes import Held, Lock
 from coord_protocol.errors import (

@@ -8,7 +8,7 @@ from contextlib import suppress
 import anyio
 import pytest
 
-from coord.tree.leases import grace_ms
+from coord.core.state.leases import grace_ms
 from coord_client import Client, Create, Set
 from coord_client.recipes import Item, LockingQueue
 from coord_protocol.errors import (

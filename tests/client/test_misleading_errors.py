@@ -7,7 +7,7 @@ import pickle
 import anyio
 import pytest
 
-from coord.storage import errors as storage_errors
+from coord.server.storage import errors as storage_errors
 from coord_client import OPEN_ACL_UNSAFE
 from coord_client.recipes import ConfigCache, KeyValueMap, ServiceRegistry, TreeCache
 from coord_client.recipes.codec import JSON

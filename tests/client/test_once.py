@@ -9,7 +9,7 @@ import pytest
 import trio
 
 import coord
-from coord.sim.timing.clock import MachineClock
+from coord.testing.sim.timing.clock import MachineClock
 from coord_client import Client, ConnectionLost, LocalProtocolError, LockLost, MarshallingError, SessionExpired
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write

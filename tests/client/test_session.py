@@ -4,7 +4,7 @@ import anyio
 import anyio.lowlevel
 import pytest
 
-from coord.tree.leases import grace_ms
+from coord.core.state.leases import grace_ms
 from coord_client import SessionState, connect
 from coord_client.validity import ValidityScope
 from coord_protocol.address import Address

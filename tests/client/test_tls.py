@@ -8,7 +8,7 @@ from pathlib import Path
 import anyio
 import pytest
 
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import CREATOR_ALL_ACL, connect
 from coord_client import sync as in_threads
 from coord_protocol.errors import NoAuth, OperationTimeout

@@ -18,7 +18,7 @@ from typing import Final
 
 import trio
 
-from coord.local.cluster import running
+from coord.testing.local.cluster import running
 from coord_client import Client, connect
 from coord_client.transaction import Create
 from tests.e2e.restoring import NewCluster

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from coord.tree.acl import digest_of
+from coord.core.state.acl import digest_of
 from coord_protocol.errors import Code
 from coord_protocol.multi import culprit_of, decode_multi_response, encode_multi_request
 from coord_protocol.policies import policy_path

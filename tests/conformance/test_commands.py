@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from coord import embedded
-from coord.local.cluster import LocalCluster, running
+from coord.testing.local.cluster import LocalCluster, running
 from coord_client import connect
 from tests.cli.commands import Shell
 from tests.conformance.exemptions import Exemption

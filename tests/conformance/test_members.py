@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from coord.raft.types import MemberId
+from coord.core.raft.types import MemberId
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.requests import OpCode

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.tree.acl import OPEN
-from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS
+from coord.core.state.acl import OPEN
+from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
 from coord_protocol.errors import Code
 from coord_protocol.requests import CreateRequest, OpCode
 from tests.conformance.exemptions import Exemption

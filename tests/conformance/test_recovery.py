@@ -8,12 +8,12 @@ from typing import Final
 import pytest
 import trio
 
-from coord.raft.types import MemberId
-from coord.sim.servers.server import Server
-from coord.sim.simulated import SimulatedWorld
-from coord.sim.timing.clock import Timeline
-from coord.sim.timing.scheduler import Scheduler, virtual_time
-from coord.sim.trace import Trace
+from coord.core.raft.types import MemberId
+from coord.testing.sim.servers.server import Server
+from coord.testing.sim.simulated import SimulatedWorld
+from coord.testing.sim.timing.clock import Timeline
+from coord.testing.sim.timing.scheduler import Scheduler, virtual_time
+from coord.testing.sim.trace import Trace
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.sim.checks.exclusivity import LeaseBook

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord.replica.inputs import Persisted
-from coord.tree.acl import OPEN
+from coord.core.replica.inputs import Persisted
+from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import policy_path

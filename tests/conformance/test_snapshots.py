@@ -1,6 +1,6 @@
 """Writes cause snapshots, and a snapshot contains the subtree with its policy."""
 
-from coord.replica.events import SnapshotInstalled
+from coord.core.replica.events import SnapshotInstalled
 from coord_protocol.errors import Code
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage

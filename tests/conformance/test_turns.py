@@ -12,7 +12,7 @@ from typing import Final
 
 import pytest
 
-from coord.raft.types import MemberId
+from coord.core.raft.types import MemberId
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.multi import encode_multi_request

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Sequence
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.crdt.delta import MAX_CLIENTS, Addition, Additions, Delta, DeltaId, MergedAdditions
-from coord.crdt.entries import ENTRY_OF, Entry, Write
-from coord.tree import commands
-from coord.tree.commands import CommandKind
+from coord.core.crdt.delta import MAX_CLIENTS, Addition, Additions, Delta, DeltaId, MergedAdditions
+from coord.core.crdt.entries import ENTRY_OF, Entry, Write
+from coord.core.state import commands
+from coord.core.state.commands import CommandKind
 from coord_protocol.policies import DataType
 from tests.crdt.building import world_of
 

@@ -10,7 +10,7 @@ from contextlib import ExitStack, closing
 from typing import Final, NamedTuple
 from uuid import uuid4
 
-from coord.config import MAX_FRAME_BYTES
+from coord.core.config import MAX_FRAME_BYTES
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.frames import AUTH_XID, LENGTH, NOTIFICATION_XID, PING_XID, REPLY_HEADER, REQUEST_HEADER, frame

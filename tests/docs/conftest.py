@@ -8,7 +8,7 @@ from functools import cache
 
 import pytest
 
-from coord.local.ports import free_ports
+from coord.testing.local.ports import free_ports
 from tests.docs.reader import Environment, installations, uv
 from tests.servers import serving
 

@@ -95,7 +95,7 @@ def test_build_fails_for_missing_name_and_for_missing_docstring(tmp_path: Path) 
     assert code != 0
     assert "careless.silent has no docstring" in output
     missing = set(re.findall(r"(\S+) is public, but not in the reference", output))
-    assert {"coord.local.pytest_plugin.coord_world", "coord.embedded", "coord_client.recipes.Lock"} <= missing
+    assert {"coord.testing.local.pytest_plugin.coord_world", "coord.embedded", "coord_client.recipes.Lock"} <= missing
     assert "coord_client.Stat" not in missing
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.certificates import Authority
 from tests.docs.reader import CLIENT_GUIDE, examples_in
 from tests.servers import serving

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from coord.config import Limits
-from coord.local.ports import free_ports
+from coord.core.config import Limits
+from coord.core.state import acl, commands, leases, system
 from coord.server.network.admission import MAX_HANDSHAKES
-from coord.tree import acl, commands, leases, system
+from coord.testing.local.ports import free_ports
 from coord_protocol import multi, paths, policies, records
 from tests.docs.reader import ROOT, Environment, in_background, run_script, shell_blocks, shell_environment
 from tests.foreign.clients import ZKCLI

@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import trio
 
-from coord.local.cluster import LocalCluster
+from coord.testing.local.cluster import LocalCluster
 from coord_client import connect
 from coord_protocol.status import MemberStatus
 from tests.waiting import POLL_PAUSE, WAIT_TIMEOUT

@@ -9,7 +9,7 @@ from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.retry import KazooRetry
 
 from coord import Cluster
-from coord.local.cluster import LocalCluster
+from coord.testing.local.cluster import LocalCluster
 from tests.e2e.clusters import TEST_TIMEOUT
 
 SESSION_TIMEOUT = 6.0

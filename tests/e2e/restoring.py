@@ -6,8 +6,8 @@ from typing import Any
 
 import trio
 
-from coord.local.cluster import LocalCluster
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.cluster import LocalCluster
+from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.cli.commands import Ended, Shell
 
 

@@ -12,10 +12,10 @@ from coord.backup import download
 from coord.backup.archive import Archive
 from coord.backup.download import back_up
 from coord.backup.manifest import read_manifest
-from coord.local.cluster import LocalCluster, running
-from coord.raft.types import MemberId
-from coord.storage.files import StoppedFiles
-from coord.storage.recovery import recover
+from coord.core.raft.types import MemberId
+from coord.server.storage.files import StoppedFiles
+from coord.server.storage.recovery import recover
+from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Client, SessionState, connect
 from coord_protocol.extensions import ReadSnapshotRequest, ReadSnapshotResponse
 from coord_protocol.paths import join

@@ -9,8 +9,8 @@ from signal import SIGTERM
 import pytest
 import trio
 
-from coord.local.cluster import LocalCluster, running
-from coord.local.ports import free_ports
+from coord.testing.local.cluster import LocalCluster, running
+from coord.testing.local.ports import free_ports
 from coord_client import Client, connect
 from coord_client.four_letter_words import ask
 from coord_protocol.errors import CoordError

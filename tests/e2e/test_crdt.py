@@ -6,7 +6,7 @@ import pytest
 import trio
 from kazoo.client import KazooClient
 
-from coord.local.cluster import running
+from coord.testing.local.cluster import running
 from coord_client import connect
 from coord_protocol.errors import NotReadOnly
 from coord_protocol.policies import POLICY_PATH, policy_path

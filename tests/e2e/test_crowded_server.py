@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.local.ports import free_ports
+from coord.testing.local.ports import free_ports
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from tests.servers import serving, wait_while_running

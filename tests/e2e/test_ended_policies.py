@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from coord.cli.common.exit_codes import ExitCode
-from coord.local.cluster import running
+from coord.testing.local.cluster import running
 from coord_client import connect
 from coord_protocol.errors import ExtensionError
 from tests.cli.commands import Ended, Shell

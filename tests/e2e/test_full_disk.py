@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.local.cluster import running
+from coord.testing.local.cluster import running
 from coord_client import Client, connect
 from coord_protocol.errors import QuotaExceeded
 

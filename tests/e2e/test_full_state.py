@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.local.cluster import running
-from coord.local.ports import free_ports
+from coord.testing.local.cluster import running
+from coord.testing.local.ports import free_ports
 from coord_client import connect
 from coord_protocol.errors import QuotaExceeded
 from tests.admin.http_client import samples, scrape_until

@@ -7,13 +7,13 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from coord.local.cluster import LocalCluster, running
-from coord.raft.ready import Persist
-from coord.raft.types import MemberId
-from coord.storage import RealFiles
-from coord.storage.records import segment_name
-from coord.storage.recovery import Recovered, recover
-from coord.storage.wal import Wal
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import MemberId
+from coord.server.storage import RealFiles
+from coord.server.storage.records import segment_name
+from coord.server.storage.recovery import Recovered, recover
+from coord.server.storage.wal import Wal
+from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from coord_protocol.errors import HistoryChanged
 from coord_protocol.history import HistoryHead

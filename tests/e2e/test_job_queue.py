@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.local.cluster import running
-from coord.local.processes import lines_of
+from coord.testing.local.cluster import running
+from coord.testing.local.processes import lines_of
 from coord_client import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.waiting import until

@@ -17,7 +17,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 from kazoo.recipe.lock import Lock as KazooLock
 
-from coord.local.cluster import LocalCluster, running
+from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from coord_client.recipes import Held, Lock, ReadWriteLock
 from coord_protocol.errors import ConnectionLost

@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.local import network
-from coord.local.cluster import LocalCluster, running
-from coord.local.ports import free_ports
-from coord.storage.records import MAGIC, SECTOR_BYTES
+from coord.server.storage.records import MAGIC, SECTOR_BYTES
+from coord.testing.local import network
+from coord.testing.local.cluster import LocalCluster, running
+from coord.testing.local.ports import free_ports
 from coord_client import connect
 from coord_protocol.errors import CoordError
 from coord_protocol.status import EventKind, Role
@@ -41,9 +41,9 @@ def changed(path: Path) -> Iterator[mmap.mmap]:
 FAULTY_MEMORY = """
 import dataclasses, os, sys
 from coord.cli import main
-from coord.replica.integrity.state_comparison import StateComparison
-from coord.storage import wal
-from coord.tree import machine
+from coord.core.replica.integrity.state_comparison import StateComparison
+from coord.server.storage import wal
+from coord.core.state import machine
 from msgspec.structs import replace
 
 begin, create, encode = StateComparison.__init__, machine.create, wal.encode_batch

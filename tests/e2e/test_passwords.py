@@ -14,9 +14,9 @@ import pytest
 import trio
 from kazoo.security import make_digest_acl_credential
 
-from coord.admin.four_letter_words import WORDS
-from coord.local.ports import free_ports
-from coord.tree.acl import digest_of
+from coord.core.state.acl import digest_of
+from coord.server.monitoring.four_letter_words import WORDS
+from coord.testing.local.ports import free_ports
 from coord_client import ACL, Client, CoordError, connect
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_client.four_letter_words import ask

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from coord.local.cluster import LocalCluster
-from coord.local.ports import free_ports
-from coord.raft.messages import NewerTerm
-from coord.raft.types import MAX_NUMBER, Index, MemberId, Term
-from coord.transport.codec import encode_frame
-from coord.transport.handshake import REFUSAL_MAGIC, SUPPORTED_VERSIONS, LinkHello
+from coord.core.raft.messages import NewerTerm
+from coord.core.raft.types import MAX_NUMBER, Index, MemberId, Term
+from coord.server.peers.codec import encode_frame
+from coord.server.peers.handshake import REFUSAL_MAGIC, SUPPORTED_VERSIONS, LinkHello
+from coord.testing.local.cluster import LocalCluster
+from coord.testing.local.ports import free_ports
 from coord_protocol.address import Address
 from tests.certificates import Authority
 from tests.e2e.load import loaded

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.local.cluster import running
+from coord.testing.local.cluster import running
 from coord_client import connect
 from coord_protocol.errors import LocalProtocolError, NoNode, StaleState
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.certificates import Authority
 from tests.cli.commands import TEST_TIMEOUT
 from tests.servers import serving

@@ -9,7 +9,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import AuthFailedError, ConnectionClosedError, NoAuthError
 from kazoo.security import make_acl
 
-from coord.local.cluster import running
+from coord.testing.local.cluster import running
 from tests.e2e.clusters import TEST_TIMEOUT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]

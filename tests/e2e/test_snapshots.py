@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.local.cluster import LocalCluster, running
+from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT
 

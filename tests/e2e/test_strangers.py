@@ -9,12 +9,12 @@ from typing import Final
 import pytest
 import trio
 
-from coord.admin.commands import Commands
-from coord.admin.four_letter_words import WORDS
-from coord.admin.http import OPEN_PATHS
-from coord.local.cluster import running
-from coord.local.ports import free_ports
-from coord.tree.acl import digest_of
+from coord.core.state.acl import digest_of
+from coord.server.monitoring.commands import Commands
+from coord.server.monitoring.four_letter_words import WORDS
+from coord.server.monitoring.http import OPEN_PATHS
+from coord.testing.local.cluster import running
+from coord.testing.local.ports import free_ports
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, connect
 from coord_client.four_letter_words import ask
 from coord_protocol.address import Address

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.local.cluster import LocalCluster
-from coord.local.ports import free_ports
+from coord.testing.local.cluster import LocalCluster
+from coord.testing.local.ports import free_ports
 from tests.e2e.clusters import TEST_TIMEOUT, paused, until_peers_are
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]

@@ -11,8 +11,8 @@ from kazoo.exceptions import NoAuthError
 from kazoo.handlers.threading import KazooTimeoutError
 from kazoo.security import make_acl
 
-from coord.local.cluster import running
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.cluster import running
+from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.certificates import Authority, Papers, serial_of, tls_options
 from tests.e2e.clusters import TEST_TIMEOUT

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from coord.cli.demo.worker_pool import RESULTS, WorkerPool, add_jobs, faulty_jobs, open_pool
-from coord.local.cluster import running
+from coord.testing.local.cluster import running
 from coord_client import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.waiting import until

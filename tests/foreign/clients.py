@@ -13,7 +13,7 @@ from typing import Final
 
 import trio
 
-from coord.local.processes import end, lines_of
+from coord.testing.local.processes import end, lines_of
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.java import SHORT_LIVED
 

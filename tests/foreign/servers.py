@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.servers import serving, zookeeper_command
 
 SUPER_DIGEST: Final = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="  # digest of super:test

@@ -15,7 +15,7 @@ import pytest
 import trio
 
 from coord import Cluster
-from coord.local.processes import end, lines_of
+from coord.testing.local.processes import end, lines_of
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.requirements import GO_PATH
 

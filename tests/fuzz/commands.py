@@ -1,9 +1,10 @@
 """Hostile values in every field of every command.
 
 Each seed creates a machine with some znodes, quotas, sessions and leases, and applies 40 commands. Some are made by the
-functions of `coord.tree.commands` with values that a client may choose; others are valid commands with damaged bytes
-or with a changed msgpack structure, as a member may forward them. Every command that the leader admits must be applied
-without an error and within MAX_SECONDS. A second machine, which restarts from a snapshot, must reach the same state.
+functions of `coord.core.state.commands` with values that a client may choose; others are valid commands with damaged
+bytes or with a changed msgpack structure, as a member may forward them. Every command that the leader admits must be
+applied without an error and within MAX_SECONDS. A second machine, which restarts from a snapshot, must reach the same
+state.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -14,17 +15,17 @@ from typing import Any, Final
 
 import msgspec
 
-from coord.raft.configuration import Configuration, encode_configuration
-from coord.raft.types import EntryBatch, Index, MemberId, Term
-from coord.tree import commands
-from coord.tree.admission import Inadmissible, admit
-from coord.tree.chain import LeaseRequest
-from coord.tree.commands import BODIES, HEAD, CommandKind
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
-from coord.tree.machine import Machine, Origin
-from coord.tree.members import Joining, MembersChange
-from coord.tree.snapshots import Loader, freeze
-from coord.tree.watches import Watches
+from coord.core.raft.membership import Configuration, encode_configuration
+from coord.core.raft.types import EntryBatch, Index, MemberId, Term
+from coord.core.state import commands
+from coord.core.state.admission import Inadmissible, admit
+from coord.core.state.chain import LeaseRequest
+from coord.core.state.commands import BODIES, HEAD, CommandKind
+from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.machine import Machine, Origin
+from coord.core.state.members import Joining, MembersChange
+from coord.core.state.snapshots import Loader, freeze
+from coord.core.state.watches import Watches
 from coord_protocol.errors import MarshallingError
 from tests.tree.invariants import check_invariants
 from tests.tree.world import batch_of

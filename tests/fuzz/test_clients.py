@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord.frontend.flow.intake import MAX_UNREAD_BYTES
+from coord.core.frontend.flow.intake import MAX_UNREAD_BYTES
 from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import REPLY_HEADER, frame

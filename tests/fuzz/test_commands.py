@@ -6,14 +6,14 @@ from random import Random
 import msgspec
 import pytest
 
-from coord.raft.types import MemberId
-from coord.tree import commands
-from coord.tree.acl import MAX_ID_LENGTH
-from coord.tree.admission import Inadmissible
-from coord.tree.chain import MAX_DURATION_MS, LeaseRequest
-from coord.tree.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH, MAX_TTL_MS
-from coord.tree.commands import BODIES, HEAD, CommandKind
-from coord.tree.members import Joining, MembersChange
+from coord.core.raft.types import MemberId
+from coord.core.state import commands
+from coord.core.state.acl import MAX_ID_LENGTH
+from coord.core.state.admission import Inadmissible
+from coord.core.state.chain import MAX_DURATION_MS, LeaseRequest
+from coord.core.state.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH, MAX_TTL_MS
+from coord.core.state.commands import BODIES, HEAD, CommandKind
+from coord.core.state.members import Joining, MembersChange
 from coord_protocol.errors import MarshallingError
 from tests.fuzz.commands import MEMBER, TwoMachines, admit_at_once, apply_hostile_commands, mutations, with_body
 from tests.fuzz.requests import serve_hostile_requests

@@ -5,15 +5,15 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from coord.frontend import connections
-from coord.frontend.events import LimitReached
-from coord.frontend.view import TreeView
-from coord.raft.types import Index
-from coord.tree import commands
-from coord.tree.commands import CommandKind
-from coord.tree.leases import Leases
-from coord.tree.policies import Policies
-from coord.tree.tree import Tree
+from coord.core.frontend import connections
+from coord.core.frontend.events import LimitReached
+from coord.core.frontend.view import TreeView
+from coord.core.raft.types import Index
+from coord.core.state import commands
+from coord.core.state.commands import CommandKind
+from coord.core.state.leases import Leases
+from coord.core.state.policies import Policies
+from coord.core.state.tree import Tree
 from coord_protocol.policies import SubtreeConsistency
 from coord_protocol.requests import AddWatchMode, AddWatchRequest, OpCode
 from tests.fuzz.costs.growth import EXEMPTIONS, check_random_costs, find_growth, probes_for

@@ -6,11 +6,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec import msgpack
 
-from coord.raft.types import Index, MemberId
-from coord.replica.inputs import FromPeer, Input
+from coord.core.raft.types import Index, MemberId
+from coord.core.replica.inputs import FromPeer, Input
 from coord.server.network.sockets import PeerSocket
-from coord.transport.codec import encode_frame
-from coord.transport.handshake import SUPPORTED_VERSIONS, LinkHello, Refusal, Steps, Versions, encode_verdict
+from coord.server.peers.codec import encode_frame
+from coord.server.peers.handshake import SUPPORTED_VERSIONS, LinkHello, Refusal, Steps, Versions, encode_verdict
 from coord_protocol.frames import frame
 from tests.fuzz.damage import NOISE, cut_up, damaged
 from tests.transport.frames import checked

@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import Raw, msgpack, structs
 
-from coord.raft import Integrity, MalformedMessage, Message
-from coord.raft.configuration import decode_configuration
-from coord.raft.messages import (
+from coord.core.raft import Integrity, MalformedMessage, Message
+from coord.core.raft.membership import decode_configuration
+from coord.core.raft.messages import (
     Append,
     AppendRejected,
     OfferSnapshot,
@@ -25,8 +25,8 @@ from coord.raft.messages import (
     RequestVote,
     VoteReply,
 )
-from coord.raft.types import MAX_NUMBER
-from coord.replica.messages import (
+from coord.core.raft.types import MAX_NUMBER
+from coord.core.replica.messages import (
     MAX_CHUNK_BYTES,
     FetchSnapshot,
     LogHashed,
@@ -35,7 +35,7 @@ from coord.replica.messages import (
     SnapshotChunk,
     StateDigested,
 )
-from coord.transport.codec import decode_frame
+from coord.server.peers.codec import decode_frame
 from tests.transport.frames import EXAMPLES, checked, example, transmitted
 from tests.transport.strategies import TALK
 

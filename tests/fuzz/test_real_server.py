@@ -11,7 +11,7 @@ from struct import pack
 
 import pytest
 
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_protocol.address import Address
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.requests import ConnectRequest

@@ -4,10 +4,10 @@ stops a server."""
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from coord.raft.types import MemberId
-from coord.replica.inputs import FromPeer
-from coord.replica.messages import ReplicaMessage
-from coord.tree.acl import OPEN
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import FromPeer
+from coord.core.replica.messages import ReplicaMessage
+from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateRequest, GetDataRequest, OpCode, SetDataRequest

@@ -1,1 +1,1 @@
-"""Tests of `coord.local`."""
+"""Tests of `coord.testing.local`."""

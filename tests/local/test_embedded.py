@@ -12,11 +12,11 @@ import pytest
 from kazoo.client import KazooClient
 
 import coord
-from coord.local.embedded import Embedding
 from coord.server.configuration.settings import ConfigError
 from coord.server.network.listeners import CannotListen
-from coord.storage.errors import DirectoryInUse
-from coord.storage.memory import MemoryFiles
+from coord.server.storage.errors import DirectoryInUse
+from coord.server.storage.memory import MemoryFiles
+from coord.testing.local.embedded import Embedding
 from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.frames import frame

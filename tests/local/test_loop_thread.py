@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from coord.local.loop_thread import LoopThread
+from coord.testing.local.loop_thread import LoopThread
 
 
 def ended_of(*failures: Exception) -> BaseException | None:

@@ -7,9 +7,9 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from coord.local.network import Network, open_network
-from coord.raft.types import Index, MemberId
-from coord.transport.handshake import SUPPORTED_VERSIONS, LinkHello
+from coord.core.raft.types import Index, MemberId
+from coord.server.peers.handshake import SUPPORTED_VERSIONS, LinkHello
+from coord.testing.local.network import Network, open_network
 from coord_protocol.address import Address
 
 TEST_TIMEOUT = 10.0  # seconds; reached only by a failing test

@@ -3,12 +3,12 @@
 import subprocess
 import sys
 
-from coord.local.ports import BLOCK, free_ports
+from coord.testing.local.ports import BLOCK, free_ports
 
 
 def test_concurrent_processes_get_different_ports() -> None:
     count = 3 * BLOCK
-    program = f"from coord.local.ports import free_ports; print(*free_ports({count}), flush=True); input()"
+    program = f"from coord.testing.local.ports import free_ports; print(*free_ports({count}), flush=True); input()"
     command = [sys.executable, "-c", program]
     others = [subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) for _ in range(3)]
     try:
@@ -23,12 +23,12 @@ def test_concurrent_processes_get_different_ports() -> None:
 
 
 def test_error_names_range_when_ports_run_out() -> None:
-    program = "from coord.local.ports import free_ports; free_ports(12_000)"
+    program = "from coord.testing.local.ports import free_ports; free_ports(12_000)"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert "NoFreePorts: no 12000 free ports between 20000 and 32000" in done.stderr
 
 
 def test_process_ends_without_a_warning_about_open_sockets() -> None:
-    program = "from coord.local.ports import free_ports; free_ports(1)"
+    program = "from coord.testing.local.ports import free_ports; free_ports(1)"
     done = subprocess.run([sys.executable, "-W", "error", "-c", program], capture_output=True, text=True, check=True)
     assert done.stderr == ""

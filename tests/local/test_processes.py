@@ -7,7 +7,7 @@ import sys
 import pytest
 import trio
 
-from coord.local.processes import STOP_TIMEOUT, end, open_process
+from coord.testing.local.processes import STOP_TIMEOUT, end, open_process
 
 pytestmark = pytest.mark.e2e
 
@@ -35,7 +35,7 @@ async def test_suspended_process_ends_at_once() -> None:
 
 
 async def test_process_that_ignores_sigterm_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("coord.local.processes.STOP_TIMEOUT", 0.1)
+    monkeypatch.setattr("coord.testing.local.processes.STOP_TIMEOUT", 0.1)
     process = await started(DEAF)
 
     await end([process])

@@ -121,7 +121,7 @@ def test_member_that_ends_by_itself_fails_the_test(pytester: pytest.Pytester) ->
         import os
         import signal
         import pytest
-        from coord.local.cluster import MemberEnded
+        from coord.testing.local.cluster import MemberEnded
 
         def test_passes(coord_cluster):
             os.kill(coord_cluster.pid(2), signal.SIGKILL)
@@ -145,7 +145,7 @@ def test_plugin_imports_nothing_for_other_tests(pytester: pytest.Pytester) -> No
         def test_modules(pytestconfig):
             assert pytestconfig.pluginmanager.has_plugin("coord")
             assert sorted(name for name in sys.modules if name.split(".")[0].startswith("coord")) == [
-                "coord", "coord.local", "coord.local.pytest_plugin", "coord.version",
+                "coord", "coord.testing.local", "coord.testing.local.pytest_plugin", "coord.version",
             ]
             assert "trio" not in sys.modules
         """

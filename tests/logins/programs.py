@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from coord.local.ports import free_ports
+from coord.testing.local.ports import free_ports
 from coord_client import Client
 from coord_client.connection import ANSWER_OFFSET, Request
 from coord_protocol.requests import OpCode, WhoAmIResponse

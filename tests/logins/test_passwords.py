@@ -12,7 +12,7 @@ import trio
 
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.servers.doctor.servers import check_servers, probe_cluster
-from coord.local.cluster import running
+from coord.testing.local.cluster import running
 from coord_client import ACL, AuthFailed, LocalProtocolError, NoAuth, OperationTimeout, SessionRequiresSasl, connect
 from coord_protocol.address import Address
 from tests.e2e.clusters import TEST_TIMEOUT

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from coord.server.configuration.principals import UserNames, parse_rules
 from coord.server.configuration.settings import ConfigError, KerberosSettings
 from coord.server.security.kerberos import check_keytab
-from coord.server.security.principals import UserNames, parse_rules
 from coord_client import LocalProtocolError, connect
 
 

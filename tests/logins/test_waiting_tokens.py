@@ -6,8 +6,8 @@ from threading import Lock
 
 import pytest
 
-from coord.frontend.events import LoginFailed
-from coord.frontend.inputs import TokenChecked
+from coord.core.frontend.events import LoginFailed
+from coord.core.frontend.inputs import TokenChecked
 from coord.server.configuration.settings import KerberosSettings
 from coord.server.security import kerberos
 from coord_protocol.errors import Code

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from coord.local.ports import free_ports
+from coord.testing.local.ports import free_ports
 from tests.docs.reader import ROOT
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.servers import wait_while_running

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from coord.config import Limits
-from coord.tree.acl import digest_of
-from coord.tree.leases import MAX_SESSIONS_BYTES
+from coord.core.config import Limits
+from coord.core.state.acl import digest_of
+from coord.core.state.leases import MAX_SESSIONS_BYTES
 from coord.version import __version__
 from coord_client import ACL
 from coord_client.renewal import tls_files

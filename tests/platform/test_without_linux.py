@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.local.cluster import running
+from coord.testing.local.cluster import running
 from coord_client import connect
 from coord_client.four_letter_words import monitor
 from tests.platform.portable_names import FOR_CLIENT, FOR_SERVER

@@ -12,9 +12,9 @@ import pytest
 
 from coord.platform.sockets import open_listener
 from coord_client import OperationTimeout, connect
-from coord_protocol import names
+from coord_protocol import dns
 from coord_protocol.address import Address
-from coord_protocol.names import Answer, connect_blocking, look_up
+from coord_protocol.dns import Answer, connect_blocking, look_up
 
 DENIED = socket.gaierror(socket.EAI_NONAME, "no such name")
 DOWN = socket.gaierror(socket.EAI_AGAIN, "no name server")
@@ -39,7 +39,7 @@ class Resolver:
 
     def answer(self, outcome: list[str] | OSError) -> Answer:
         """End the running look-up, or a new one, with `outcome`. Return what the process knows afterwards."""
-        time.sleep(2 * names.PROMPT_ANSWER)
+        time.sleep(2 * dns.PROMPT_ANSWER)
         name = look_up(self.host)
         self.outcomes.put(outcome)
         for thread in threading.enumerate():
@@ -52,7 +52,7 @@ class Resolver:
 def resolver(monkeypatch: pytest.MonkeyPatch) -> Iterator[Resolver]:
     resolver = Resolver()
     monkeypatch.setattr(socket, "getaddrinfo", resolver.getaddrinfo)
-    monkeypatch.setattr(names, "PROMPT_ANSWER", 0.005)
+    monkeypatch.setattr(dns, "PROMPT_ANSWER", 0.005)
     yield resolver
     resolver.outcomes.put(DOWN)
 
@@ -68,7 +68,7 @@ def test_impatient_callers_share_one_daemon_thread_and_its_late_answer(resolver:
 
 def test_last_known_address_is_used_until_a_slow_look_up_has_a_new_one(resolver: Resolver) -> None:
     resolver.answer(["10.0.0.1"])
-    time.sleep(2 * names.PROMPT_ANSWER)
+    time.sleep(2 * dns.PROMPT_ANSWER)
 
     assert look_up(resolver.host).resolve_blocking() == ("10.0.0.1",)
     assert resolver.answer(["10.0.0.2"]) == Answer(("10.0.0.2",))
@@ -80,7 +80,7 @@ def test_address_is_forgotten_only_if_its_name_is_denied_for_long(
     resolver.answer(["10.0.0.1"])
     assert resolver.answer(DENIED) == Answer(("10.0.0.1",), f"cannot resolve {resolver.host}: no such name")
 
-    monkeypatch.setattr(names, "GRACE_PERIOD", -1.0)
+    monkeypatch.setattr(dns, "GRACE_PERIOD", -1.0)
     resolver.answer(["10.0.0.1"])
     assert resolver.answer(DOWN).ips == ("10.0.0.1",)
     assert resolver.answer(DENIED).ips == ()

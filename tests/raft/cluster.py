@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 
 from msgspec import structs
 
-from coord.raft import (
+from coord.core.raft import (
     CannotPropose,
     ChangeUnderWay,
     Config,
@@ -25,9 +25,9 @@ from coord.raft import (
     Raft,
     Stored,
 )
-from coord.raft.log import Log
-from coord.raft.ready import RaftEvent, ReadReady
-from coord.raft.types import BEFORE_FIRST, BEGINNING, Index, Integrity
+from coord.core.raft.log import Log
+from coord.core.raft.ready import RaftEvent, ReadReady
+from coord.core.raft.types import BEFORE_FIRST, BEGINNING, Index, Integrity
 from tests.sim.checks.consensus import InvariantChecker
 from tests.transport.frames import transmitted
 

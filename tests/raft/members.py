@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from coord.raft import (
+from coord.core.raft import (
     UNKNOWN_MEMBERSHIP,
     Config,
     Configuration,
@@ -13,16 +13,15 @@ from coord.raft import (
     Raft,
     Stored,
 )
-from coord.raft.configuration import encode_configuration
-from coord.raft.leader import Leader
-from coord.raft.messages import (
+from coord.core.raft.leader import Leader
+from coord.core.raft.membership import encode_configuration
+from coord.core.raft.messages import (
     Append,
     AppendReply,
 )
-from coord.raft.ready import MembersChanged
-from coord.raft.types import Index, Round
-
-from .texts import append, half, leader, place, save
+from coord.core.raft.ready import MembersChanged
+from coord.core.raft.types import Index, Round
+from tests.raft.texts import append, half, leader, place, save
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 

@@ -12,11 +12,10 @@ Nothing is random (the jitter is always 0.5), so a scenario always yields the sa
 
 from collections.abc import Callable
 
-from coord.raft import MemberId
-from coord.raft.ready import Persist
-
-from .cluster import Cluster
-from .texts import half, render, show_batch
+from coord.core.raft import MemberId
+from coord.core.raft.ready import Persist
+from tests.raft.cluster import Cluster
+from tests.raft.texts import half, render, show_batch
 
 
 class Play:

@@ -3,7 +3,7 @@
 import argparse
 import sys
 
-from .storm import run_storm
+from tests.raft.storm import run_storm
 
 
 def main() -> int:

@@ -11,14 +11,13 @@ from dataclasses import replace
 from heapq import heappop, heappush
 from random import Random
 
-from coord.raft import UNKNOWN_MEMBERSHIP, Config, Configuration, LogId, MemberId, MemberInfo, Raft
-from coord.raft.configuration import decode_configuration
-from coord.raft.follower import Follower
-from coord.raft.leader import Leader
-from coord.raft.types import Integrity
-
-from .cluster import Cluster, Disk, Letter
-from .network_profile import CLEAR, NetworkProfile
+from coord.core.raft import UNKNOWN_MEMBERSHIP, Config, Configuration, LogId, MemberId, MemberInfo, Raft
+from coord.core.raft.follower import Follower
+from coord.core.raft.leader import Leader
+from coord.core.raft.membership import decode_configuration
+from coord.core.raft.types import Integrity
+from tests.raft.cluster import Cluster, Disk, Letter
+from tests.raft.network_profile import CLEAR, NetworkProfile
 
 NEVER = float("inf")
 MOST_VOTERS = 5
@@ -375,9 +374,9 @@ class Storm:
                 voters.discard(leader)
             case "forget":
                 learners = set()
-        # As the driver does (`coord.replica.leadership.membership_changes`): a member becomes a voter only when its log
-        # contains its own membership. Before that it does not vote, and if the leader failed, an election might be
-        # impossible.
+        # As the driver does (`coord.core.replica.leadership.membership_changes`): a member becomes a voter only when
+        # its log contains its own membership. Before that it does not vote, and if the leader failed, an election might
+        # be impossible.
         unready = {member for member in voters - set(present.voters) if not self._is_ready(leader, member)}
         voters -= unready
         learners |= unready

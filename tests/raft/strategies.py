@@ -5,8 +5,8 @@ from typing import Any, TypeVar
 import msgspec
 from hypothesis import strategies as st
 
-from coord.raft import EntryBatch, Message, Term
-from coord.raft.messages import (
+from coord.core.raft import EntryBatch, Message, Term
+from coord.core.raft.messages import (
     Append,
     AppendRejected,
     AppendReply,
@@ -20,7 +20,7 @@ from coord.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from coord.raft.types import MAX_NUMBER, Index, Round
+from coord.core.raft.types import MAX_NUMBER, Index, Round
 
 Kind = TypeVar("Kind", bound=msgspec.Struct)
 

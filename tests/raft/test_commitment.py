@@ -6,13 +6,12 @@ from collections.abc import Callable
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.raft import Config, MemberId, Message, Raft
-from coord.raft.messages import Append, AppendReply
-from coord.raft.quorum import agreed
-from coord.raft.types import Index, Round
-
-from .cluster import Cluster
-from .texts import disk, elect, half, leader, member, save, show_log
+from coord.core.raft import Config, MemberId, Message, Raft
+from coord.core.raft.messages import Append, AppendReply
+from coord.core.raft.quorum import agreed
+from coord.core.raft.types import Index, Round
+from tests.raft.cluster import Cluster
+from tests.raft.texts import disk, elect, half, leader, member, save, show_log
 
 ONE, TWO, THREE, FOUR, FIVE = (MemberId(number) for number in (1, 2, 3, 4, 5))
 

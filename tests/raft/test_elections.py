@@ -3,10 +3,10 @@
 
 import pytest
 
-from coord.raft import MemberId
-from coord.raft.candidate import Candidate
-from coord.raft.follower import Follower
-from coord.raft.messages import (
+from coord.core.raft import MemberId
+from coord.core.raft.candidate import Candidate
+from coord.core.raft.follower import Follower
+from coord.core.raft.messages import (
     AppendReply,
     NewerTerm,
     PreVoteReply,
@@ -15,10 +15,9 @@ from coord.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from coord.raft.ready import BecameFollower, BecameLeader, QuorumLost, Voted
-from coord.raft.types import BEFORE_FIRST, Index, Round, Term
-
-from .texts import (
+from coord.core.raft.ready import BecameFollower, BecameLeader, QuorumLost, Voted
+from coord.core.raft.types import BEFORE_FIRST, Index, Round, Term
+from tests.raft.texts import (
     append,
     elect,
     follower,

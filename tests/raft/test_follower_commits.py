@@ -1,16 +1,15 @@
-"""A follower commits by itself when it and the leader are a majority (`coord.raft.follower`)."""
+"""A follower commits by itself when it and the leader are a majority (`coord.core.raft.follower`)."""
 
 from functools import partial
 
 import pytest
 
-from coord.raft import Configuration, MalformedMessage, MemberId, Raft
-from coord.raft.messages import Append, AppendRejected, AppendReply, ReadIndex, RecoveringReply
-from coord.raft.ready import ReadReady
-from coord.raft.types import Index, Integrity, Round, Term
+from coord.core.raft import Configuration, MalformedMessage, MemberId, Raft
+from coord.core.raft.messages import Append, AppendRejected, AppendReply, ReadIndex, RecoveringReply
+from coord.core.raft.ready import ReadReady
+from coord.core.raft.types import Index, Integrity, Round, Term
+from tests.raft.texts import append, follower, leader, save, save_and_take_messages, take_messages
 from tests.transport.frames import transmitted
-
-from .texts import append, follower, leader, save, save_and_take_messages, take_messages
 
 ONE, TWO, THREE, FOUR = map(MemberId, (1, 2, 3, 4))
 

@@ -2,12 +2,11 @@
 
 import pytest
 
-from coord.raft import MemberId, Raft, Stored
-from coord.raft.messages import AppendReply, OfferSnapshot, RecoveringReply, RequestVote, VoteReply
-from coord.raft.types import BEFORE_FIRST, Index, Integrity, Round, Term
+from coord.core.raft import MemberId, Raft, Stored
+from coord.core.raft.messages import AppendReply, OfferSnapshot, RecoveringReply, RequestVote, VoteReply
+from coord.core.raft.types import BEFORE_FIRST, Index, Integrity, Round, Term
+from tests.raft.texts import disk, elect, follower, leader, member, place, run, runs, save
 from tests.sim.checks.consensus import InvariantChecker
-
-from .texts import disk, elect, follower, leader, member, place, run, runs, save
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 EMPTY = {number: disk() for number in (ONE, TWO, THREE)}

@@ -6,11 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.raft.configuration import UNKNOWN_MEMBERSHIP
-from coord.raft.log import Log
-from coord.raft.types import MAX_BATCHES, EntryBatch, Index, LogId, Term
-
-from .texts import runs, show_batch
+from coord.core.raft.log import Log
+from coord.core.raft.membership import UNKNOWN_MEMBERSHIP
+from coord.core.raft.types import MAX_BATCHES, EntryBatch, Index, LogId, Term
+from tests.raft.texts import runs, show_batch
 
 NO_LIMIT = 1 << 30
 

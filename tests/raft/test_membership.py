@@ -4,7 +4,7 @@ list, 2015)."""
 import pytest
 from msgspec.structs import replace
 
-from coord.raft import (
+from coord.core.raft import (
     NO_MEMBERS,
     CannotPropose,
     ChangeUnderWay,
@@ -16,9 +16,9 @@ from coord.raft import (
     Stored,
     Term,
 )
-from coord.raft.candidate import Candidate
-from coord.raft.leader import Leader
-from coord.raft.messages import (
+from coord.core.raft.candidate import Candidate
+from coord.core.raft.leader import Leader
+from coord.core.raft.messages import (
     AppendRejected,
     PreVoteReply,
     ReadIndex,
@@ -26,11 +26,20 @@ from coord.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from coord.raft.ready import QuorumLost
-from coord.raft.types import BEFORE_FIRST, Index, Round
-
-from .members import acked, brings, decides, entry, established_leader, initial_member, of, stored
-from .texts import append, follower, half, leader, place, save, save_and_take_messages, show_log, take_messages
+from coord.core.raft.ready import QuorumLost
+from coord.core.raft.types import BEFORE_FIRST, Index, Round
+from tests.raft.members import acked, brings, decides, entry, established_leader, initial_member, of, stored
+from tests.raft.texts import (
+    append,
+    follower,
+    half,
+    leader,
+    place,
+    save,
+    save_and_take_messages,
+    show_log,
+    take_messages,
+)
 
 ONE, TWO, THREE, FOUR, FIVE, SIX, SEVEN = (MemberId(number) for number in range(1, 8))
 

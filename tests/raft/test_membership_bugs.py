@@ -5,14 +5,13 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from coord.raft import UNKNOWN_MEMBERSHIP, Configuration, Index, LogId, MemberId, Membership, Raft
-from coord.raft.leader import Leader, Majority
-from coord.raft.log import Log
-from coord.raft.progress import Progress
-
-from .network_profile import NetworkProfile
-from .storm import Storm, run_storm
-from .test_storms import USUAL
+from coord.core.raft import UNKNOWN_MEMBERSHIP, Configuration, Index, LogId, MemberId, Membership, Raft
+from coord.core.raft.leader import Leader, Majority
+from coord.core.raft.log import Log
+from coord.core.raft.progress import Progress
+from tests.raft.network_profile import NetworkProfile
+from tests.raft.storm import Storm, run_storm
+from tests.raft.test_storms import USUAL
 
 Bug = Callable[[pytest.MonkeyPatch], None]
 

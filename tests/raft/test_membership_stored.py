@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from coord.raft import (
+from coord.core.raft import (
     UNKNOWN_MEMBERSHIP,
     EntryBatch,
     HardState,
@@ -14,12 +14,11 @@ from coord.raft import (
     Stored,
     Term,
 )
-from coord.raft.configuration import encode_configuration
-from coord.raft.types import Index
+from coord.core.raft.membership import encode_configuration
+from coord.core.raft.types import Index
+from tests.raft.members import brings, entry, initial_member, of
+from tests.raft.texts import append, follower, place, save
 from tests.transport.frames import transmitted
-
-from .members import brings, entry, initial_member, of
-from .texts import append, follower, place, save
 
 ONE, TWO, THREE, FOUR, FIVE, SIX, SEVEN = (MemberId(number) for number in range(1, 8))
 

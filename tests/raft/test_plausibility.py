@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord.raft import EntryBatch, MalformedMessage, MemberId, Message, Raft
-from coord.raft.configuration import encode_configuration
-from coord.raft.messages import (
+from coord.core.raft import EntryBatch, MalformedMessage, MemberId, Message, Raft
+from coord.core.raft.membership import encode_configuration
+from coord.core.raft.messages import (
     Append,
     AppendRejected,
     AppendReply,
@@ -22,12 +22,11 @@ from coord.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from coord.raft.plausibility import MAX_TERM_JUMP
-from coord.raft.types import MAX_NUMBER, Index, LogId, Round, Term
+from coord.core.raft.types import MAX_NUMBER, Index, LogId, Round, Term
+from coord.core.raft.validation import MAX_TERM_JUMP
+from tests.raft.members import of
+from tests.raft.texts import append, elect, follower, leader, member, save
 from tests.transport.frames import transmitted
-
-from .members import of
-from .texts import append, elect, follower, leader, member, save
 
 LOG = "1/1 1/2-4 2/5 2/6-7"
 TERM = 2

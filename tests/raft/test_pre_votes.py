@@ -2,12 +2,11 @@
 
 import pytest
 
-from coord.raft import MemberId
-from coord.raft.messages import PreVoteReply
-from coord.raft.ready import ElectionStarted
-from coord.raft.types import Term
-
-from .texts import member, request_pre_vote, take_messages
+from coord.core.raft import MemberId
+from coord.core.raft.messages import PreVoteReply
+from coord.core.raft.ready import ElectionStarted
+from coord.core.raft.types import Term
+from tests.raft.texts import member, request_pre_vote, take_messages
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 

@@ -1,11 +1,10 @@
 """Linearizable reads without a log entry (Ongaro's thesis, section 6.4), and three bugs that etcd had with them."""
 
-from coord.raft import Config, Configuration, EntryBatch, HardState, MemberId, Raft, ReadReady, Stored
-from coord.raft.configuration import encode_configuration
-from coord.raft.messages import Append, AppendRejected, AppendReply, ReadIndex, ReadIndexReply
-from coord.raft.types import Index, Round, Term
-
-from .texts import append, follower, half, leader, member, runs, save, take_messages
+from coord.core.raft import Config, Configuration, EntryBatch, HardState, MemberId, Raft, ReadReady, Stored
+from coord.core.raft.membership import encode_configuration
+from coord.core.raft.messages import Append, AppendRejected, AppendReply, ReadIndex, ReadIndexReply
+from coord.core.raft.types import Index, Round, Term
+from tests.raft.texts import append, follower, half, leader, member, runs, save, take_messages
 
 ONE, TWO, THREE, FOUR = (MemberId(number) for number in (1, 2, 3, 4))
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.raft import Config, MemberId, Raft
-from coord.raft.configuration import ChangeUnderWay, Configuration
-from coord.raft.messages import (
+from coord.core.raft import Config, MemberId, Raft
+from coord.core.raft.membership import ChangeUnderWay, Configuration
+from coord.core.raft.messages import (
     AppendRejected,
     AppendReply,
     PreVoteReply,
@@ -16,14 +16,13 @@ from coord.raft.messages import (
     SetIntegrity,
     VoteReply,
 )
-from coord.raft.ready import IntegrityChanged
-from coord.raft.recovery import VOTE_EXPIRY_ELECTION_TIMEOUTS
-from coord.raft.types import Index, Integrity, Round, Term
+from coord.core.raft.ready import IntegrityChanged
+from coord.core.raft.recovery import VOTE_EXPIRY_ELECTION_TIMEOUTS
+from coord.core.raft.types import Index, Integrity, Round, Term
+from tests.raft.network_profile import NetworkProfile
+from tests.raft.storm import Storm, run_storm
+from tests.raft.texts import append, disk, follower, half, leader, member, save, save_and_take_messages, take_messages
 from tests.tiers import seeds
-
-from .network_profile import NetworkProfile
-from .storm import Storm, run_storm
-from .texts import append, disk, follower, half, leader, member, save, save_and_take_messages, take_messages
 
 ONE, TWO, THREE = (MemberId(number) for number in (1, 2, 3))
 LOST, UNSURE, INTACT = Integrity.LOST, Integrity.UNSURE, Integrity.INTACT

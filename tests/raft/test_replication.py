@@ -5,12 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from coord.raft import MalformedMessage, MemberId, Raft
-from coord.raft.messages import Append, AppendRejected, AppendReply
-from coord.raft.ready import Truncated
-from coord.raft.types import Index, Round, Term
-
-from .texts import append, follower, leader, member, save, show_log, take_messages
+from coord.core.raft import MalformedMessage, MemberId, Raft
+from coord.core.raft.messages import Append, AppendRejected, AppendReply
+from coord.core.raft.ready import Truncated
+from coord.core.raft.types import Index, Round, Term
+from tests.raft.texts import append, follower, leader, member, save, show_log, take_messages
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 

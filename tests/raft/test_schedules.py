@@ -11,10 +11,9 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from coord.raft import LogId, MemberId
-from coord.raft.follower import Follower
-
-from .cluster import Cluster
+from coord.core.raft import LogId, MemberId
+from coord.core.raft.follower import Follower
+from tests.raft.cluster import Cluster
 
 MEMBERS = st.integers(1, 5)
 CHOICE = st.integers(0, 1 << 30)

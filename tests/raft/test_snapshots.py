@@ -2,16 +2,15 @@
 
 import pytest
 
-from coord.raft import UNKNOWN_MEMBERSHIP, MemberId, Raft
-from coord.raft.follower import Follower
-from coord.raft.messages import AppendRejected, AppendReply, OfferSnapshot, PreVoteReply, VoteReply
-from coord.raft.types import Index, LogId, Round, Term
+from coord.core.raft import UNKNOWN_MEMBERSHIP, MemberId, Raft
+from coord.core.raft.follower import Follower
+from coord.core.raft.messages import AppendRejected, AppendReply, OfferSnapshot, PreVoteReply, VoteReply
+from coord.core.raft.types import Index, LogId, Round, Term
+from tests.raft.network_profile import NetworkProfile
+from tests.raft.storm import Storm
+from tests.raft.test_storms import USUAL
+from tests.raft.texts import append, disk, follower, leader, member, place, save, show_log, take_messages
 from tests.tiers import seeds
-
-from .network_profile import NetworkProfile
-from .storm import Storm
-from .test_storms import USUAL
-from .texts import append, disk, follower, leader, member, place, save, show_log, take_messages
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 

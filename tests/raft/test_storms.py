@@ -4,11 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from coord.raft import Config, MemberId, Raft
+from coord.core.raft import Config, MemberId, Raft
+from tests.raft.network_profile import CLEAR, NetworkProfile
+from tests.raft.storm import Storm, run_storm
 from tests.tiers import seeds
-
-from .network_profile import CLEAR, NetworkProfile
-from .storm import Storm, run_storm
 
 USUAL = Config(member=MemberId(1), voters=(MemberId(1),), incarnation=0)
 STORMS = 12

@@ -6,9 +6,8 @@ it and fails. Check the difference before you commit it.
 
 from pathlib import Path
 
-from coord.raft import MemberId
-
-from .script import Play
+from coord.core.raft import MemberId
+from tests.raft.script import Play
 
 FOLDER = Path(__file__).parent / "transcripts"
 

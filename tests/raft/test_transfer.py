@@ -2,12 +2,11 @@
 
 import pytest
 
-from coord.raft import CannotPropose, MemberId, Raft
-from coord.raft.messages import AppendReply, MalformedMessage, TimeoutNow
-from coord.raft.ready import DiskStalled, TransferAborted, TransferStarted
-from coord.raft.types import Index, Round, Term
-
-from .texts import follower, leader, member, save, save_and_take_messages, take_messages
+from coord.core.raft import CannotPropose, MemberId, Raft
+from coord.core.raft.messages import AppendReply, MalformedMessage, TimeoutNow
+from coord.core.raft.ready import DiskStalled, TransferAborted, TransferStarted
+from coord.core.raft.types import Index, Round, Term
+from tests.raft.texts import follower, leader, member, save, save_and_take_messages, take_messages
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 

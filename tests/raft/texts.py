@@ -7,8 +7,8 @@ message   "append t2 1/4 [2/5] c3 r1"   see `render`
 
 from typing import assert_never
 
-from coord.raft import Config, EntryBatch, HardState, Index, LogId, MemberId, Raft, Stored, Term
-from coord.raft.messages import (
+from coord.core.raft import Config, EntryBatch, HardState, Index, LogId, MemberId, Raft, Stored, Term
+from coord.core.raft.messages import (
     Append,
     AppendRejected,
     AppendReply,
@@ -25,8 +25,8 @@ from coord.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from coord.raft.ready import Ready
-from coord.raft.types import Round
+from coord.core.raft.ready import Ready
+from coord.core.raft.types import Round
 
 TRIO = (MemberId(1), MemberId(2), MemberId(3))
 

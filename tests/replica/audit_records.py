@@ -1,6 +1,6 @@
 """Read the audit records of a `World`."""
 
-from coord.replica.events import Audited
+from coord.core.replica.events import Audited
 from coord.server.logs.audit_records import Fields, record_of_request
 from tests.replica.world import World
 

@@ -1,7 +1,7 @@
 """A `World` with CRDT subtrees, and the requests of its clients."""
 
-from coord.raft.types import MemberId
-from coord.tree.acl import OPEN
+from coord.core.raft.types import MemberId
+from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import (

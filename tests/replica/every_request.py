@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from itertools import product
 from typing import Any, get_args, get_origin
 
-from coord.tree.acl import OPEN
+from coord.core.state.acl import OPEN
 from coord_protocol.extensions import LeaseInfoRequest, LeaseListRequest, OptionalDataType
 from coord_protocol.jute import Counted, Fixed, Record
 from coord_protocol.multi import encode_multi_request

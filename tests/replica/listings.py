@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
-from coord.frontend.handlers.listings import Listing
-from coord.tree.acl import OPEN
-from coord.tree.znode import Znode
+from coord.core.frontend.handlers.listings import Listing
+from coord.core.state.acl import OPEN
+from coord.core.state.znode import Znode
 from coord_protocol.requests import GetChildrenResponse
 
 

@@ -1,6 +1,6 @@
 """Change the members of a `World`, as an operator does."""
 
-from coord.raft.types import MemberId
+from coord.core.raft.types import MemberId
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, ExtensionFailure, JoiningMember
 from coord_protocol.requests import OpCode

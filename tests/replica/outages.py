@@ -1,8 +1,8 @@
 """Fill a `World` with znodes, and cut off one of its members from the quorum."""
 
-from coord.frontend.sessions.patience import OUTAGE_ELECTION_TIMEOUTS
-from coord.raft.types import MemberId
-from coord.tree.acl import OPEN
+from coord.core.frontend.sessions.deadlines import OUTAGE_ELECTION_TIMEOUTS
+from coord.core.raft.types import MemberId
+from coord.core.state.acl import OPEN
 from coord_protocol.requests import CreateRequest, CreateResponse, OpCode
 from tests.replica.world import Client, World
 

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from coord.raft.types import MemberId
-from coord.replica.inputs import FromPeer, Input, PeerLost, Persisted
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import FromPeer, Input, PeerLost, Persisted
 from coord.server.configuration.loading import load_settings
 from tests.replica.world import World
 

@@ -1,12 +1,12 @@
-"""Minimal disk for snapshots as described in `coord.replica.snapshots.disk_work`: files in a dict, and immediate
+"""Minimal disk for snapshots as described in `coord.core.replica.disk_requests`: files in a dict, and immediate
 answers."""
 
 from itertools import count
 
 import msgspec
 
-from coord.raft.types import BEGINNING, Index, LogId
-from coord.replica.snapshots.disk_work import (
+from coord.core.raft.types import BEGINNING, Index, LogId
+from coord.core.replica.disk_requests import (
     BeginReceive,
     BeginSnapshot,
     ChunkRead,

@@ -4,10 +4,10 @@ from math import inf
 
 import pytest
 
-from coord import audit
-from coord.frontend.dispatcher import LONG_MULTI_BYTES
-from coord.frontend.operations import OPERATIONS
-from coord.tree.acl import OPEN
+from coord.core import audit
+from coord.core.frontend.dispatcher import LONG_MULTI_BYTES
+from coord.core.frontend.operations import OPERATIONS
+from coord.core.state.acl import OPEN
 from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, JoiningMember
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import POLICY_PATH

@@ -1,7 +1,7 @@
 """Backup requests of operators: read a snapshot file, and the log after it."""
 
-from coord.raft.types import MemberId
-from coord.replica.messages import FetchSnapshot
+from coord.core.raft.types import MemberId
+from coord.core.replica.messages import FetchSnapshot
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     ReadLogRequest,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.tree.acl import OPEN
+from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import AuthPacket, CreateRequest, GetChildrenRequest, OpCode, SetACLRequest

@@ -5,13 +5,13 @@ from typing import TypeVar
 import pytest
 from msgspec.structs import replace
 
-from coord.raft.types import Index, LogId, MemberId, Term
-from coord.replica.inputs import FromPeer
-from coord.replica.integrity.log_comparison import LogComparison
-from coord.replica.integrity.state_comparison import StateComparison
-from coord.replica.messages import LogHashed, StateDiffers
-from coord.replica.replica import Replica
-from coord.replica.restart import StateDiverged
+from coord.core.raft.types import Index, LogId, MemberId, Term
+from coord.core.replica.inputs import FromPeer
+from coord.core.replica.integrity.log_comparison import LogComparison
+from coord.core.replica.integrity.state_comparison import StateComparison
+from coord.core.replica.messages import LogHashed, StateDiffers
+from coord.core.replica.replica import Replica
+from coord.core.replica.restart import StateDiverged
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode, SetDataRequest
 from tests.replica.world import World
@@ -64,7 +64,7 @@ def test_new_leader_does_not_mix_the_comparison_with_its_last_one(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Digests of different indexes differ, and no member may lose its data for that."""
-    monkeypatch.setattr("coord.replica.integrity.state_comparison.ROWS", 1)
+    monkeypatch.setattr("coord.core.replica.integrity.state_comparison.ROWS", 1)
     first = world.leader.member
     client = world.client(first)
     client.connect()

@@ -2,13 +2,13 @@
 
 import pytest
 
-from coord.backends.crdt.exchange import INTERVAL
-from coord.crdt.delta import MAX_UNACKNOWLEDGED, Changes, DeltaId, Part
-from coord.crdt.entries import Sum, Text
-from coord.raft.types import MemberId
-from coord.replica.inputs import FromPeer
-from coord.replica.messages import Deltas
-from coord.tree.acl import OPEN, WRITE
+from coord.core.backends.crdt.exchange import INTERVAL
+from coord.core.crdt.delta import MAX_UNACKNOWLEDGED, Changes, DeltaId, Part
+from coord.core.crdt.entries import Sum, Text
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import FromPeer
+from coord.core.replica.messages import Deltas
+from coord.core.state.acl import OPEN, WRITE
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,

@@ -6,22 +6,22 @@ from itertools import count
 
 import pytest
 
-from coord.backends.crdt import exchange
-from coord.backends.crdt.deltas import AdditionId, DeltaStore
-from coord.backends.notifier import Notifier
-from coord.crdt.delta import Changes, Delta, DeltaId
-from coord.crdt.entries import MAX_SIBLINGS, Entry, Sum
-from coord.raft.log import COMMITTED
-from coord.raft.types import Integrity, MemberId
-from coord.replica.events import Audited, SnapshotTaken
-from coord.replica.inputs import Input, Persisted
-from coord.tree import commands
-from coord.tree.acl import OPEN
-from coord.tree.commands import CommandKind
-from coord.tree.machine import Machine
-from coord.tree.outcomes import STEP
-from coord.tree.snapshots import Loader, freeze
-from coord.tree.watches import Watches
+from coord.core.backends.crdt import exchange
+from coord.core.backends.crdt.deltas import AdditionId, DeltaStore
+from coord.core.backends.notifier import Notifier
+from coord.core.crdt.delta import Changes, Delta, DeltaId
+from coord.core.crdt.entries import MAX_SIBLINGS, Entry, Sum
+from coord.core.raft.log import COMMITTED
+from coord.core.raft.types import Integrity, MemberId
+from coord.core.replica.events import Audited, SnapshotTaken
+from coord.core.replica.inputs import Input, Persisted
+from coord.core.state import commands
+from coord.core.state.acl import OPEN
+from coord.core.state.commands import CommandKind
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import STEP
+from coord.core.state.snapshots import Loader, freeze
+from coord.core.state.watches import Watches
 from coord_protocol.errors import Code
 from coord_protocol.extensions import CrdtRequest, CrdtResponse
 from coord_protocol.multi import encode_multi_request

@@ -2,15 +2,15 @@
 
 import pytest
 
-from coord.backends.crdt import deltas
-from coord.backends.crdt.exchange import MAX_PART_BYTES
-from coord.crdt.delta import Changes, DeltaId, Part
-from coord.crdt.entries import Element, Text
-from coord.frontend import pages
-from coord.raft.types import MemberId
-from coord.replica.inputs import FromPeer, Persisted
-from coord.replica.messages import Deltas
-from coord.tree.acl import OPEN, READ
+from coord.core.backends.crdt import deltas
+from coord.core.backends.crdt.exchange import MAX_PART_BYTES
+from coord.core.crdt.delta import Changes, DeltaId, Part
+from coord.core.crdt.entries import Element, Text
+from coord.core.frontend import pages
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import FromPeer, Persisted
+from coord.core.replica.messages import Deltas
+from coord.core.state.acl import OPEN, READ
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, ChildrenPage, ChildrenPageRequest, CrdtRequest
 from coord_protocol.records import ACL

@@ -1,7 +1,7 @@
 """Full disks: writes that need space are refused as long as a majority has no room, and everything else goes on."""
 
-from coord.replica.events import DiskFull
-from coord.replica.inputs import DiskRoom
+from coord.core.replica.events import DiskFull
+from coord.core.replica.inputs import DiskRoom
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import OPEN_ACL_UNSAFE

@@ -2,12 +2,12 @@
 
 import pytest
 
-from coord.frontend.visibility import Viewer
-from coord.raft.types import MemberId
-from coord.replica.event_log import KEPT, EventLog
-from coord.replica.inputs import HandOver, PeerLost, PeerUp
-from coord.replica.replica import Replica
-from coord.tree.leases import End, EndedLease, Lease
+from coord.core.frontend.visibility import Viewer
+from coord.core.raft.types import MemberId
+from coord.core.replica.event_log import KEPT, EventLog
+from coord.core.replica.inputs import HandOver, PeerLost, PeerUp
+from coord.core.replica.replica import Replica
+from coord.core.state.leases import End, EndedLease, Lease
 from coord_protocol.extensions import NameSessionRequest
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode

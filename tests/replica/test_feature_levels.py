@@ -4,13 +4,13 @@ from typing import Any
 
 import pytest
 
-from coord.raft import Configuration, HardState, Stored
-from coord.raft.types import Index, LogId, MemberId
-from coord.replica.events import FeatureLevelRaised
-from coord.tree import commands
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL, NewerFeatureLevel
-from coord.tree.restore import restore_cluster
-from coord.tree.snapshots import freeze
+from coord.core.raft import Configuration, HardState, Stored
+from coord.core.raft.types import Index, LogId, MemberId
+from coord.core.replica.events import FeatureLevelRaised
+from coord.core.state import commands
+from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL, NewerFeatureLevel
+from coord.core.state.restore import restore_cluster
+from coord.core.state.snapshots import freeze
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.records import OPEN_ACL_UNSAFE

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.raft.types import MemberId
+from coord.core.raft.types import MemberId
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     ConsistencyCheck,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.replica.leadership.proposer import GROUP_WAIT, MAX_HOLD
+from coord.core.replica.leadership.proposer import GROUP_WAIT, MAX_HOLD
 from coord_protocol.requests import OpCode, SetDataRequest
 from tests.replica.slow_world import SlowWorld
 

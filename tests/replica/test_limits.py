@@ -4,19 +4,19 @@ from math import inf
 
 import pytest
 
-from coord.config import MAX_BATCH_BYTES
-from coord.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
-from coord.frontend.events import LimitReached
-from coord.frontend.flow.intake import MAX_UNREAD_BYTES
-from coord.frontend.sessions.keep_alives import MAX_PINGS
-from coord.raft import Raft
-from coord.raft.types import Index, MemberId
-from coord.replica.replica import Replica
-from coord.tree import commands
-from coord.tree.acl import OPEN
-from coord.tree.command_bodies import MAX_TTL_MS
-from coord.tree.leases import LEASE_BYTES, MAX_IDENTITIES
-from coord.tree.watches import WATCH_BYTES
+from coord.core.config import MAX_BATCH_BYTES
+from coord.core.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
+from coord.core.frontend.events import LimitReached
+from coord.core.frontend.flow.intake import MAX_UNREAD_BYTES
+from coord.core.frontend.sessions.keep_alives import MAX_PINGS
+from coord.core.raft import Raft
+from coord.core.raft.types import Index, MemberId
+from coord.core.replica.replica import Replica
+from coord.core.state import commands
+from coord.core.state.acl import OPEN
+from coord.core.state.command_bodies import MAX_TTL_MS
+from coord.core.state.leases import LEASE_BYTES, MAX_IDENTITIES
+from coord.core.state.watches import WATCH_BYTES
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
@@ -228,8 +228,8 @@ def test_number_of_answered_pings_per_tick_is_limited() -> None:
 
 
 def test_command_refused_by_the_leader_is_answered_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A leader of another release may not know the command (`coord.tree.admission`). A refused keep-alive extends no
-    session."""
+    """A leader of another release may not know the command (`coord.core.state.admission`). A refused keep-alive extends
+    no session."""
     client = connected(World(), version=EXTENSIONS_VERSION)
     monkeypatch.setattr(commands, "lease_grant", lambda session, epoch, *_: commands.refused(session, epoch))
     assert granted(client) == Code.BAD_ARGUMENTS
@@ -342,7 +342,7 @@ def test_request_with_a_too_long_answer_is_refused(opcode: OpCode) -> None:
     assert limits_reached(world) == [f"limits.max_frame_bytes = {MAX_FRAME_BYTES}"]
 
 
-LIMITS = "coord.tree.leases"
+LIMITS = "coord.core.state.leases"
 
 
 def granted(client: Client, name: str = "", meta: bytes = b"") -> int:

@@ -1,8 +1,8 @@
 """Reads after a sync are linearizable on every member."""
 
-from coord.frontend.connection import Pause
-from coord.frontend.handlers.reads import MAX_QUEUED_CHILDREN
-from coord.raft.types import MemberId
+from coord.core.frontend.connection import Pause
+from coord.core.frontend.handlers.reads import MAX_QUEUED_CHILDREN
+from coord.core.raft.types import MemberId
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.policies import POLICY_PATH, policy_path
 from coord_protocol.records import OPEN_ACL_UNSAFE

@@ -7,8 +7,8 @@ from timeit import repeat
 
 import pytest
 
-from coord.frontend.handlers import listings as module
-from coord.frontend.handlers.listings import (
+from coord.core.frontend.handlers import listings as module
+from coord.core.frontend.handlers.listings import (
     ATTEMPTS_PER_SPEEDUP,
     CHUNK,
     MAX_CACHED_BYTES,
@@ -17,7 +17,7 @@ from coord.frontend.handlers.listings import (
     Listings,
     encode_names,
 )
-from coord.tree.znode import Znode
+from coord.core.state.znode import Znode
 from tests.replica.listings import children_of, listed, parent
 from tests.tiers import seeds
 

@@ -4,11 +4,11 @@ replica."""
 import pytest
 from msgspec.structs import replace
 
-from coord.raft.leader import Leader
-from coord.raft.types import MemberId
-from coord.replica.events import MembersKnown
-from coord.replica.leadership.membership_changes import CATCH_UP_TIMEOUT_FACTOR
-from coord.replica.restart import AddedAgain
+from coord.core.raft.leader import Leader
+from coord.core.raft.types import MemberId
+from coord.core.replica.events import MembersKnown
+from coord.core.replica.leadership.membership_changes import CATCH_UP_TIMEOUT_FACTOR
+from coord.core.replica.restart import AddedAgain
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     ExtensionFailure,
@@ -263,7 +263,7 @@ def test_removed_leader_transfers_leadership_first() -> None:
 def test_leader_without_vote_leaves_the_next_change_to_its_successor(monkeypatch: pytest.MonkeyPatch) -> None:
     """Regression test (seed 260): it steps down with its next heartbeat, which is held up here. Until then, it took
     itself for a new member whose progress it had to measure, and stopped with a KeyError."""
-    monkeypatch.setattr("coord.replica.leadership.membership_changes.LEADERSHIP_TRANSFER_ATTEMPTS", 0)
+    monkeypatch.setattr("coord.core.replica.leadership.membership_changes.LEADERSHIP_TRANSFER_ATTEMPTS", 0)
     leave = Leader._leave
     monkeypatch.setattr(Leader, "_leave", lambda self, raft, now: setattr(self, "deadline", now + 0.1))
     world = World(3)

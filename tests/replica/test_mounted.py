@@ -1,7 +1,7 @@
 """Rules that hold for the requests of every backend, also if a request is refused or a policy lasts only a moment."""
 
-from coord.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
-from coord.tree.acl import OPEN
+from coord.core.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
+from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.multi import encode_multi_request

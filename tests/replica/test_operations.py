@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from coord.frontend import operations
-from coord.frontend.operations import OPERATIONS, Kind
+from coord.core.frontend import operations
+from coord.core.frontend.operations import OPERATIONS, Kind
 from coord_protocol.errors import Code
 from coord_protocol.requests import AuthPacket, OpCode
 from tests.passwords import SUPER_DIGEST

@@ -4,9 +4,9 @@ from random import Random
 
 import pytest
 
-from coord.frontend.events import LimitReached
-from coord.sim.timing.clock import RandomStopwatch
-from coord.tree.acl import OPEN
+from coord.core.frontend.events import LimitReached
+from coord.core.state.acl import OPEN
+from coord.testing.sim.timing.clock import RandomStopwatch
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request

@@ -5,10 +5,10 @@ from typing import Final
 
 import pytest
 
-from coord.frontend import pages, visibility
-from coord.replica.event_log import KEPT
-from coord.replica.status import MAX_SUBTREES
-from coord.tree.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH
+from coord.core.frontend import pages, visibility
+from coord.core.replica.event_log import KEPT
+from coord.core.replica.status import MAX_SUBTREES
+from coord.core.state.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     FIRST_EXTENSION,

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from coord.frontend.events import ClientsSentAway
-from coord.raft.types import MemberId
-from coord.replica.inputs import DataLost
+from coord.core.frontend.events import ClientsSentAway
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import DataLost
 from coord_protocol.errors import Code
 from coord_protocol.frames import PING_XID, frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse, ExistsRequest, OpCode, SetDataRequest, SyncRequest

@@ -6,14 +6,14 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from coord.raft import MemberId
-from coord.raft.messages import TimeoutNow
-from coord.raft.ready import BecameLeader, TransferAborted, TransferStarted
-from coord.raft.types import Integrity
-from coord.replica.events import HigherPriorityFound
-from coord.replica.inputs import DiskRoom, HandOver, PeerLost, PeerUp
-from coord.replica.leadership import priorities
-from coord.replica.messages import PeerMessage, PriorityReport
+from coord.core.raft import MemberId
+from coord.core.raft.messages import TimeoutNow
+from coord.core.raft.ready import BecameLeader, TransferAborted, TransferStarted
+from coord.core.raft.types import Integrity
+from coord.core.replica.events import HigherPriorityFound
+from coord.core.replica.inputs import DiskRoom, HandOver, PeerLost, PeerUp
+from coord.core.replica.leadership import priorities
+from coord.core.replica.messages import PeerMessage, PriorityReport
 from coord_protocol.errors import Code
 from coord_protocol.extensions import JoiningMember, TransferLeadershipRequest
 from coord_protocol.requests import OpCode

@@ -1,7 +1,7 @@
 """Requests for proofs of the history, without a real disk. `tests/e2e/test_history.py` verifies proofs."""
 
-from coord.raft.types import Index, MemberId
-from coord.replica.operations.proofs import MAX_WAITING
+from coord.core.raft.types import Index, MemberId
+from coord.core.replica.handlers.proofs import MAX_WAITING
 from coord_protocol.errors import Code
 from coord_protocol.extensions import HistoryRequest
 from coord_protocol.requests import OpCode

@@ -5,10 +5,10 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.frontend.connection import MAX_LARGE_BYTES
-from coord.frontend.sessions.patience import OUTAGE_ELECTION_TIMEOUTS
-from coord.tree.acl import OPEN
-from coord.tree.leases import MAX_IDENTITIES
+from coord.core.frontend.connection import MAX_LARGE_BYTES
+from coord.core.frontend.sessions.deadlines import OUTAGE_ELECTION_TIMEOUTS
+from coord.core.state.acl import OPEN
+from coord.core.state.leases import MAX_IDENTITIES
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseGrantRequest, LeaseListRequest
 from coord_protocol.multi import encode_multi_request

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.raft import MemberId
+from coord.core.raft import MemberId
 from coord_protocol.errors import Code
 from coord_protocol.requests import AuthPacket, GetDataRequest, GetDataResponse, OpCode, ReconfigRequest
 from tests.replica.membership import SECONDS, operator, parts

@@ -2,13 +2,13 @@
 
 import pytest
 
-from coord.crdt.delta import Changes, DeltaId, Part
-from coord.crdt.entries import Element
-from coord.raft.messages import NewerTerm
-from coord.raft.types import MAX_NUMBER, MemberId, Term
-from coord.replica.events import PeerRefused
-from coord.replica.inputs import FromPeer
-from coord.replica.messages import Deltas, Forward, PeerMessage
+from coord.core.crdt.delta import Changes, DeltaId, Part
+from coord.core.crdt.entries import Element
+from coord.core.raft.messages import NewerTerm
+from coord.core.raft.types import MAX_NUMBER, MemberId, Term
+from coord.core.replica.events import PeerRefused
+from coord.core.replica.inputs import FromPeer
+from coord.core.replica.messages import Deltas, Forward, PeerMessage
 from tests.replica.world import World
 
 

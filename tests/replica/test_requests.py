@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.frontend.events import FrameTooLong
-from coord.frontend.inputs import Received
-from coord.raft.types import MemberId
-from coord.replica.inputs import Persisted
-from coord.tree.acl import OPEN
+from coord.core.frontend.events import FrameTooLong
+from coord.core.frontend.inputs import Received
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import Persisted
+from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,

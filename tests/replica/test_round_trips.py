@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.frontend.read_index import RETRY_AFTER
-from coord.raft.types import Index, MemberId
-from coord.replica.round_trips import LOST_AFTER, MAX_AGE
+from coord.core.frontend.read_index import RETRY_AFTER
+from coord.core.raft.types import Index, MemberId
+from coord.core.replica.round_trips import LOST_AFTER, MAX_AGE
 from tests.replica.slow_world import SlowWorld
 
 PATIENT = {"timing.heartbeat": 0.5, "timing.election": 3.0}

@@ -6,18 +6,18 @@ import dataclasses
 import msgspec
 import pytest
 
-from coord.raft.log import Log
-from coord.raft.messages import OfferSnapshot
-from coord.raft.types import Index, LogId, MemberId, Round, Term
-from coord.replica.events import ContentRefused, SnapshotInstalled, SnapshotTaken
-from coord.replica.inputs import FromPeer
-from coord.replica.messages import FetchSnapshot, SnapshotChunk
-from coord.replica.snapshots.disk_work import BeginReceive, SnapshotReceived, SnapshotWork
-from coord.replica.snapshots.installer import REFUSAL_PAUSE, SnapshotInstaller
-from coord.replica.snapshots.writer import SnapshotWriter
-from coord.tree import snapshots as tree_snapshots
-from coord.tree.machine import Machine
-from coord.tree.watches import Watches
+from coord.core.raft.log import Log
+from coord.core.raft.messages import OfferSnapshot
+from coord.core.raft.types import Index, LogId, MemberId, Round, Term
+from coord.core.replica.disk_requests import BeginReceive, SnapshotReceived, SnapshotWork
+from coord.core.replica.events import ContentRefused, SnapshotInstalled, SnapshotTaken
+from coord.core.replica.inputs import FromPeer
+from coord.core.replica.messages import FetchSnapshot, SnapshotChunk
+from coord.core.replica.snapshots.installer import REFUSAL_PAUSE, SnapshotInstaller
+from coord.core.replica.snapshots.writer import SnapshotWriter
+from coord.core.state import snapshots as tree_snapshots
+from coord.core.state.machine import Machine
+from coord.core.state.watches import Watches
 from coord_protocol.extensions import SnapshotRequest, SnapshotResponse
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import (
@@ -61,7 +61,7 @@ def test_snapshot_is_taken_when_the_log_has_grown() -> None:
 
 def test_log_in_memory_is_dropped_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     """Dropping 400,000 batches at once blocked a server for 75 ms (measured)."""
-    monkeypatch.setattr("coord.replica.snapshots.compaction.MAX_COMPACTED_BATCHES", 3)
+    monkeypatch.setattr("coord.core.replica.snapshots.compaction.MAX_COMPACTED_BATCHES", 3)
     dropped: list[int] = []
     compact = Log.compact
 

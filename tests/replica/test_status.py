@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.raft import MemberId
-from coord.replica.status import MAX_SUBTREES
-from coord.tree import commands
-from coord.tree.acl import OPEN
+from coord.core.raft import MemberId
+from coord.core.replica.status import MAX_SUBTREES
+from coord.core.state import commands
+from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateRequest, OpCode

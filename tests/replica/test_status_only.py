@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.tree.acl import OPEN
+from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.extensions import STATUS_ONLY_VERSION, StatusRequest, StatusResponse
 from coord_protocol.policies import POLICY_PATH, policy_path

@@ -4,12 +4,12 @@ from typing import NamedTuple
 
 import pytest
 
-from coord.backends.notifier import Notifier
-from coord.frontend.connection import MAX_QUEUED_BYTES
-from coord.frontend.events import FrameTooLong, LimitReached
-from coord.replica.events import Audited
-from coord.tree.acl import ADMIN, OPEN, READ, WRITE
-from coord.tree.machine import Machine
+from coord.core.backends.notifier import Notifier
+from coord.core.frontend.connection import MAX_QUEUED_BYTES
+from coord.core.frontend.events import FrameTooLong, LimitReached
+from coord.core.replica.events import Audited
+from coord.core.state.acl import ADMIN, OPEN, READ, WRITE
+from coord.core.state.machine import Machine
 from coord_protocol.errors import Code
 from coord_protocol.frames import LENGTH, REPLY_HEADER
 from coord_protocol.multi import encode_multi_request

@@ -4,11 +4,11 @@ from itertools import count
 
 import pytest
 
-from coord.frontend.flow import output
-from coord.replica import applier
-from coord.tree import watches as tree_watches
-from coord.tree.acl import OPEN
-from coord.tree.outcomes import STEP
+from coord.core.frontend.flow import output
+from coord.core.replica import applier
+from coord.core.state import watches as tree_watches
+from coord.core.state.acl import OPEN
+from coord.core.state.outcomes import STEP
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseGrantRequest
 from coord_protocol.multi import encode_multi_request

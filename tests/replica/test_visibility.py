@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from coord.tree.acl import OPEN, digest_of
+from coord.core.state.acl import OPEN, digest_of
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseInfo, LeaseInfoRequest, NameSessionRequest, StatusRequest, StatusResponse
 from coord_protocol.policies import POLICY_PATH

@@ -1,6 +1,6 @@
 """Watches that a client sets again after a reconnect, on CRDT znodes."""
 
-from coord.tree.acl import OPEN
+from coord.core.state.acl import OPEN
 from coord_protocol.records import EventType, WatcherEvent
 from coord_protocol.requests import CreateRequest, OpCode, SetWatches
 from tests.replica.crdt_subtrees import crdt_world

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from coord.frontend.handlers.writes import write_handlers
-from coord.frontend.inputs import ConnectionId
-from coord.frontend.request import BODY, Caller
-from coord.tree import commands
+from coord.core.frontend.handlers.writes import write_handlers
+from coord.core.frontend.inputs import ConnectionId
+from coord.core.frontend.request import BODY, Caller
+from coord.core.state import commands
 from coord_protocol.errors import MarshallingError
 from coord_protocol.frames import REQUEST_HEADER
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE

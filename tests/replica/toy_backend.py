@@ -7,17 +7,17 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from coord.backends.notifier import Notifier
-from coord.frontend import reply_encoding
-from coord.frontend.backend import Backend
-from coord.frontend.reply import Encode, Reply
-from coord.frontend.request import BODY, Request, RequestRefused
-from coord.frontend.view import View
-from coord.tree.acl import OPEN
-from coord.tree.machine import Machine
-from coord.tree.outcomes import Created
-from coord.tree.watches import ChangeKind
-from coord.tree.znode import Znode
+from coord.core.backends.notifier import Notifier
+from coord.core.frontend import reply_encoding
+from coord.core.frontend.backend import Backend
+from coord.core.frontend.reply import Encode, Reply
+from coord.core.frontend.request import BODY, Request, RequestRefused
+from coord.core.frontend.view import View
+from coord.core.state.acl import OPEN
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Created
+from coord.core.state.watches import ChangeKind
+from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.paths import parent_of
 from coord_protocol.requests import CreateRequest, OpCode, SetDataRequest

@@ -9,21 +9,21 @@ from itertools import count
 from types import MappingProxyType
 from typing import Any, TypeVar
 
-from coord.assembly import NewBackend, ServerParts, build_server
-from coord.config import Limits, ReplicaConfig, SnapshotSettings, TimingSettings
-from coord.frontend.connection import Connection
-from coord.frontend.events import RequestFailed
-from coord.frontend.inputs import Closed, ConnectionId, Drained, NewKerberosExchange, Opened, Received, Replies
-from coord.frontend.logins import LoginSecrets
-from coord.raft.config import DEFAULT_PRIORITY, Config
-from coord.raft.stored import Stored
-from coord.raft.types import MemberId
-from coord.replica.events import Event
-from coord.replica.inputs import FromPeer, Input, Persisted
-from coord.replica.messages import PeerMessage
-from coord.replica.replica import Replica
-from coord.replica.surroundings import Surroundings
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.assembly import NewBackend, ServerParts, build_server
+from coord.core.config import Limits, ReplicaConfig, SnapshotSettings, TimingSettings
+from coord.core.frontend.connection import Connection
+from coord.core.frontend.events import RequestFailed
+from coord.core.frontend.inputs import Closed, ConnectionId, Drained, NewKerberosExchange, Opened, Received, Replies
+from coord.core.frontend.logins import LoginSecrets
+from coord.core.raft.config import DEFAULT_PRIORITY, Config
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import MemberId
+from coord.core.replica.environment import Surroundings
+from coord.core.replica.events import Event
+from coord.core.replica.inputs import FromPeer, Input, Persisted
+from coord.core.replica.messages import PeerMessage
+from coord.core.replica.replica import Replica
+from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
 from coord_protocol.jute import Record
 from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode

@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager, contextmanager
 from time import monotonic, sleep
 from typing import Any
 
-from coord.config import Limits
-from coord.replica.inputs import Input
+from coord.core.config import Limits
+from coord.core.replica.inputs import Input
 from coord.server.network.hub import InputQueue, SocketHub
 from coord.server.security.certificates import Certificates
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from coord.frontend import reply_encoding
-from coord.replica.events import Audited
+from coord.core.frontend import reply_encoding
+from coord.core.replica.events import Audited
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.logs import audit_log
 from coord.server.logs.audit_log import AuditLog

@@ -6,12 +6,12 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from coord.admin.four_letter_words import WORDS
 from coord.cli import main
-from coord.raft.configuration import NO_MEMBERS, MemberInfo
-from coord.raft.types import MemberId
+from coord.core.raft.membership import NO_MEMBERS, MemberInfo
+from coord.core.raft.types import MemberId
 from coord.server.configuration.loading import load_settings, parse_members
 from coord.server.configuration.settings import ConfigError, Settings, TlsSettings
+from coord.server.monitoring.four_letter_words import WORDS
 from coord_protocol.address import Address
 
 

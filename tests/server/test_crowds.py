@@ -10,7 +10,7 @@ from time import monotonic, thread_time
 
 import pytest
 
-from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
+from coord.core.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
 from coord.server.network import unread
 from coord.server.network.sockets import Output
 from tests.server.stage import FIRST_REQUEST, Stage, is_closed, stage

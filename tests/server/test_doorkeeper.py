@@ -9,12 +9,12 @@ from threading import Event
 import pytest
 import trio
 
-from coord.local.ports import LOOPBACK, free_ports
 from coord.platform.poll import is_readable
 from coord.server.configuration.settings import Settings
-from coord.server.network.doorkeeper import PATIENT_CHECKS, Doorkeeper
+from coord.server.network.accept_watchdog import PATIENT_CHECKS, Doorkeeper
 from coord.server.server import serve
-from coord.storage.files import RealFiles
+from coord.server.storage.files import RealFiles
+from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import connect
 from coord_protocol.address import Address
 from tests.e2e.clusters import TEST_TIMEOUT

@@ -6,15 +6,15 @@ from types import coroutine
 
 import pytest
 
-from coord.assembly import build_server
-from coord.config import ReplicaConfig
-from coord.frontend.inputs import Received, Replies
-from coord.raft import Config, MemberId, Persist, Stored
-from coord.replica.inputs import FromPeer, Input, Persisted
-from coord.replica.messages import PeerMessage
-from coord.replica.replica import Replica
-from coord.replica.snapshots.disk_work import SnapshotWork
-from coord.replica.surroundings import Surroundings
+from coord.core.assembly import build_server
+from coord.core.config import ReplicaConfig
+from coord.core.frontend.inputs import Received, Replies
+from coord.core.raft import Config, MemberId, Persist, Stored
+from coord.core.replica.disk_requests import SnapshotWork
+from coord.core.replica.environment import Surroundings
+from coord.core.replica.inputs import FromPeer, Input, Persisted
+from coord.core.replica.messages import PeerMessage
+from coord.core.replica.replica import Replica
 from coord.server.driver import drive
 from coord_protocol.requests import OpCode, SetDataRequest
 from tests.replica.world import World

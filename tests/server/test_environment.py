@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from coord.admin.four_letter_words import DEFAULT_WORDS
 from coord.cli.servers.serve import settings_of
-from coord.local.cluster import running
 from coord.server.configuration.environment import VARIABLES, settings_in, warn_of_misspelled
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.monitoring.four_letter_words import DEFAULT_WORDS
+from coord.testing.local.cluster import running
 
 
 def test_each_documented_setting_is_a_variable() -> None:

@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from coord.local.ports import LOOPBACK, free_ports
-from coord.raft.messages import NewerTerm
-from coord.raft.types import MAX_NUMBER, Term
+from coord.core.raft.messages import NewerTerm
+from coord.core.raft.types import MAX_NUMBER, Term
 from coord.server.configuration.settings import Settings
 from coord.server.server import serve
+from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_protocol.address import Address
 from tests.transport.handshakes import TWO
 from tests.transport.members import member, running

@@ -3,13 +3,13 @@
 from types import SimpleNamespace
 from typing import cast
 
-from coord.assembly import build_server
-from coord.raft import Stored
-from coord.raft.types import HardState, MemberId
-from coord.replica.stored_starts import StoredStarts
-from coord.replica.surroundings import Surroundings
-from coord.server.handshake_state import handshake_state_of
-from coord.storage import Store
+from coord.core.assembly import build_server
+from coord.core.raft import Stored
+from coord.core.raft.types import HardState, MemberId
+from coord.core.replica.environment import Surroundings
+from coord.core.replica.stored_incarnations import StoredStarts
+from coord.server.peers.handshake_state import handshake_state_of
+from coord.server.storage import Store
 from tests.replica.world import World
 
 

@@ -11,14 +11,14 @@ from time import monotonic, sleep
 import pytest
 import trio
 
-from coord.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
-from coord.raft.messages import NewerTerm
-from coord.raft.types import MemberId, Term
-from coord.replica.inputs import FromPeer, Input, PeerLost, PeerUp, Persisted
-from coord.replica.messages import Forward
+from coord.core.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
+from coord.core.raft.messages import NewerTerm
+from coord.core.raft.types import MemberId, Term
+from coord.core.replica.inputs import FromPeer, Input, PeerLost, PeerUp, Persisted
+from coord.core.replica.messages import Forward
 from coord.server.network import hub
 from coord.server.network.hub import InputQueue
-from coord.transport.codec import encode_frame
+from coord.server.peers.codec import encode_frame
 from tests.server.stage import FIRST_REQUEST, LONG_ANSWER, Stage, is_closed, stage
 from tests.waiting import WAIT_TIMEOUT
 

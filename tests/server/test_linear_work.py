@@ -14,18 +14,18 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from coord.config import Limits
-from coord.frontend.connections import Connections
-from coord.frontend.flow import output
-from coord.frontend.handlers.listings import MAX_ENCODED, Listings
-from coord.frontend.inputs import ConnectionId
+from coord.core.config import Limits
+from coord.core.frontend.connections import Connections
+from coord.core.frontend.flow import output
+from coord.core.frontend.handlers.listings import MAX_ENCODED, Listings
+from coord.core.frontend.inputs import ConnectionId
+from coord.core.state import commands, leases
+from coord.core.state.snapshots import freeze
+from coord.core.state.watches import Watches
 from coord.server.network.admission import Admission
 from coord.server.network.clients import ClientSockets
 from coord.server.network.hub import InputQueue, SocketHub
 from coord.server.network.sockets import ClientSocket
-from coord.tree import commands, leases
-from coord.tree.snapshots import freeze
-from coord.tree.watches import Watches
 from tests.line_count import lines_of
 from tests.replica.listings import children_of, listed, parent
 from tests.replica.world import World

@@ -12,7 +12,6 @@ from queue import SimpleQueue
 import pytest
 
 from coord.cli.servers.serve import reporting_errors
-from coord.local.ports import free_ports
 from coord.server.logs.log_lines import (
     MAX_CHARACTERS,
     MAX_EQUAL,
@@ -23,6 +22,7 @@ from coord.server.logs.log_lines import (
     LineWriter,
     OneLine,
 )
+from coord.testing.local.ports import free_ports
 from coord_client.four_letter_words import ask
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.servers import serving

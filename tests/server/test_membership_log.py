@@ -4,8 +4,8 @@ import logging
 
 import pytest
 
-from coord.raft.configuration import Configuration, Membership
-from coord.raft.types import Index, MemberId
+from coord.core.raft.membership import Configuration, Membership
+from coord.core.raft.types import Index, MemberId
 from coord.server.configuration.settings import Settings
 from coord.server.logs.membership_log import MembershipLog
 from coord_protocol.address import Address

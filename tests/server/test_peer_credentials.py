@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from coord.server.configuration.settings import ConfigError, PeerTls, Settings
+from coord.server.peers.authentication import key_of
 from coord.server.security.peer_credentials import credentials_of, warn_if_open
-from coord.transport.authentication import key_of
 from coord_protocol.address import Address
 from tests.certificates import Authority
 

@@ -6,16 +6,16 @@ from pathlib import Path
 import pytest
 
 from coord.backup.bootstrap import NewMember, bootstrap_member
+from coord.backup.zookeeper_import.conversion import convert
 from coord.cli.servers.serve import settings_of
-from coord.local.ports import LOOPBACK, free_ports
-from coord.raft.configuration import encode_configuration
-from coord.raft.ready import NO_TOKEN, Persist
-from coord.raft.types import EntryBatch, Index, LogId, MemberId
+from coord.core.raft.membership import encode_configuration
+from coord.core.raft.ready import NO_TOKEN, Persist
+from coord.core.raft.types import EntryBatch, Index, LogId, MemberId
 from coord.server.configuration.settings import ConfigError
 from coord.server.configuration.stored import stored_peer_address
-from coord.storage.files import RealFiles
-from coord.storage.store import Store
-from coord.zookeeper_import.conversion import convert
+from coord.server.storage.files import RealFiles
+from coord.server.storage.store import Store
+from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_protocol.address import Address
 from tests.backup.building import BOOTSTRAP_MS
 from tests.cli.commands import Shell

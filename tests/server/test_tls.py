@@ -15,12 +15,12 @@ from typing import TypeVar
 import pytest
 import trio
 
-from coord.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
+from coord.core.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
 from coord.server.configuration.settings import Settings, TlsSettings
 from coord.server.network import admission, sockets
 from coord.server.security.certificates import Certificates, load_certificates
 from coord.server.server import serve
-from coord.storage.memory import MemoryFiles
+from coord.server.storage.memory import MemoryFiles
 from coord_protocol.address import Address
 from coord_protocol.frames import frame
 from tests.certificates import Authority, Papers

@@ -1,4 +1,5 @@
-"""Tests of coord in the simulator (`coord.sim`), with random workloads and faults, and with checks of all results.
+"""Tests of coord in the simulator (`coord.testing.sim`), with random workloads and faults, and with checks of all
+results.
 
     __main__  seeds   the commands that run seeds: `python -m tests.sim`, and `python -m tests.sim.seeds` on all cores
     options           the options that both commands have
@@ -10,7 +11,7 @@
     workloads         clients that test the servers with single requests
     programs          clients that use recipes, caches, threads and CRDT data
     cluster           a simulated cluster with checks, whose members and disks can change
-    checks            invariants that are checked while the cluster runs, through `coord.sim.observer`
+    checks            invariants that are checked while the cluster runs, through `coord.testing.sim.observer`
     consistency       checkers of the answers that the clients have received
 
 A seed reproduces a run bit for bit: `python -m tests.sim --seed N`.

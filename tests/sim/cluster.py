@@ -6,18 +6,18 @@ from random import Random
 from types import MappingProxyType
 from typing import NamedTuple
 
-from coord.assembly import ServerParts
-from coord.frontend.inputs import ConnectionId
-from coord.frontend.request import Caller
-from coord.raft.configuration import Configuration
-from coord.raft.types import Integrity, MemberId
-from coord.sim.cluster import SimulatedCluster
-from coord.sim.servers.disk import DiskImage
-from coord.sim.servers.server import Server
-from coord.sim.timing.clock import Timeline
-from coord.sim.trace import Trace
-from coord.storage.store import Store
-from coord.tree.members import Members
+from coord.core.assembly import ServerParts
+from coord.core.frontend.inputs import ConnectionId
+from coord.core.frontend.request import Caller
+from coord.core.raft.membership import Configuration
+from coord.core.raft.types import Integrity, MemberId
+from coord.core.state.members import Members
+from coord.server.storage.store import Store
+from coord.testing.sim.cluster import SimulatedCluster
+from coord.testing.sim.servers.disk import DiskImage
+from coord.testing.sim.servers.server import Server
+from coord.testing.sim.timing.clock import Timeline
+from coord.testing.sim.trace import Trace
 from coord_protocol.requests import OpCode
 from tests.sim.checks.durability import Durable
 from tests.sim.checks.invariants import Invariants

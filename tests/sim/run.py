@@ -21,17 +21,17 @@ from typing import NamedTuple
 
 import trio
 
-from coord.backends.crdt import exchange
-from coord.frontend.command_queue import CommandQueue
-from coord.raft.types import Integrity, MemberId
-from coord.sim.hosts import Host
-from coord.sim.profile import LEASE_DRIFT
-from coord.sim.servers.server import Server
-from coord.sim.timing.clock import Timeline
-from coord.sim.timing.scheduler import Scheduler, virtual_time
-from coord.sim.trace import Trace
-from coord.sim.violation import Violation
-from coord.tree.commands import CannotApply
+from coord.core.backends.crdt import exchange
+from coord.core.frontend.command_queue import CommandQueue
+from coord.core.raft.types import Integrity, MemberId
+from coord.core.state.commands import CannotApply
+from coord.testing.sim.hosts import Host
+from coord.testing.sim.profile import LEASE_DRIFT
+from coord.testing.sim.servers.server import Server
+from coord.testing.sim.timing.clock import Timeline
+from coord.testing.sim.timing.scheduler import Scheduler, virtual_time
+from coord.testing.sim.trace import Trace
+from coord.testing.sim.violation import Violation
 from coord_protocol.requests import OpCode
 from tests.sim.checks.chain import has_lease
 from tests.sim.checks.committed import Committed

@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Any, TypeAlias
 
-from coord.sim.network.links import NetworkProfile
-from coord.sim.profile import Hardware
+from coord.testing.sim.network.links import NetworkProfile
+from coord.testing.sim.profile import Hardware
 from tests.sim.faults.kinds import (
     LEADER,
     BreakClient,
@@ -174,7 +174,7 @@ CACHE_MISSES_CHANGES = scenario(
     "tree_cache " * 3, 3.0, CutClient(2.0, 1, 0, 9.0), *breaks(1, [2.0]), members=1, session_timeout=(4.0, 4.0)
 )
 
-_SHORT_HISTORY = {"tree.change_history.WATCH_HISTORY_BYTES": 5000}
+_SHORT_HISTORY = {"core.state.change_history.WATCH_HISTORY_BYTES": 5000}
 """With a long history, the reader of a log gets even the truncated entries from its watch."""
 
 _SMALL_LOG = {"recipes.log.layout.SEGMENT_ENTRIES": 4, "recipes.replicated.snapshots.CHUNK_BYTES": 50}
@@ -191,7 +191,7 @@ SLOW_SNAPSHOTS = REPLICAS.but(duration=5.0, limits={"recipes.replicated.snapshot
 RESTORED_LOGS = scenario("log replicated", 1.5, members=1, is_lost=True)
 
 CHANGES = recipe("changes").but(duration=3.0, think=0.04)
-CHANGES_IN_SMALL_PAGES = CHANGES.but(limits={"frontend.handlers.changes.MAX_PAGE_WORK": 30})
+CHANGES_IN_SMALL_PAGES = CHANGES.but(limits={"core.frontend.handlers.changes.MAX_PAGE_WORK": 30})
 CHANGES_IN_SHORT_HISTORY = CHANGES.but(limits=_SHORT_HISTORY)
 CHANGES_DURING_RESTARTS = recipe("changes", *[kill(at, 1, 0.05) for at in times(1.0, 0.8, 4)]).but(
     think=0.04, **SNAPSHOTS

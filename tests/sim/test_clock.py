@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from coord.sim.timing.clock import MachineClock, Timeline
+from coord.testing.sim.timing.clock import MachineClock, Timeline
 
 
 def test_timeline_runs_actions_by_time_then_schedule_order() -> None:

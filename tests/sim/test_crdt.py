@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from coord.crdt.delta import Addition, Additions, Delta, DeltaId, MergedAdditions
-from coord.crdt.entries import Sum
+from coord.core.crdt.delta import Addition, Additions, Delta, DeltaId, MergedAdditions
+from coord.core.crdt.entries import Sum
 from tests.sim import scenarios
 from tests.sim.checks.merges import Merges
 from tests.sim.faults.kinds import CrashAfterHeal
@@ -22,7 +22,7 @@ SCENARIOS = {
         "elements " * 6,
         3.0,
         CrashAfterHeal(1.0, 2, 1.5, 0.4, 0.1, max_bytes=300),
-        limits={"backends.crdt.exchange.MAX_PART_CHANGES": 2},
+        limits={"core.backends.crdt.exchange.MAX_PART_CHANGES": 2},
     ),
     "processes come and go": scenario(
         "elements " * 6, 4.0, *[kill(at, number % 2 + 1, 0.05) for number, at in enumerate(times(1.5, 0.6, 4))]
@@ -46,7 +46,7 @@ def test_policy_ends_and_is_set_again() -> None:
 def test_only_additions_of_forgotten_clients_may_count_twice() -> None:
     merges, remembered = Merges(), MergedAdditions()
 
-    with applied({"crdt.delta.MAX_CLIENTS": 2}):
+    with applied({"core.crdt.delta.MAX_CLIENTS": 2}):
         for number, client in enumerate((b"a", b"b", b"c"), 1):
             assert not merges.forgotten
             additions = {client: Additions(7, {7: Addition("/t", 1, 1, 1)})}

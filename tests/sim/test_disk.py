@@ -1,4 +1,4 @@
-"""Tests that the simulated disk keeps what `coord.storage.files` guarantees, and can lose everything else."""
+"""Tests that the simulated disk keeps what `coord.server.storage.files` guarantees, and can lose everything else."""
 
 import errno
 from collections.abc import Callable
@@ -6,9 +6,9 @@ from random import Random
 
 import pytest
 
-from coord.sim.servers.disk import DiskImage, PowerLost, VirtualFiles
-from coord.storage.errors import DirectoryInUse
-from coord.storage.records import SECTOR_BYTES
+from coord.server.storage.errors import DirectoryInUse
+from coord.server.storage.records import SECTOR_BYTES
+from coord.testing.sim.servers.disk import DiskImage, PowerLost, VirtualFiles
 
 SEEDS = range(200)
 

@@ -4,12 +4,12 @@ from random import Random
 
 import pytest
 
-from coord.raft import Persist
-from coord.raft.stored import Stored
-from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, LogId, MemberId, Term
-from coord.sim.timing.clock import Timeline
-from coord.sim.trace import Trace
-from coord.sim.violation import Violation
+from coord.core.raft import Persist
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import BEGINNING, EntryBatch, HardState, Index, LogId, MemberId, Term
+from coord.testing.sim.timing.clock import Timeline
+from coord.testing.sim.trace import Trace
+from coord.testing.sim.violation import Violation
 from tests.sim.checks.durability import Durable, check_safe
 from tests.sim.checks.exclusivity import LeaseBook
 from tests.sim.checks.invariants import Invariants

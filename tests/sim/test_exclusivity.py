@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from tests.sim.checks.exclusivity import Belief, Claim, Exclusivity, LeaseBook
 
 

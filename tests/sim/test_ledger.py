@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from tests.sim.consistency.ledger import Ledger
 
 

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 import coord
-from coord.backends.crdt import deltas, exchange
+from coord.core.backends.crdt import deltas, exchange
 from tests.sim.generator.limits import HARNESS, PRODUCTION, SCALED, SIMULATED, SMALLEST, applied, holders_of
 from tests.sim.generator.swarm import draw
 from tests.sim.run import run_seed
@@ -57,7 +57,7 @@ def test_limit_is_replaced_exactly_in_the_modules_that_import_it(sources: dict[s
 def test_limits_apply_only_within_their_scope() -> None:
     before = vars(exchange)["MAX_PART_CHANGES"], vars(deltas)["MAX_ENTRIES"]
 
-    with applied({"backends.crdt.exchange.MAX_PART_CHANGES": 2, "crdt.delta.MAX_ENTRIES": 3}):
+    with applied({"core.backends.crdt.exchange.MAX_PART_CHANGES": 2, "core.crdt.delta.MAX_ENTRIES": 3}):
         assert (vars(exchange)["MAX_PART_CHANGES"], vars(deltas)["MAX_ENTRIES"]) == (2, 3)
     run_seed(0, 0.1)
 

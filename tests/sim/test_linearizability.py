@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from tests.sim.consistency.history import OperationHistory, Register
 from tests.sim.consistency.linearizability import Operation, Undecided, is_linearizable
 

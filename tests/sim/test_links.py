@@ -5,13 +5,13 @@ from random import Random
 
 import pytest
 
-from coord.raft.configuration import NO_MEMBERS, Configuration, MemberInfo, Membership
-from coord.raft.types import Index, MemberId
-from coord.sim.network.links import NetworkProfile, SimulatedLinks
-from coord.sim.timing.clock import Timeline
-from coord.sim.trace import Trace
-from coord.transport.handshake import HandshakeState, KnownData
-from coord.transport.links import FAREWELL_SECONDS
+from coord.core.raft.membership import NO_MEMBERS, Configuration, MemberInfo, Membership
+from coord.core.raft.types import Index, MemberId
+from coord.server.peers.handshake import HandshakeState, KnownData
+from coord.server.peers.links import FAREWELL_SECONDS
+from coord.testing.sim.network.links import NetworkProfile, SimulatedLinks
+from coord.testing.sim.timing.clock import Timeline
+from coord.testing.sim.trace import Trace
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 

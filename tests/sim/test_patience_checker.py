@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from tests.replica.world import World
 from tests.sim.checks.patience import Waits
 

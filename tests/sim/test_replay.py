@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from coord_client.connection import ANSWER_OFFSET, Fate
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record

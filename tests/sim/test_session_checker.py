@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from coord_protocol.records import EventType, Stat
 from tests.sim.consistency.session_checker import SessionChecker, Values
 

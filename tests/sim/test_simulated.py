@@ -13,8 +13,8 @@ import trio.testing
 
 import coord
 from coord import SimulatedWorld
-from coord.sim.timing import scheduler
-from coord.tree.machine import Machine
+from coord.core.state.machine import Machine
+from coord.testing.sim.timing import scheduler
 from coord_client import Client
 from coord_protocol.errors import ConnectionLost, LockLost, OperationTimeout
 from tests.docs.reader import TESTING_GUIDE, shell_blocks

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 import trio
 
-from coord.replica.snapshots.writer import SnapshotWriter
-from coord.sim.profile import Hardware
+from coord.core.replica.snapshots.writer import SnapshotWriter
+from coord.testing.sim.profile import Hardware
 from tests.sim import scenarios
 from tests.sim.faults.kinds import CutFollowers, LoseWrites, RollBack, SlowDisk, Upgrade
 from tests.sim.faults.moves import Add, DamageLog, PutBack, Remove, Return
@@ -103,7 +103,9 @@ def test_operator_waits_for_a_change_whose_batch_is_partly_applied() -> None:
     off the new member."""
     additions = [Add(at, 1, as_learners=True, late=0.0) for at in times(0.7, 0.2, 6)]
     long_batches = scenario("bulk register register", 2.5, *additions, members=1, think=0.02, client_delay=0.0001)
-    in_small_steps = long_batches.but(limits={"tree.outcomes.STEP_BYTES": 1}, hardware=Hardware(turn=0.005, disk=0.02))
+    in_small_steps = long_batches.but(
+        limits={"core.state.outcomes.STEP_BYTES": 1}, hardware=Hardware(turn=0.005, disk=0.02)
+    )
 
     for seed in range(3):
         result = in_small_steps.run(seed)

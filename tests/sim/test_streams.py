@@ -2,9 +2,9 @@
 
 from random import Random
 
-from coord.raft.types import MemberId
-from coord.sim.network.streams import Streams, Wire
-from coord.sim.timing.clock import Timeline
+from coord.core.raft.types import MemberId
+from coord.testing.sim.network.streams import Streams, Wire
+from coord.testing.sim.timing.clock import Timeline
 
 SERVER = MemberId(1)
 CLIENT = 7

@@ -1,12 +1,12 @@
 """Helpers to write a log and to read it back."""
 
-from coord.raft.ready import Persist
-from coord.raft.stored import Stored
-from coord.raft.types import EntryBatch, HardState, Index, MemberId, Term
-from coord.storage.files import Files
-from coord.storage.recovery import Recovered, recover
-from coord.storage.store import Store
-from coord.storage.wal import Wal
+from coord.core.raft.ready import Persist
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import EntryBatch, HardState, Index, MemberId, Term
+from coord.server.storage.files import Files
+from coord.server.storage.recovery import Recovered, recover
+from coord.server.storage.store import Store
+from coord.server.storage.wal import Wal
 
 ME = MemberId(1)
 SEGMENT_BYTES = 16 * 1024

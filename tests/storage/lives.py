@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
-from coord.raft.ready import Persist
-from coord.raft.stored import Stored
-from coord.raft.types import EntryBatch, Index, LogId, MemberId, Term
-from coord.replica.snapshots.disk_work import (
+from coord.core.raft.ready import Persist
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import EntryBatch, Index, LogId, MemberId, Term
+from coord.core.replica.disk_requests import (
     BeginReceive,
     BeginSnapshot,
     ChunkRead,
@@ -16,8 +16,8 @@ from coord.replica.snapshots.disk_work import (
     WritePiece,
     WriteReceived,
 )
-from coord.storage import Store
-from coord.storage.snapshot_files import SNAPSHOTS_NAME
+from coord.server.storage import Store
+from coord.server.storage.snapshot_files import SNAPSHOTS_NAME
 from tests.storage.building import append, open_store, run
 from tests.storage.simulated import SimulatedFiles
 

@@ -1,10 +1,10 @@
-"""Access to a simulated disk (`coord.sim.servers.disk`) that counts each call, and can crash or fail at a chosen
-one."""
+"""Access to a simulated disk (`coord.testing.sim.servers.disk`) that counts each call, and can crash or fail at a
+chosen one."""
 
 from copy import deepcopy
 from random import Random
 
-from coord.sim.servers.disk import DiskImage, PowerLost, Survives
+from coord.testing.sim.servers.disk import DiskImage, PowerLost, Survives
 
 _UNUSED_RNG = Random(0)
 """A disk draws no random number if the test decides what survives a power failure."""

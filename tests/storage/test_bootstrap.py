@@ -2,12 +2,12 @@
 
 import pytest
 
-from coord.raft.types import Index, LogId, MemberId, Term
-from coord.sim.servers.disk import PowerLost
-from coord.storage import StorageError
-from coord.storage.bootstrap import bootstrap_directory
-from coord.storage.history import LogSummary
-from coord.storage.identity import IDENTITY_NAME, Identity
+from coord.core.raft.types import Index, LogId, MemberId, Term
+from coord.server.storage import StorageError
+from coord.server.storage.bootstrap import bootstrap_directory
+from coord.server.storage.history import LogSummary
+from coord.server.storage.identity import IDENTITY_NAME, Identity
+from coord.testing.sim.servers.disk import PowerLost
 from tests.storage.building import open_store
 from tests.storage.simulated import SimulatedFiles, everything, nothing, some
 

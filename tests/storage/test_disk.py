@@ -10,11 +10,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from coord.durations import Durations
-from coord.raft.ready import Persist
-from coord.raft.types import BEGINNING, Index, Integrity, LogId, Term
-from coord.replica.inputs import DiskRoom, Persisted
-from coord.replica.snapshots.disk_work import (
+from coord.core.durations import Durations
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import BEGINNING, Index, Integrity, LogId, Term
+from coord.core.replica.disk_requests import (
     BeginReceive,
     BeginSnapshot,
     CutLog,
@@ -28,12 +27,13 @@ from coord.replica.snapshots.disk_work import (
     WritePiece,
     WriteReceived,
 )
-from coord.storage import Disk, DiskFailed, Files, RealFiles, Store
-from coord.storage.disk import FAST_SECONDS, SAMPLES, STALL_MEMORY_SECONDS, STALL_SECONDS, Pace
-from coord.storage.errors import ForeignDirectory
-from coord.storage.history import LogSummary
-from coord.storage.snapshot_files import SnapshotFiles
-from coord.storage.snapshot_format import name_of
+from coord.core.replica.inputs import DiskRoom, Persisted
+from coord.server.storage import Disk, DiskFailed, Files, RealFiles, Store
+from coord.server.storage.disk import FAST_SECONDS, SAMPLES, STALL_MEMORY_SECONDS, STALL_SECONDS, Pace
+from coord.server.storage.errors import ForeignDirectory
+from coord.server.storage.history import LogSummary
+from coord.server.storage.snapshot_files import SnapshotFiles
+from coord.server.storage.snapshot_format import name_of
 from tests.storage.building import append, open_store, run, stored
 from tests.storage.simulated import SimulatedFiles
 

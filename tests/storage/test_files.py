@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.storage import DirectoryInUse, Files, MemoryFiles, RealFiles
+from coord.server.storage import DirectoryInUse, Files, MemoryFiles, RealFiles
 from tests.storage.simulated import SimulatedFiles
 
 

@@ -1,8 +1,8 @@
 """Proofs about the history of the log, through snapshots, restarts and transfers between members."""
 
-from coord.raft.types import Index
-from coord.replica.snapshots.disk_work import ReadProof
-from coord.storage import Store
+from coord.core.raft.types import Index
+from coord.core.replica.disk_requests import ReadProof
+from coord.server.storage import Store
 from coord_protocol.extensions import HistoryProof
 from coord_protocol.history import HASH_BYTES, HistoryHead, is_extension
 from tests.storage.building import append, truncate

@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 from pymerkle import InmemoryTree, verify_consistency, verify_inclusion
 
-from coord.storage.merkle import KEPT_LEAVES, MerkleTree
+from coord.server.storage.merkle import KEPT_LEAVES, MerkleTree
 from coord_protocol.history import Batch, is_extension, is_included, leaf_hash
 
 SIZE = 2 * KEPT_LEAVES + 9

@@ -5,11 +5,11 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
-from coord.raft.ready import Persist
-from coord.raft.stored import Stored
-from coord.raft.types import EntryBatch, HardState, Index, MemberId, Term
-from coord.sim.servers.disk import PowerLost
-from coord.storage.store import Store
+from coord.core.raft.ready import Persist
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import EntryBatch, HardState, Index, MemberId, Term
+from coord.server.storage.store import Store
+from coord.testing.sim.servers.disk import PowerLost
 from tests.storage.building import ME
 from tests.storage.simulated import SimulatedFiles, nothing, some
 

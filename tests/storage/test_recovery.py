@@ -6,11 +6,11 @@ from zlib import crc32
 
 import pytest
 
-from coord.raft.types import EntryBatch, HardState, MemberId, Term
-from coord.sim.servers.disk import PowerLost
-from coord.storage.errors import CorruptLog, ForeignDirectory, NewerFormat
-from coord.storage.records import SECTOR_BYTES
-from coord.storage.recovery import recover
+from coord.core.raft.types import EntryBatch, HardState, MemberId, Term
+from coord.server.storage.errors import CorruptLog, ForeignDirectory, NewerFormat
+from coord.server.storage.records import SECTOR_BYTES
+from coord.server.storage.recovery import recover
+from coord.testing.sim.servers.disk import PowerLost
 from tests.storage.building import ME, append, found_in, open_wal, run, runs, truncate, vote, write_log
 from tests.storage.simulated import SimulatedFiles, everything, some
 
@@ -342,7 +342,7 @@ def test_log_of_other_member_is_refused() -> None:
 def test_log_of_newer_release_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     files = SimulatedFiles()
     with monkeypatch.context() as newer:
-        newer.setattr("coord.storage.wal.FORMAT", 2)
+        newer.setattr("coord.server.storage.wal.FORMAT", 2)
         write_log(files, append(run(1)))
 
     with pytest.raises(NewerFormat, match="format 2"):

@@ -4,11 +4,11 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.raft.ready import Persist
-from coord.raft.types import Integrity, Term
-from coord.sim.servers.disk import PowerLost
-from coord.storage import DamagedDirectory, Store
-from coord.storage.identity import IDENTITY_NAME
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import Integrity, Term
+from coord.server.storage import DamagedDirectory, Store
+from coord.server.storage.identity import IDENTITY_NAME
+from coord.testing.sim.servers.disk import PowerLost
 from tests.storage.building import ME, SEGMENT_BYTES, append, open_store, run, vote
 from tests.storage.lives import snapshot_path
 from tests.storage.simulated import SimulatedFiles, nothing, some

@@ -4,8 +4,8 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from coord.sim.servers.disk import PowerLost
-from coord.storage import Store
+from coord.server.storage import Store
+from coord.testing.sim.servers.disk import PowerLost
 from tests.storage.building import append, vote
 from tests.storage.lives import (
     ask,

@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.raft.ready import Persist
-from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, LogId, MemberId, Term
-from coord.replica.snapshots.disk_work import (
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import BEGINNING, EntryBatch, HardState, Index, LogId, MemberId, Term
+from coord.core.replica.disk_requests import (
     BeginReceive,
     BeginSnapshot,
     ChunkRead,
@@ -19,10 +19,10 @@ from coord.replica.snapshots.disk_work import (
     WritePiece,
     WriteReceived,
 )
-from coord.sim.servers.disk import PowerLost
-from coord.storage import CorruptLog, CorruptSnapshot, Store
-from coord.storage.files import Files
-from coord.storage.snapshot_format import END, END_DATA, encode_piece
+from coord.server.storage import CorruptLog, CorruptSnapshot, Store
+from coord.server.storage.files import Files
+from coord.server.storage.snapshot_format import END, END_DATA, encode_piece
+from coord.testing.sim.servers.disk import PowerLost
 from tests.storage.building import append, open_store, run, truncate, vote
 from tests.storage.lives import entries, fetch, file_of, live_store, restart
 from tests.storage.simulated import SimulatedFiles, everything, nothing, some

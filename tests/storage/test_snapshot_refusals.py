@@ -2,11 +2,11 @@
 
 import pytest
 
-from coord.raft.types import MemberId
-from coord.replica.snapshots.disk_work import ChunkRead, SnapshotReceived
-from coord.storage import CorruptIdentity, CorruptSnapshot, NewerFormat, Store
-from coord.storage.history import EMPTY_SUMMARY
-from coord.storage.snapshot_format import PIECE_HEAD
+from coord.core.raft.types import MemberId
+from coord.core.replica.disk_requests import ChunkRead, SnapshotReceived
+from coord.server.storage import CorruptIdentity, CorruptSnapshot, NewerFormat, Store
+from coord.server.storage.history import EMPTY_SUMMARY
+from coord.server.storage.snapshot_format import PIECE_HEAD
 from tests.storage.building import append
 from tests.storage.lives import (
     CLUSTER,
@@ -84,7 +84,7 @@ def test_snapshots_without_identity_are_refused() -> None:
 
 def test_snapshot_of_newer_release_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as newer:
-        newer.setattr("coord.storage.snapshot_files.FORMAT", 2)
+        newer.setattr("coord.server.storage.snapshot_files.FORMAT", 2)
         files = two_snapshots()
 
     with pytest.raises(NewerFormat, match="format 2"):
@@ -183,7 +183,7 @@ def test_missing_piece_is_refused() -> None:
 def test_received_snapshot_of_newer_release_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     """If it were accepted, this release could not start again."""
     with monkeypatch.context() as newer:
-        newer.setattr("coord.storage.snapshot_files.FORMAT", 2)
+        newer.setattr("coord.server.storage.snapshot_files.FORMAT", 2)
         file = leaders_file()
     _, store = receiver()
 

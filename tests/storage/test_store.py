@@ -6,10 +6,9 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from coord.raft.stored import Stored
-from coord.raft.types import EntryBatch, HardState, Index, LogId, MemberId, Term
-from coord.sim.servers.disk import PowerLost
-from coord.storage import (
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import EntryBatch, HardState, Index, LogId, MemberId, Term
+from coord.server.storage import (
     CorruptIdentity,
     CorruptLog,
     DirectoryInUse,
@@ -20,7 +19,8 @@ from coord.storage import (
     RealFiles,
     Store,
 )
-from coord.storage.skipped import write_skipped
+from coord.server.storage.skipped import write_skipped
+from coord.testing.sim.servers.disk import PowerLost
 from tests.storage.building import ME, append, open_store, run, stored, truncate, vote
 from tests.storage.simulated import SimulatedFiles, everything, nothing, some
 

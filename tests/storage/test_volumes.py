@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from coord.backup.archive import Archive
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import HardState, Integrity, MemberId, Term
 from coord.platform import files as platform_files
-from coord.raft.ready import Persist
-from coord.raft.types import HardState, Integrity, MemberId, Term
-from coord.storage.bootstrap import RESERVED_NAME, reserve_directory
-from coord.storage.files import RealFiles
-from coord.storage.store import Store
+from coord.server.storage.bootstrap import RESERVED_NAME, reserve_directory
+from coord.server.storage.files import RealFiles
+from coord.server.storage.store import Store
 
 CLOCK_STEP = 0.011  # seconds; the clock of file systems has steps of up to 10 ms
 

@@ -4,12 +4,12 @@ from itertools import pairwise
 
 import pytest
 
-from coord.raft.configuration import Configuration, encode_configuration
-from coord.raft.ready import Persist
-from coord.raft.types import EntryBatch, HardState, Index, MemberId, Term
-from coord.sim.servers.disk import PowerLost
-from coord.storage.records import segment_name
-from coord.storage.wal import MIN_ZEROS_BYTES, ZERO_AHEAD_BYTES
+from coord.core.raft.membership import Configuration, encode_configuration
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import EntryBatch, HardState, Index, MemberId, Term
+from coord.server.storage.records import segment_name
+from coord.server.storage.wal import MIN_ZEROS_BYTES, ZERO_AHEAD_BYTES
+from coord.testing.sim.servers.disk import PowerLost
 from tests.storage.building import append, found_in, open_wal, run, runs, truncate, vote, write_log
 from tests.storage.simulated import SimulatedFiles, nothing
 

@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 from kazoo.testing import common, harness
 from OpenSSL import crypto
 
-from coord.local.blocking import Cluster, open_cluster
+from coord.testing.local.blocking import Cluster, open_cluster
 
 SUPER_DIGEST = "-Dzookeeper.DigestAuthenticationProvider.superDigest="
 SASL_USERS = {"super": "super_secret", "jaasuser": "jaas_password"}  # the same users as the harness writes for Java

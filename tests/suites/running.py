@@ -10,8 +10,8 @@ from tempfile import TemporaryDirectory
 from typing import Final, Literal
 from xml.etree import ElementTree
 
-from coord.admin.statistics import ZOOKEEPER_VERSION
-from coord.local.ports import free_ports
+from coord.server.monitoring.statistics import ZOOKEEPER_VERSION
+from coord.testing.local.ports import free_ports
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import ZOOKEEPER_JAR, Coord, ZooKeeper
 from tests.bench.machine import environment_with_bytecode

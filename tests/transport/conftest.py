@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from coord.server.configuration.settings import PeerTls, Settings
+from coord.server.peers.credentials import Credentials
 from coord.server.security.peer_credentials import credentials_of
-from coord.transport.credentials import Credentials
 from tests.certificates import Authority
 from tests.transport.members import Journal
 

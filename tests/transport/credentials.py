@@ -1,7 +1,7 @@
 """Secrets with which the members of a test authenticate."""
 
-from coord.transport.authentication import key_of
-from coord.transport.credentials import Credentials
+from coord.server.peers.authentication import key_of
+from coord.server.peers.credentials import Credentials
 
 OLD, NEW = key_of(b"the old secret"), key_of(b"the new secret")
 

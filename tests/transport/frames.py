@@ -3,10 +3,10 @@
 from typing import Any, TypeVar
 from zlib import crc32
 
-from coord.raft.configuration import Configuration, encode_configuration
-from coord.raft.types import MemberId
-from coord.replica.messages import PeerMessage
-from coord.transport.codec import decode_frame, encode_frame
+from coord.core.raft.membership import Configuration, encode_configuration
+from coord.core.raft.types import MemberId
+from coord.core.replica.messages import PeerMessage
+from coord.server.peers.codec import decode_frame, encode_frame
 from coord_protocol.frames import LENGTH
 
 Sent = TypeVar("Sent", bound=PeerMessage)

@@ -2,10 +2,10 @@
 
 from collections.abc import Mapping
 
-from coord.raft.configuration import Configuration, Membership
-from coord.raft.types import Index, MemberId
-from coord.transport import handshake
-from coord.transport.handshake import (
+from coord.core.raft.membership import Configuration, Membership
+from coord.core.raft.types import Index, MemberId
+from coord.server.peers import handshake
+from coord.server.peers.handshake import (
     SUPPORTED_VERSIONS,
     HandshakeState,
     KnownData,

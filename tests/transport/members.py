@@ -8,15 +8,15 @@ from dataclasses import dataclass
 
 import trio
 
-from coord.raft.configuration import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
-from coord.raft.messages import NewerTerm
-from coord.raft.types import BEFORE_FIRST, Index, MemberId, Term
-from coord.replica.messages import Forward, PeerMessage
-from coord.transport.authentication import LinkGuard
-from coord.transport.codec import decode_frame, encode_frame
-from coord.transport.credentials import Credentials
-from coord.transport.handshake import SUPPORTED_VERSIONS, HandshakeState, KnownData, LinkHello, encode_verdict
-from coord.transport.links import Links, LinkState
+from coord.core.raft.membership import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
+from coord.core.raft.messages import NewerTerm
+from coord.core.raft.types import BEFORE_FIRST, Index, MemberId, Term
+from coord.core.replica.messages import Forward, PeerMessage
+from coord.server.peers.authentication import LinkGuard
+from coord.server.peers.codec import decode_frame, encode_frame
+from coord.server.peers.credentials import Credentials
+from coord.server.peers.handshake import SUPPORTED_VERSIONS, HandshakeState, KnownData, LinkHello, encode_verdict
+from coord.server.peers.links import Links, LinkState
 from coord_protocol.address import Address
 from coord_protocol.frames import FrameSplitter
 from tests.transport.handshakes import ONE, THREE, TWO

@@ -3,10 +3,10 @@ within the limits of the decoder."""
 
 from hypothesis import strategies as st
 
-from coord.crdt.delta import Addition, Additions, Changes, DeltaId, Part
-from coord.crdt.entries import Element, Entry, Highest, Sum, Text
-from coord.raft.types import MAX_NUMBER
-from coord.replica.messages import ChainReport, Deltas, Ping, Pong, PriorityReport, RelayedAppend, ReplicaMessage
+from coord.core.crdt.delta import Addition, Additions, Changes, DeltaId, Part
+from coord.core.crdt.entries import Element, Entry, Highest, Sum, Text
+from coord.core.raft.types import MAX_NUMBER
+from coord.core.replica.messages import ChainReport, Deltas, Ping, Pong, PriorityReport, RelayedAppend, ReplicaMessage
 from tests.raft.strategies import appends
 
 NUMBERS = st.integers(0, 3) | st.integers(0, (1 << 62) - 1)

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, field
 
-from coord.raft.types import MemberId
+from coord.core.raft.types import MemberId
 from coord.server.network.sockets import PeerSocket
 
 

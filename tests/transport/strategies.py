@@ -2,8 +2,8 @@
 
 from hypothesis import strategies as st
 
-from coord.raft.types import MAX_NUMBER, LogId
-from coord.replica.messages import MAX_CHUNK_BYTES, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
+from coord.core.raft.types import MAX_NUMBER, LogId
+from coord.core.replica.messages import MAX_CHUNK_BYTES, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
 from tests.raft.strategies import MESSAGES
 from tests.transport.packed import PACKED
 

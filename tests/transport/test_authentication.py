@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.raft import MalformedMessage
-from coord.transport.authentication import ACCEPTOR, DIALLER, Seal, key_of, proof, verify_proof
+from coord.core.raft import MalformedMessage
+from coord.server.peers.authentication import ACCEPTOR, DIALLER, Seal, key_of, proof, verify_proof
 from tests.fuzz.damage import cut_up
 
 KEY = key_of(b"a secret of the cluster")

@@ -9,12 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import Raw, msgpack
 
-from coord.raft import MalformedMessage
-from coord.raft.messages import NewerTerm
-from coord.raft.types import MAX_BATCHES, MAX_NUMBER, Term
-from coord.replica.messages import MAX_CHUNK_BYTES, MAX_DELTAS, PeerMessage
-from coord.transport.codec import MAX_MESSAGES, decode_frame, encode_frame
-from coord.tree.members import MAX_MEMBERS
+from coord.core.raft import MalformedMessage
+from coord.core.raft.messages import NewerTerm
+from coord.core.raft.types import MAX_BATCHES, MAX_NUMBER, Term
+from coord.core.replica.messages import MAX_CHUNK_BYTES, MAX_DELTAS, PeerMessage
+from coord.core.state.members import MAX_MEMBERS
+from coord.server.peers.codec import MAX_MESSAGES, decode_frame, encode_frame
 from coord_protocol.frames import FrameSplitter
 from tests.fuzz.damage import NOISE, damaged
 from tests.transport.frames import checked, example

@@ -5,12 +5,12 @@ from collections.abc import Callable
 import pytest
 import trio
 
-from coord.replica.inputs import FromPeer, Input
+from coord.core.replica.inputs import FromPeer, Input
 from coord.server.network.sockets import PeerSocket
+from coord.server.peers.authentication import Seal, key_of
+from coord.server.peers.codec import encode_frame
+from coord.server.peers.credentials import Credentials
 from coord.server.security.tls import TlsConnection
-from coord.transport.authentication import Seal, key_of
-from coord.transport.codec import encode_frame
-from coord.transport.credentials import Credentials
 from tests.transport.credentials import NEW, OLD, secret
 from tests.transport.handshakes import ONE, TWO
 from tests.transport.members import TALK, Journal, Link, Member, member, running

@@ -12,12 +12,12 @@ from functools import partial
 import pytest
 import trio
 
-from coord.raft.types import MemberId
-from coord.transport import authentication, handshake, links
-from coord.transport.codec import encode_frame
-from coord.transport.credentials import Credentials, meet_acceptor, meet_dialler
-from coord.transport.handshake import LostData, Obstacle, Refusal, encode_verdict
-from coord.transport.streams import HandshakeStream
+from coord.core.raft.types import MemberId
+from coord.server.peers import authentication, handshake, links
+from coord.server.peers.codec import encode_frame
+from coord.server.peers.credentials import Credentials, meet_acceptor, meet_dialler
+from coord.server.peers.handshake import LostData, Obstacle, Refusal, encode_verdict
+from coord.server.peers.streams import HandshakeStream
 from tests.transport.credentials import OLD, secret
 from tests.transport.handshakes import ONE, THREE, TWO, handshake_state
 from tests.transport.members import HOST, TALK, TEST_TIMEOUT, Journal, Member, at, dial, hello, member, rest_of, running

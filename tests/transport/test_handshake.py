@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.raft.configuration import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
-from coord.raft.types import Index, MemberId
-from coord.transport.handshake import (
+from coord.core.raft.membership import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
+from coord.core.raft.types import Index, MemberId
+from coord.server.peers.handshake import (
     ANY_MEMBER,
     MAX_TEXT_BYTES,
     SUPPORTED_VERSIONS,

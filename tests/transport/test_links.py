@@ -5,9 +5,9 @@ import socket
 import pytest
 import trio
 
-from coord.transport import links
-from coord.transport.codec import encode_frame
-from coord.transport.handshake import SUPPORTED_VERSIONS
+from coord.server.peers import links
+from coord.server.peers.codec import encode_frame
+from coord.server.peers.handshake import SUPPORTED_VERSIONS
 from coord_protocol.address import Address
 from tests.transport.handshakes import ONE, THREE, TWO
 from tests.transport.members import (

@@ -6,9 +6,9 @@ from typing import Annotated, Any, get_args
 import pytest
 from msgspec import Meta, defstruct, inspect, msgpack
 
-from coord.raft.types import MemberId, WireStruct
-from coord.replica.messages import PeerMessage
-from coord.transport.codec import decode_frame, encode_frame
+from coord.core.raft.types import MemberId, WireStruct
+from coord.core.replica.messages import PeerMessage
+from coord.server.peers.codec import decode_frame, encode_frame
 from coord_protocol.frames import frame
 from tests.transport.frames import EXAMPLES, checked, example
 

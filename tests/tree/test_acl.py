@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from coord.tree import commands
-from coord.tree.acl import (
+from coord.core.state import commands
+from coord.core.state.acl import (
     ADMIN,
     MAX_ID_LENGTH,
     OPEN,
@@ -18,7 +18,7 @@ from coord.tree.acl import (
     permits,
     shown_to,
 )
-from coord.tree.znode import Znode
+from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.records import ACL, MAX_ACL_ENTRIES
 from tests.tree.world import ANYONE, AclList, Client, MachineWorld

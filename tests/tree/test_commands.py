@@ -5,12 +5,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord.tree import commands
-from coord.tree.chain import LeaseRequest
-from coord.tree.commands import CommandKind
-from coord.tree.machine import Created, Machine
-from coord.tree.members import Joining, MembersChange
-from coord.tree.watches import Watches
+from coord.core.state import commands
+from coord.core.state.chain import LeaseRequest
+from coord.core.state.commands import CommandKind
+from coord.core.state.machine import Created, Machine
+from coord.core.state.members import Joining, MembersChange
+from coord.core.state.watches import Watches
 from tests.tree.world import ANYONE, HERE, MachineWorld, batch_of
 
 HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
@@ -81,7 +81,8 @@ HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
     ],
 )
 def test_encoding_on_disk_does_not_change(command: bytes, expected: str) -> None:
-    """Commands in the log are versioned. If one of these encodings must change, see `coord.tree.feature_levels`."""
+    """Commands in the log are versioned. If one of these encodings must change, see
+    `coord.core.state.feature_levels`."""
     assert command == bytes.fromhex(expected)
 
 

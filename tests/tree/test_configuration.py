@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.raft.configuration import Configuration, MemberInfo, Membership
-from coord.raft.types import Index, MemberId
-from coord.tree.configuration import Addresses, configuration_text
+from coord.core.raft.membership import Configuration, MemberInfo, Membership
+from coord.core.raft.types import Index, MemberId
+from coord.core.state.configuration import Addresses, configuration_text
 
 A, B = MemberId(1), MemberId(2)
 

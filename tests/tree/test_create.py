@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from coord.tree.alerts import RunningOut
-from coord.tree.machine import Created, Outcome
-from coord.tree.znode import NEAR_OVERFLOW
+from coord.core.state.alerts import RunningOut
+from coord.core.state.machine import Created, Outcome
+from coord.core.state.znode import NEAR_OVERFLOW
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH
 from tests.tree.world import (

@@ -5,8 +5,8 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from coord.tree.machine import Outcome
-from coord.tree.znode import Znode
+from coord.core.state.machine import Outcome
+from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 from tests.tree.world import EPHEMERAL, SEQUENTIAL, AclList, Client, MachineWorld, stat_of
 

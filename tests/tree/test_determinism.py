@@ -7,8 +7,8 @@ import sys
 import tracemalloc
 from pathlib import Path
 
-from coord.tree.machine import Created
-from coord.tree.znode import Znode
+from coord.core.state.machine import Created
+from coord.core.state.znode import Znode
 from tests.tree.workload import play
 from tests.tree.world import MachineWorld
 
@@ -77,7 +77,7 @@ def test_znode_with_100_bytes_takes_less_than_500() -> None:
 
 
 def _create_many(world: MachineWorld, session: int, znodes: int) -> None:
-    from coord.tree import commands
+    from coord.core.state import commands
     from tests.tree.world import ANYONE, HERE, batch_of
 
     for i in range(znodes):

@@ -4,21 +4,21 @@ level."""
 import msgspec
 import pytest
 
-from coord.raft.configuration import Configuration, encode_configuration
-from coord.raft.types import EntryBatch, Index, MemberId, Term
-from coord.tree import commands
-from coord.tree.commands import CommandKind
-from coord.tree.feature_levels import (
+from coord.core.raft.membership import Configuration, encode_configuration
+from coord.core.raft.types import EntryBatch, Index, MemberId, Term
+from coord.core.state import commands
+from coord.core.state.commands import CommandKind
+from coord.core.state.feature_levels import (
     FEATURE_LEVELS,
     FIRST_FEATURE_LEVEL,
     LATEST_FEATURE_LEVEL,
     FeatureLevels,
     NewerFeatureLevel,
 )
-from coord.tree.machine import Machine
-from coord.tree.members import Joining, MembersChange
-from coord.tree.outcomes import Created, MultiFailed
-from coord.tree.snapshots import Loader, freeze
+from coord.core.state.machine import Machine
+from coord.core.state.members import Joining, MembersChange
+from coord.core.state.outcomes import Created, MultiFailed
+from coord.core.state.snapshots import Loader, freeze
 from coord.version import __version__
 from coord_protocol.errors import Code
 from tests.tree.world import CONTAINER, HERE, Client, MachineWorld, creating

@@ -3,16 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
-from coord.raft.configuration import Configuration, encode_configuration
-from coord.raft.types import EntryBatch, Index, MemberId, Term
-from coord.tree import commands
-from coord.tree.commands import UnreadableLog
-from coord.tree.configuration import Addresses
-from coord.tree.machine import Machine, Origin, Outcome
-from coord.tree.members import ClusterIdentity
-from coord.tree.origins import LastApplied
-from coord.tree.watches import Watches
-from coord.tree.znode import Znode
+from coord.core.raft.membership import Configuration, encode_configuration
+from coord.core.raft.types import EntryBatch, Index, MemberId, Term
+from coord.core.state import commands
+from coord.core.state.commands import UnreadableLog
+from coord.core.state.configuration import Addresses
+from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.members import ClusterIdentity
+from coord.core.state.origins import LastApplied
+from coord.core.state.watches import Watches
+from coord.core.state.znode import Znode
 from coord_protocol.records import EventType
 from tests.tree.world import ANYONE, EPHEMERAL, HERE, MachineWorld, batch_of
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from coord.raft.configuration import MAX_MEMBER_ID, Configuration, MemberInfo, Membership
-from coord.raft.types import Index, MemberId
-from coord.tree.members import Joining, Members, MembersChange, decode_members, encode_members
+from coord.core.raft.membership import MAX_MEMBER_ID, Configuration, MemberInfo, Membership
+from coord.core.raft.types import Index, MemberId
+from coord.core.state.members import Joining, Members, MembersChange, decode_members, encode_members
 
 ONE, TWO, THREE, FOUR = map(MemberId, (1, 2, 3, 4))
 

@@ -10,15 +10,15 @@ from itertools import count
 
 import pytest
 
-from coord.tree import commands, quotas
-from coord.tree.acl import MAX_ID_LENGTH, SUPER
-from coord.tree.alerts import WritesRefused
-from coord.tree.commands import CommandKind
-from coord.tree.machine import Machine
-from coord.tree.outcomes import Created, MultiDone
-from coord.tree.quotas import parse_quota
-from coord.tree.snapshots import freeze
-from coord.tree.znode import Znode
+from coord.core.state import commands, quotas
+from coord.core.state.acl import MAX_ID_LENGTH, SUPER
+from coord.core.state.alerts import WritesRefused
+from coord.core.state.commands import CommandKind
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Created, MultiDone
+from coord.core.state.quotas import parse_quota
+from coord.core.state.snapshots import freeze
+from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 from tests.tree.world import ANYONE, EPHEMERAL, TTL, AclList, Client, MachineWorld, creating, deleting
 

@@ -8,13 +8,13 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from coord.raft.types import MemberId
-from coord.tree import commands
-from coord.tree.acl import Acl
-from coord.tree.leases import Lease
-from coord.tree.machine import Created, Machine, MultiDone, MultiFailed, Origin, Outcome
-from coord.tree.watches import Watches
-from coord.tree.znode import Znode
+from coord.core.raft.types import MemberId
+from coord.core.state import commands
+from coord.core.state.acl import Acl
+from coord.core.state.leases import Lease
+from coord.core.state.machine import Created, Machine, MultiDone, MultiFailed, Origin, Outcome
+from coord.core.state.watches import Watches
+from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
 from tests.tree.history import OPEN, History, encoded

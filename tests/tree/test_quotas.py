@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.tree.alerts import SoftQuotaPassed
-from coord.tree.machine import Created
-from coord.tree.outcomes import MultiFailed
-from coord.tree.znode import Znode
+from coord.core.state.alerts import SoftQuotaPassed
+from coord.core.state.machine import Created
+from coord.core.state.outcomes import MultiFailed
+from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 from tests.tree.world import EPHEMERAL, Client, MachineWorld, creating, deleting, setting
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.tree import commands, sizes, snapshots
-from coord.tree.outcomes import STEP
-from coord.tree.sizes import MAX_PENDING_PARENTS, ZNODE, Sizes
-from coord.tree.snapshots import Loader, freeze
+from coord.core.state import commands, sizes, snapshots
+from coord.core.state.outcomes import STEP
+from coord.core.state.sizes import MAX_PENDING_PARENTS, ZNODE, Sizes
+from coord.core.state.snapshots import Loader, freeze
 from coord_protocol.paths import parent_of
 from tests.tree.invariants import check_invariants
 from tests.tree.world import ANYONE, EPHEMERAL, MachineWorld

@@ -5,13 +5,13 @@ from random import Random
 
 import pytest
 
-from coord.raft.types import EntryBatch, MemberId
-from coord.tree import commands, snapshots
-from coord.tree.acl import OPEN
-from coord.tree.leases import Lease
-from coord.tree.machine import Machine, Origin, Outcome
-from coord.tree.snapshots import DamagedState, Frozen, Loader, freeze
-from coord.tree.watches import Watches
+from coord.core.raft.types import EntryBatch, MemberId
+from coord.core.state import commands, snapshots
+from coord.core.state.acl import OPEN
+from coord.core.state.leases import Lease
+from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.snapshots import DamagedState, Frozen, Loader, freeze
+from coord.core.state.watches import Watches
 from tests.tree.history import History, encoded
 from tests.tree.model import Model
 from tests.tree.world import ANYONE, MachineWorld, batch_of, creating, deleting

@@ -4,11 +4,11 @@ from collections.abc import Callable
 
 import pytest
 
-from coord.tree import commands, system
-from coord.tree.acl import ADMIN, SUPER
-from coord.tree.commands import AUTOMATIC, CommandKind
-from coord.tree.outcomes import Created, MultiFailed, Outcome
-from coord.tree.znode import Znode
+from coord.core.state import commands, system
+from coord.core.state.acl import ADMIN, SUPER
+from coord.core.state.commands import AUTOMATIC, CommandKind
+from coord.core.state.outcomes import Created, MultiFailed, Outcome
+from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, MAX_SUBTREE_LENGTH
 from coord_protocol.records import EventType

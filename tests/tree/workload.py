@@ -5,12 +5,12 @@ The output must be the same for every PYTHONHASHSEED.
 
 from random import Random
 
-from coord.raft.types import MemberId
-from coord.tree import commands
-from coord.tree.acl import Acl
-from coord.tree.leases import Lease
-from coord.tree.machine import Machine, Origin, Outcome
-from coord.tree.watches import Watches
+from coord.core.raft.types import MemberId
+from coord.core.state import commands
+from coord.core.state.acl import Acl
+from coord.core.state.leases import Lease
+from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.watches import Watches
 from tests.tree.world import batch_of
 
 ANYONE = [(31, "world", "anyone")]

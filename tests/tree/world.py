@@ -4,14 +4,14 @@ invariants."""
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from coord.raft.types import EntryBatch, Index, MemberId, Term
-from coord.tree import commands
-from coord.tree.acl import Acl
-from coord.tree.leases import Lease
-from coord.tree.machine import Machine, Origin, Outcome
-from coord.tree.snapshots import Loader, freeze
-from coord.tree.watches import Watches
-from coord.tree.znode import Znode
+from coord.core.raft.types import EntryBatch, Index, MemberId, Term
+from coord.core.state import commands
+from coord.core.state.acl import Acl
+from coord.core.state.leases import Lease
+from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.snapshots import Loader, freeze
+from coord.core.state.watches import Watches
+from coord.core.state.znode import Znode
 from coord_protocol.records import STAT_STRUCT, EventType, Stat
 from tests.tree.invariants import check_invariants
 

@@ -18,8 +18,8 @@ from pathlib import Path
 import trio
 from kazoo.client import KazooClient
 
-from coord.local.cluster import LocalCluster
-from coord.local.processes import end, open_process
+from coord.testing.local.cluster import LocalCluster
+from coord.testing.local.processes import end, open_process
 from coord_client import Client, connect
 from coord_protocol.errors import CoordError
 from tests.tui.tmux import terminal

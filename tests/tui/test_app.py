@@ -9,7 +9,7 @@ import trio
 from kazoo.client import KazooClient
 
 from coord.cli.tui.model import OWN_NAME
-from coord.local.cluster import running
+from coord.testing.local.cluster import running
 from coord_client import connect
 from tests.tui.tmux import PROMPT, Terminal, terminal, watching
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from coord.cli.common.diagnosis import diagnose, leader_of
-from coord.transport.handshake import Obstacle
+from coord.server.peers.handshake import Obstacle
 from coord_protocol.status import MemberStatus, Part, Role, ServerStatus
 from tests import statuses
 

@@ -13,8 +13,8 @@ from coord.cli.tui import poll
 from coord.cli.tui.history import SampleHistory
 from coord.cli.tui.model import Sample, ServerAnswer
 from coord.cli.tui.poll import ANSWER_TIMEOUT, LATE, ClusterPoller, following
-from coord.frontend import pages
-from coord.local.cluster import LocalCluster, running
+from coord.core.frontend import pages
+from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Create, connect
 from coord_protocol.address import Address
 from tests.e2e.clusters import TEST_TIMEOUT, paused

@@ -18,8 +18,8 @@ from typing import Final
 from kazoo.security import make_digest_acl_credential
 
 import coord
+from coord.backup.zookeeper_import.files import ServerFiles
 from coord.cli.bench.load import Action
-from coord.zookeeper_import.files import ServerFiles
 from coord_client.four_letter_words import monitor
 from coord_protocol.address import Address
 from tests.bench.ensembles import SIZE, Ensemble, Layout

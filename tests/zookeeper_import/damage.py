@@ -7,9 +7,9 @@ from pathlib import Path
 
 from coord.backup.errors import BootstrapError
 from coord.backup.validation import validate
-from coord.storage.errors import DamagedFile
-from coord.zookeeper_import.conversion import convert
-from coord.zookeeper_import.files import LoadedTree, ServerFiles
+from coord.backup.zookeeper_import.conversion import convert
+from coord.backup.zookeeper_import.files import LoadedTree, ServerFiles
+from coord.server.storage.errors import DamagedFile
 
 
 @contextmanager

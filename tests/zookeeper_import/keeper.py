@@ -13,7 +13,7 @@ from kazoo.protocol.serialization import Create
 from kazoo.protocol.states import ZnodeStat
 from kazoo.security import OPEN_ACL_UNSAFE, make_digest_acl
 
-from coord.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.java import SHORT_LIVED
 from tests.servers import serving

@@ -1,7 +1,7 @@
 """Build trees as the import reads them from ZooKeeper's files."""
 
-from coord.tree.acl import OPEN
-from coord.zookeeper_import.old_tree import OldTree, OldZnode
+from coord.backup.zookeeper_import.old_tree import OldTree, OldZnode
+from coord.core.state.acl import OPEN
 
 FINGERPRINT = bytes(32)
 

@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from coord.backup.bootstrap import bootstrap_member
 from coord.backup.errors import BootstrapError
+from coord.backup.zookeeper_import.conversion import convert
+from coord.backup.zookeeper_import.old_tree import CONTAINER, OldTree, owner_for
 from coord.cli.recovery.bootstrap import Plan
-from coord.storage import RealFiles
-from coord.tree.machine import Machine
-from coord.tree.restore import RestoredCluster
-from coord.tree.znode import CONTAINER_EXPIRY
-from coord.zookeeper_import.conversion import convert
-from coord.zookeeper_import.old_tree import CONTAINER, OldTree, owner_for
+from coord.core.state.machine import Machine
+from coord.core.state.restore import RestoredCluster
+from coord.core.state.znode import CONTAINER_EXPIRY
+from coord.server.storage import RealFiles
 from tests.backup.building import new_member
 from tests.tree.invariants import check_invariants
 from tests.zookeeper_import.old_trees import FINGERPRINT, old, tree_with

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.zookeeper_import.files import ServerFiles
+from coord.backup.zookeeper_import.files import ServerFiles
 from tests.zookeeper_import.crashes import crash
 from tests.zookeeper_import.keeper import zookeeper
 from tests.zookeeper_import.writing import SnapshotFile, create, entry, log_file, set_data, text

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from coord.raft.types import MemberId
-from coord.storage.errors import UnfinishedImport
-from coord.storage.files import RealFiles
-from coord.storage.store import Store
-from coord.zookeeper_import.conversion import cache_results
-from coord.zookeeper_import.ensemble import Ensemble
+from coord.backup.zookeeper_import.conversion import cache_results
+from coord.backup.zookeeper_import.ensemble import Ensemble
+from coord.core.raft.types import MemberId
+from coord.server.storage.errors import UnfinishedImport
+from coord.server.storage.files import RealFiles
+from coord.server.storage.store import Store
 from tests.cli.commands import Ended, Shell
 from tests.waiting import wait_until
 from tests.zookeeper_import.damage import state_of

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from coord.backup.errors import BootstrapError
-from coord.storage.errors import DamagedFile
-from coord.zookeeper_import.files import LoadedTree, ServerFiles
-from coord.zookeeper_import.old_tree import CONTAINER, ttl_of
+from coord.backup.zookeeper_import.files import LoadedTree, ServerFiles
+from coord.backup.zookeeper_import.old_tree import CONTAINER, ttl_of
+from coord.server.storage.errors import DamagedFile
 from tests.zookeeper_import.damage import damaged, is_refused
 from tests.zookeeper_import.sample_files import (
     BOB,

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 import coord
-from coord.local.cluster import LocalCluster
-from coord.local.ports import LOOPBACK, free_ports
-from coord.zookeeper_import.files import ServerFiles
+from coord.backup.zookeeper_import.files import ServerFiles
+from coord.testing.local.cluster import LocalCluster
+from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import connect
 from tests.cli.commands import Ended, Shell
 from tests.waiting import wait_until

@@ -4,13 +4,13 @@ import pytest
 
 from coord.backup.bootstrap import machine_without_clients
 from coord.backup.validation import validate
-from coord.frontend.sessions.passwords import password_of, zookeeper_password_of
-from coord.raft.stored import Stored
-from coord.raft.types import HardState, Index, LogId, MemberId, Term
-from coord.tree.machine import Machine
-from coord.tree.restore import first_index, restore_cluster
-from coord.tree.snapshots import Loader, freeze
-from coord.zookeeper_import.conversion import convert
+from coord.backup.zookeeper_import.conversion import convert
+from coord.core.frontend.sessions.passwords import password_of, zookeeper_password_of
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import HardState, Index, LogId, MemberId, Term
+from coord.core.state.machine import Machine
+from coord.core.state.restore import first_index, restore_cluster
+from coord.core.state.snapshots import Loader, freeze
 from coord_protocol.errors import Code
 from coord_protocol.requests import DeleteRequest, OpCode, SetWatches
 from tests.backup.building import BOOTSTRAP_MS, new_member

@@ -1,7 +1,7 @@
 """Write files in the formats of older ZooKeeper releases, which are not installed here.
 
-This follows the description of the format (`coord.zookeeper_import`, `zookeeper.jute`), and deliberately does not share
-code with the reader.
+This follows the description of the format (`coord.backup.zookeeper_import`, `zookeeper.jute`), and deliberately does
+not share code with the reader.
 """
 
 import struct

@@ -38,9 +38,9 @@ from coord.cli.bench.workloads import Template, Workload
 from coord.platform.poll import READ, WRITE, open_poller
 from coord.platform.sockets import send_without_delay
 from coord_protocol.address import Address
+from coord_protocol.dns import connect_blocking, look_up
 from coord_protocol.errors import CoordError
 from coord_protocol.frames import AUTH_XID, LENGTH, REQUEST_HEADER, frame
-from coord_protocol.names import connect_blocking, look_up
 from coord_protocol.requests import AuthPacket, ConnectRequest, ConnectResponse, OpCode
 
 REPLY = Struct(">iiqi")  # length, xid, zxid, error code

@@ -38,8 +38,8 @@ from coord_client.profiles.values import check_servers, parse_credentials
 from coord_client.renewal import Renewable
 from coord_client.sasl import SASL_SCHEMES
 from coord_protocol.address import Address
+from coord_protocol.dns import LOOK_UP_TIMEOUT
 from coord_protocol.errors import AuthFailed, CoordError, LocalProtocolError, NoNode, OperationTimeout
-from coord_protocol.names import LOOK_UP_TIMEOUT
 
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal

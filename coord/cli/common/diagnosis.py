@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from coord.transport.handshake import Obstacle
+from coord.server.peers.handshake import Obstacle
 from coord_protocol.status import Part, Role, ServerStatus
 
 MAX_SILENCE_MS: Final = 1000  # time without a message from a member to the leader; about twenty heartbeats

@@ -21,8 +21,8 @@ from coord.cli.demo.worker_pool import (
     faulty_jobs,
     open_pool,
 )
-from coord.local.cluster import LocalCluster, MemberEnded, NoLeader, running
-from coord.local.ports import NoFreePorts
+from coord.testing.local.cluster import LocalCluster, MemberEnded, NoLeader, running
+from coord.testing.local.ports import NoFreePorts
 from coord_client import Client, connect
 from coord_protocol.errors import ConnectionLost
 

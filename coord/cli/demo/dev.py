@@ -11,8 +11,8 @@ from rich.text import Text
 
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.signals import STOP_SIGNALS, on_signals
-from coord.local.cluster import LocalCluster, MemberEnded
-from coord.local.processes import lines_of
+from coord.testing.local.cluster import LocalCluster, MemberEnded
+from coord.testing.local.processes import lines_of
 from coord_protocol.printable import printable
 
 PEER_PORT_OFFSET: Final = 100  # peer ports are 2281 … if client ports are 2181 …

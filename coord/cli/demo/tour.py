@@ -14,8 +14,8 @@ from coord.cli.tour.histories import replay
 from coord.cli.tour.measuring import FULL, QUICK, Plan, Result, Tour
 from coord.cli.tour.plot import plot
 from coord.cli.tour.recommendation import Rows, joined, median_ms, recommend
-from coord.local.cluster import MemberEnded, NoLeader, running
-from coord.local.ports import NoFreePorts
+from coord.testing.local.cluster import MemberEnded, NoLeader, running
+from coord.testing.local.ports import NoFreePorts
 
 
 @click.command()

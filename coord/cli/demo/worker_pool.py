@@ -11,7 +11,7 @@ from typing import Final
 
 import trio
 
-from coord.local.processes import end, lines_of, open_process
+from coord.testing.local.processes import end, lines_of, open_process
 from coord_client import Client, Create
 
 SESSION_TIMEOUT: Final = 3.0  # seconds; another worker is elected this long after a worker dies

@@ -21,14 +21,14 @@ from coord.backup.validation import Dropped, validate
 from coord.cli.common.cluster import json_option
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.progress import progress_bar
-from coord.config import MAX_FRAME_BYTES
-from coord.raft.types import MemberId
+from coord.core.config import MAX_FRAME_BYTES
+from coord.core.raft.types import MemberId
+from coord.core.state.machine import Machine
+from coord.core.state.znode import MAX_INT32
 from coord.server.configuration.loading import parse_members
 from coord.server.configuration.settings import ConfigError
-from coord.storage.bootstrap import reserve_directory
-from coord.storage.files import RealFiles, StoppedFiles
-from coord.tree.machine import Machine
-from coord.tree.znode import MAX_INT32
+from coord.server.storage.bootstrap import reserve_directory
+from coord.server.storage.files import RealFiles, StoppedFiles
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.printable import printable

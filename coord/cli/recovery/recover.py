@@ -7,7 +7,6 @@ from pathlib import Path
 
 import click
 
-from coord.backends.crdt.deltas import unmerged_paths
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
 from coord.backup.survivors import Survivor, losses, most_up_to_date
@@ -15,9 +14,10 @@ from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import Plan, bootstrap_options, policy_warnings
 from coord.cli.recovery.options import directories_argument, require_terminal_or_yes, yes_option
-from coord.raft.types import MemberId
-from coord.storage.files import StoppedFiles
-from coord.tree.machine import Machine
+from coord.core.backends.crdt.deltas import unmerged_paths
+from coord.core.raft.types import MemberId
+from coord.core.state.machine import Machine
+from coord.server.storage.files import StoppedFiles
 from coord_protocol.printable import printable
 
 

@@ -11,10 +11,10 @@ from coord.backup.survivors import Survivor, losses
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.lines import print_lines
 from coord.cli.recovery.options import require_terminal_or_yes, yes_option
-from coord.raft.ready import Persist
-from coord.raft.types import Integrity, MemberId
-from coord.storage.files import RealFiles, StoppedFiles
-from coord.storage.store import Store
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import Integrity, MemberId
+from coord.server.storage.files import RealFiles, StoppedFiles
+from coord.server.storage.store import Store
 
 
 @click.command()

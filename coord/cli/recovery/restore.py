@@ -11,7 +11,7 @@ from coord.backup.errors import DATA_ERRORS
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import Plan, bootstrap_options, policy_warnings
-from coord.storage.files import StoppedFiles
+from coord.server.storage.files import StoppedFiles
 
 
 @click.command()

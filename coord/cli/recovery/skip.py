@@ -9,11 +9,11 @@ from coord.backup.errors import DATA_ERRORS
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.lines import print_lines
 from coord.cli.recovery.options import directories_argument, require_terminal_or_yes, yes_option
-from coord.storage.files import RealFiles
-from coord.storage.identity import read_identity
-from coord.storage.recovery import Recovery
-from coord.storage.skipped import command_of, read_skipped, write_skipped
-from coord.tree.commands import describe
+from coord.core.state.commands import describe
+from coord.server.storage.files import RealFiles
+from coord.server.storage.identity import read_identity
+from coord.server.storage.recovery import Recovery
+from coord.server.storage.skipped import command_of, read_skipped, write_skipped
 
 
 @click.command()

@@ -11,7 +11,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.options import directories_argument
-from coord.storage.files import StoppedFiles
+from coord.server.storage.files import StoppedFiles
 
 
 @click.command()

@@ -11,14 +11,14 @@ from typing import Final
 import click
 
 from coord.backup.errors import DATA_ERRORS, BootstrapError
+from coord.backup.zookeeper_import.conversion import cache_results, convert
+from coord.backup.zookeeper_import.ensemble import Ensemble
+from coord.backup.zookeeper_import.files import LoadedTree
+from coord.backup.zookeeper_import.running import signs_of_life
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import Plan, bootstrap_options
-from coord.tree.machine import Machine
-from coord.zookeeper_import.conversion import cache_results, convert
-from coord.zookeeper_import.ensemble import Ensemble
-from coord.zookeeper_import.files import LoadedTree
-from coord.zookeeper_import.running import signs_of_life
+from coord.core.state.machine import Machine
 from coord_protocol.address import Address
 from coord_protocol.printable import printable
 

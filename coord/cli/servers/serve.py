@@ -13,7 +13,9 @@ import trio
 
 from coord.cli.common.exit_codes import ExitCode, errors_as_exit_codes
 from coord.cli.common.parameters import Duration
-from coord.config import Seconds
+from coord.core.config import Seconds
+from coord.core.state.commands import CannotApply, UnreadableLog
+from coord.core.state.snapshots import DamagedState
 from coord.server.configuration.environment import parse_setting, settings_in, warn_of_misspelled
 from coord.server.configuration.keys import FORMS, KEYS
 from coord.server.configuration.loading import load_settings
@@ -25,9 +27,7 @@ from coord.server.configuration.zookeeper_data import require_import
 from coord.server.logs.log_lines import log_to_stderr
 from coord.server.network.listeners import CannotListen
 from coord.server.process import serve_until_signal
-from coord.storage.errors import StorageError
-from coord.tree.commands import CannotApply, UnreadableLog
-from coord.tree.snapshots import DamagedState
+from coord.server.storage.errors import StorageError
 
 log = logging.getLogger("coord.server")
 

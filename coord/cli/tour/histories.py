@@ -13,7 +13,7 @@ from typing import Final
 
 import trio
 
-from coord.local.cluster import LocalCluster
+from coord.testing.local.cluster import LocalCluster
 from coord_client import Client, connect
 
 LINK_DELAY: Final = 0.1  # seconds; long enough to read while a write is on its way through the chain

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 import trio
 
 from coord.cli.tour.choices import CHOICES, Choice
-from coord.local.cluster import LocalCluster
+from coord.testing.local.cluster import LocalCluster
 from coord_client import Client, connect
 from coord_protocol.errors import CoordError
 

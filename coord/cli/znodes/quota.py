@@ -1,6 +1,6 @@
 """`coord quota`: set, list and clear the limits of subtrees.
 
-A quota is stored in the same system znodes as zkCli uses; see `coord.tree.quotas`.
+A quota is stored in the same system znodes as zkCli uses; see `coord.core.state.quotas`.
 """
 
 import json
@@ -15,7 +15,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.cli.common.znode_paths import path_argument
-from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS, parse_quota
+from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS, parse_quota
 from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Set
 from coord_client.transaction import Op
 from coord_protocol.errors import NoAuth, NoNode, NotEmpty

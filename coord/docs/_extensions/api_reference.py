@@ -34,7 +34,7 @@ from sphinx.util.docutils import SphinxDirective
 from sphinx.util.nodes import make_refnode
 
 PACKAGES: Final = ("coord", "coord_client", "coord_client.recipes", "coord_client.sync")
-FIXTURES: Final = "coord.local.pytest_plugin"
+FIXTURES: Final = "coord.testing.local.pytest_plugin"
 
 INTERNAL: Final = {
     "Answer": {"with_value"},

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from typing import Any, Final
 
-from coord.config import Seconds
+from coord.core.config import Seconds
 from coord.server.configuration.durations import parse_duration
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import EXPECTED_VALUES, parse_members

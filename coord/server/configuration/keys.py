@@ -6,7 +6,7 @@ from dataclasses import dataclass, fields, is_dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from coord.config import Meaning, Seconds
+from coord.core.config import Meaning, Seconds
 from coord.server.configuration.settings import Settings
 from coord_protocol.address import Address
 

@@ -1,6 +1,6 @@
 """Read the settings from a TOML file and from flags. Each key is also an environment variable (`environment.py`).
 
-The keys, their types and their meanings are in `settings.py` and `coord.config`, which do not need cattrs.
+The keys, their types and their meanings are in `settings.py` and `coord.core.config`, which do not need cattrs.
 
 Invalid input raises `ConfigError`, which names the key, its value and the expected value. Without any input, the
 settings describe a one-member cluster on 127.0.0.1:2181.
@@ -15,7 +15,7 @@ import cattrs
 import tomli
 from cattrs.errors import ForbiddenExtraKeysError
 
-from coord.config import Seconds
+from coord.core.config import Seconds
 from coord.server.configuration.durations import EXPECTED_DURATION, parse_duration
 from coord.server.configuration.settings import ConfigError, Settings, check, read_super_digest
 from coord_protocol.address import Address

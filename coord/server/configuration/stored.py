@@ -3,14 +3,14 @@
 from contextlib import suppress
 from pathlib import Path
 
-from coord.raft.configuration import Configuration, decode_configuration
-from coord.raft.types import MemberId
+from coord.core.raft.membership import Configuration, decode_configuration
+from coord.core.raft.types import MemberId
+from coord.core.state.snapshots import Loader
 from coord.server.configuration.settings import ConfigError
-from coord.storage.errors import StorageError
-from coord.storage.files import StoppedFiles
-from coord.storage.identity import read_identity
-from coord.storage.store import Store
-from coord.tree.snapshots import Loader
+from coord.server.storage.errors import StorageError
+from coord.server.storage.files import StoppedFiles
+from coord.server.storage.identity import read_identity
+from coord.server.storage.store import Store
 from coord_protocol.address import Address
 
 

@@ -6,7 +6,7 @@ from glob import glob
 from pathlib import Path
 
 from coord.server.configuration.settings import ConfigError, Settings
-from coord.storage.identity import IDENTITY_NAME
+from coord.server.storage.identity import IDENTITY_NAME
 
 
 def _directories(places: Sequence[Path]) -> list[Path]:

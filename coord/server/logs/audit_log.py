@@ -20,11 +20,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from coord.replica.events import Audited
+from coord.core.replica.events import Audited
+from coord.core.state.leases import EndedLease
 from coord.server.configuration.settings import ConfigError
 from coord.server.logs.audit_records import Fields, record_of_end, record_of_request
 from coord.server.logs.log_lines import timestamp
-from coord.tree.leases import EndedLease
 
 log = logging.getLogger("coord.server")
 

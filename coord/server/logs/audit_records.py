@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final
 
-from coord.frontend.operations import OPERATIONS
-from coord.frontend.request import BODY
-from coord.replica.events import Audited
-from coord.tree.acl import is_admissible, without_passwords
-from coord.tree.leases import EndedLease
+from coord.core.frontend.operations import OPERATIONS
+from coord.core.frontend.request import BODY
+from coord.core.replica.events import Audited
+from coord.core.state.acl import is_admissible, without_passwords
+from coord.core.state.leases import EndedLease
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, LeaseGrantResponse
 from coord_protocol.frames import LENGTH, REPLY_HEADER

@@ -3,8 +3,15 @@
 import logging
 import traceback
 
-from coord.frontend.events import ClientsSentAway, FrameTooLong, LimitReached, LoginFailed, ReplyTooLong, RequestFailed
-from coord.raft.ready import (
+from coord.core.frontend.events import (
+    ClientsSentAway,
+    FrameTooLong,
+    LimitReached,
+    LoginFailed,
+    ReplyTooLong,
+    RequestFailed,
+)
+from coord.core.raft.ready import (
     BecameFollower,
     BecameLeader,
     DiskStalled,
@@ -17,8 +24,8 @@ from coord.raft.ready import (
     Truncated,
     Voted,
 )
-from coord.raft.types import Integrity, Term
-from coord.replica.events import (
+from coord.core.raft.types import Integrity, Term
+from coord.core.replica.events import (
     ClusterKnown,
     ContentRefused,
     DiskFull,
@@ -29,11 +36,11 @@ from coord.replica.events import (
     SnapshotInstalled,
     SnapshotTaken,
 )
-from coord.replica.inputs import DiskRoom
+from coord.core.replica.inputs import DiskRoom
+from coord.core.state.alerts import Alert, RunningOut, SoftQuotaPassed, WritesRefused
+from coord.core.state.feature_levels import FEATURE_LEVELS
 from coord.server.configuration.settings import Settings
 from coord.server.logs.membership_log import MembershipLog
-from coord.tree.alerts import Alert, RunningOut, SoftQuotaPassed, WritesRefused
-from coord.tree.feature_levels import FEATURE_LEVELS
 
 log = logging.getLogger("coord.server")
 

@@ -2,8 +2,8 @@
 
 import logging
 
-from coord.raft.configuration import NO_MEMBERS, Configuration, Membership
-from coord.raft.types import BEFORE_FIRST, MemberId
+from coord.core.raft.membership import NO_MEMBERS, Configuration, Membership
+from coord.core.raft.types import BEFORE_FIRST, MemberId
 from coord.server.configuration.settings import ConfigError, Settings
 
 log = logging.getLogger("coord.server")

@@ -5,11 +5,11 @@ import math
 import socket
 from collections.abc import Callable
 
-from coord.frontend.inputs import ConnectionId
+from coord.core.frontend.inputs import ConnectionId
+from coord.core.replica.inputs import Input
 from coord.platform.clock import monotonic
 from coord.platform.descriptors import is_among_last, max_file_descriptors
 from coord.platform.sockets import accept, limit_unsent, send_without_delay, user_of_peer
-from coord.replica.inputs import Input
 from coord.server.network.clients import ClientSockets
 from coord.server.network.operator_socket import PEER_ADDRESS, may_operate
 from coord.server.network.sockets import work_since

@@ -13,7 +13,7 @@ from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
-from coord.config import Limits
+from coord.core.config import Limits
 from coord.server.network.sockets import ClientSocket
 
 MAX_HANDSHAKES: Final = 1000

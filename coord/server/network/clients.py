@@ -13,11 +13,11 @@ import socket
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 
-from coord.admin.four_letter_words import WORDS
-from coord.config import Limits
-from coord.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
+from coord.core.config import Limits
+from coord.core.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
+from coord.core.replica.inputs import Input
 from coord.platform.clock import monotonic
-from coord.replica.inputs import Input
+from coord.server.monitoring.four_letter_words import WORDS
 from coord.server.network.admission import Admission
 from coord.server.network.poll import Poll
 from coord.server.network.sockets import CONNECTION_BYTES, ClientSocket, work_since

@@ -19,13 +19,13 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from coord.config import Limits
-from coord.frontend.inputs import NO_REPLIES, Replies
+from coord.core.config import Limits
+from coord.core.frontend.inputs import NO_REPLIES, Replies
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import Input
+from coord.core.replica.messages import PeerMessage
 from coord.platform.clock import monotonic
 from coord.platform.poll import Wakeup
-from coord.raft.types import MemberId
-from coord.replica.inputs import Input
-from coord.replica.messages import PeerMessage
 from coord.server.network.acceptor import Acceptor
 from coord.server.network.clients import ClientSockets
 from coord.server.network.peers import PeerSockets

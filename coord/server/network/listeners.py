@@ -15,7 +15,7 @@ from coord.platform.sockets import open_listener
 from coord.server.configuration.settings import BACKLOG, Settings
 from coord.server.network.operator_socket import OperatorSocket, open_operator_socket
 from coord_protocol.address import Address
-from coord_protocol.names import describe, is_loopback_alias, look_up
+from coord_protocol.dns import describe, is_loopback_alias, look_up
 from coord_protocol.pickling import PicklableError
 
 log = logging.getLogger("coord.server")

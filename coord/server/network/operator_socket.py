@@ -1,5 +1,5 @@
 """The server's operator socket, to which only the server's own user and root can connect. Its clients are operators
-(`coord.frontend.request.Caller.is_operator`).
+(`coord.core.frontend.request.Caller.is_operator`).
 
 It is a Unix socket that speaks the protocol of the client port. The server binds it in a temporary directory that only
 its own user and root can enter. Clients learn the path from the server's status.

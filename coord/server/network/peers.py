@@ -1,4 +1,4 @@
-"""The hub's established links to other members. `coord.transport.links` establishes them."""
+"""The hub's established links to other members. `coord.server.peers.links` establishes them."""
 
 import logging
 import socket
@@ -6,19 +6,19 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from coord.raft.types import MemberId
-from coord.replica.inputs import Input, PeerLost, PeerUp
-from coord.replica.messages import PeerMessage
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import Input, PeerLost, PeerUp
+from coord.core.replica.messages import PeerMessage
 from coord.server.network.poll import Poll
 from coord.server.network.sockets import PeerSocket
-from coord.transport.authentication import LinkGuard
-from coord.transport.codec import encode_frame
+from coord.server.peers.authentication import LinkGuard
+from coord.server.peers.codec import encode_frame
 
 log = logging.getLogger("coord.server")
 
 
 class PeerSockets:
-    """At most one link to each other member. Implements `coord.transport.links.LinkHub` and `PeerOwner`."""
+    """At most one link to each other member. Implements `coord.server.peers.links.LinkHub` and `PeerOwner`."""
 
     def __init__(self, poll: Poll[list[Input]], post: Callable[[Input], None]) -> None:
         """`post` passes an input to the replica in the next turn."""

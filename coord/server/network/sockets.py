@@ -13,15 +13,15 @@ from functools import partial
 from itertools import islice
 from typing import Protocol
 
-from coord.frontend.inputs import Closed, ConnectionId, Received
+from coord.core.frontend.inputs import Closed, ConnectionId, Received
+from coord.core.raft.messages import MalformedMessage
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import FromPeer, Input
 from coord.platform.clock import monotonic
 from coord.platform.sockets import queued_bytes
-from coord.raft.messages import MalformedMessage
-from coord.raft.types import MemberId
-from coord.replica.inputs import FromPeer, Input
+from coord.server.peers.authentication import LinkGuard
+from coord.server.peers.codec import MAX_FRAME_BYTES, decode_frame
 from coord.server.security.tls import TlsConnection
-from coord.transport.authentication import LinkGuard
-from coord.transport.codec import MAX_FRAME_BYTES, decode_frame
 from coord_protocol.address import Address
 from coord_protocol.errors import FrameTooLarge
 from coord_protocol.frames import FrameSplitter

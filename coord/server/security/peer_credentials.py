@@ -7,12 +7,12 @@ from functools import partial
 from typing import Final
 
 from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.peers.authentication import key_of
+from coord.server.peers.credentials import Credentials, StartTls
 from coord.server.security.certificates import context_of
 from coord.server.security.reloadable import Reloadable
 from coord.server.security.tls import TlsConnection
 from coord.server.security.validity import read_validities
-from coord.transport.authentication import key_of
-from coord.transport.credentials import Credentials, StartTls
 from coord_protocol.address import Address
 
 log = logging.getLogger("coord.server")

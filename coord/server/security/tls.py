@@ -42,7 +42,7 @@ _LARGE_BYTES: Final = 1024
 
 
 class TlsConnection:
-    """One end of a TLS connection. Implements `coord.transport.credentials.TlsEnd`.
+    """One end of a TLS connection. Implements `coord.server.peers.credentials.TlsEnd`.
 
     The end is a TLS client only at a member that dials another member.
     """

@@ -4,19 +4,19 @@ import time
 from typing import Final
 
 from coord.backup.bootstrap import PIECE_BYTES, PIECE_ZNODES, NewMember, machine_without_clients
-from coord.frontend.sessions.passwords import SECRET_BYTES
-from coord.local.ports import LOOPBACK
-from coord.raft.types import BEGINNING, MemberId
-from coord.storage.bootstrap import bootstrap_directory
-from coord.storage.files import RealFiles
-from coord.storage.identity import Identity
-from coord.storage.records import LOG_HASH_BYTES
-from coord.tree.acl import OPEN
-from coord.tree.members import ClusterIdentity
-from coord.tree.restore import restore_cluster
-from coord.tree.snapshots import freeze
-from coord.tree.tree import Tree
-from coord.tree.znode import Znode
+from coord.core.frontend.sessions.passwords import SECRET_BYTES
+from coord.core.raft.types import BEGINNING, MemberId
+from coord.core.state.acl import OPEN
+from coord.core.state.members import ClusterIdentity
+from coord.core.state.restore import restore_cluster
+from coord.core.state.snapshots import freeze
+from coord.core.state.tree import Tree
+from coord.core.state.znode import Znode
+from coord.server.storage.bootstrap import bootstrap_directory
+from coord.server.storage.files import RealFiles
+from coord.server.storage.identity import Identity
+from coord.server.storage.records import LOG_HASH_BYTES
+from coord.testing.local.ports import LOOPBACK
 from coord_protocol.paths import parent_of
 from tests.bench.ensembles import Layout
 from tests.bench.snapshot_servers import ROOT, SIBLINGS, VALUE, data_of, path_of

@@ -6,8 +6,8 @@ server, so their requests are not delayed. Two small C programs add the delays, 
     slow_sync.c     runs a server, and delays its calls of fsync and fdatasync
     delay_line.c    relays the connections between members, and delays their bytes
 
-`coord.local.network` can also delay links. It is not used here, because its event loop rounds each wait up to a whole
-millisecond, and because a relay in Python would take processor time from the servers.
+`coord.testing.local.network` can also delay links. It is not used here, because its event loop rounds each wait up to a
+whole millisecond, and because a relay in Python would take processor time from the servers.
 """
 
 import atexit
@@ -26,8 +26,8 @@ from tempfile import TemporaryFile, mkdtemp
 from typing import Final, NamedTuple
 
 from coord.cli.bench.load import LoadError
-from coord.local.ports import LOOPBACK, free_ports
 from coord.platform.sockets import send_without_delay
+from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.bench.machine import require
 
 MIN_SAMPLES = 10  # a single stall of the disk must not fill the whole probe

@@ -14,7 +14,7 @@ from typing import Final
 from coord.cli.bench.load import LoadError, Measured
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.cli.bench.workloads import Template, Workload
-from coord.local.ports import NoFreePorts
+from coord.testing.local.ports import NoFreePorts
 from coord_protocol.address import Address
 from tests.bench.ensembles import SIZE, Ensemble, Layout
 from tests.bench.kinds import Coord

@@ -15,17 +15,17 @@ from time import perf_counter_ns, thread_time_ns
 from typing import Any, Final
 
 from coord.cli.servers.serve import serve
-from coord.frontend.inputs import Received, Replies
+from coord.core.frontend.inputs import Received, Replies
+from coord.core.raft.messages import Append, AppendReply
+from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import FromPeer, Input, ReplicaReady
+from coord.core.replica.messages import Forward, PeerMessage
+from coord.core.replica.replica import Replica
 from coord.platform.poll import Poller, PortablePoller, Wakeup, open_poller
-from coord.raft.messages import Append, AppendReply
-from coord.raft.types import MemberId
-from coord.replica.inputs import FromPeer, Input, ReplicaReady
-from coord.replica.messages import Forward, PeerMessage
-from coord.replica.replica import Replica
 from coord.server.network import poll
 from coord.server.network.hub import InputQueue, SocketHub
-from coord.storage.disk import Disk
-from coord.storage.files import RealFiles
+from coord.server.storage.disk import Disk
+from coord.server.storage.files import RealFiles
 from coord_protocol.frames import LENGTH, REPLY_HEADER
 from tests.bench.trace.marks import MARK, Count, Event, Phase
 

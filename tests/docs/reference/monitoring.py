@@ -4,7 +4,7 @@ import os
 import re
 from collections.abc import Iterator
 
-from coord.admin.metrics import TOPICS
+from coord.server.monitoring.metrics import TOPICS
 from tests.docs.reader import ROOT, SITE
 from tests.docs.reference.markdown import listing, prose, table
 

@@ -7,7 +7,7 @@ from enum import Enum
 from types import ModuleType, NoneType, UnionType
 from typing import Any, Final, get_args, get_origin
 
-from coord.frontend.operations import OPERATIONS, Kind
+from coord.core.frontend.operations import OPERATIONS, Kind
 from coord_protocol import extensions, jute, requests
 from coord_protocol import records as values
 from coord_protocol import status as statuses

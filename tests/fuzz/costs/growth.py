@@ -51,7 +51,7 @@ The probes themselves leave out three more such cases: they do not read the data
 has made large, they fire no watches of other clients, and the sessions that they end have one znode.
 
 Two small costs do grow, and are not measured. A page in the middle of a list of paths takes 5 ms for a million paths
-(`coord.frontend.pages`). An ACL takes one look-up for each prefix length of its networks, at most 129.
+(`coord.core.frontend.pages`). An ACL takes one look-up for each prefix length of its networks, at most 129.
 """
 
 

@@ -9,16 +9,16 @@ from itertools import islice
 from random import Random
 from typing import Final
 
-from coord.crdt.delta import Delta, DeltaId
-from coord.crdt.entries import Sum
-from coord.replica.leadership.expiry import MAX_CHECKED_ZNODES, Expiry
-from coord.tree import commands
-from coord.tree.chain import LeaseRequest
-from coord.tree.commands import CommandKind
-from coord.tree.feature_levels import LATEST_FEATURE_LEVEL
-from coord.tree.leases import Lease
-from coord.tree.outcomes import MultiFailed
-from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS
+from coord.core.crdt.delta import Delta, DeltaId
+from coord.core.crdt.entries import Sum
+from coord.core.replica.leadership.expiry import MAX_CHECKED_ZNODES, Expiry
+from coord.core.state import commands
+from coord.core.state.chain import LeaseRequest
+from coord.core.state.commands import CommandKind
+from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.leases import Lease
+from coord.core.state.outcomes import MultiFailed
+from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
 from coord_protocol import extensions, requests
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request

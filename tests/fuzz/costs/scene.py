@@ -7,13 +7,13 @@ from collections.abc import Iterable, Sequence
 from itertools import count
 from typing import Final
 
-from coord.replica.leadership.expiry import MAX_CHECKED_ZNODES
-from coord.replica.status import MAX_SUBTREES
-from coord.tree import commands
-from coord.tree.command_bodies import MAX_TTL_MS
-from coord.tree.leases import Lease
-from coord.tree.outcomes import MultiFailed, Outcome
-from coord.tree.quotas import LIMITS, QUOTA_PATH, STATS
+from coord.core.replica.leadership.expiry import MAX_CHECKED_ZNODES
+from coord.core.replica.status import MAX_SUBTREES
+from coord.core.state import commands
+from coord.core.state.command_bodies import MAX_TTL_MS
+from coord.core.state.leases import Lease
+from coord.core.state.outcomes import MultiFailed, Outcome
+from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.jute import Record

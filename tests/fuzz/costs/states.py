@@ -6,13 +6,13 @@ from functools import partial
 from itertools import cycle, islice
 from typing import Final
 
-from coord.crdt.delta import Delta, DeltaId
-from coord.crdt.entries import Element
-from coord.tree import commands
-from coord.tree.acl import MAX_ID_LENGTH
-from coord.tree.command_bodies import MAX_TTL_MS
-from coord.tree.commands import CommandKind
-from coord.tree.leases import Lease
+from coord.core.crdt.delta import Delta, DeltaId
+from coord.core.crdt.entries import Element
+from coord.core.state import commands
+from coord.core.state.acl import MAX_ID_LENGTH
+from coord.core.state.command_bodies import MAX_TTL_MS
+from coord.core.state.commands import CommandKind
+from coord.core.state.leases import Lease
 from coord_protocol.errors import Code
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.policies import POLICY_PATH

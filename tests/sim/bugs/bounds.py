@@ -2,14 +2,14 @@
 
 import pytest
 
-from coord.frontend.budget import Budget
-from coord.frontend.command_queue import CommandQueue
-from coord.frontend.flow import output
-from coord.frontend.read_index import ReadIndexWaiters
-from coord.raft.log import Log
-from coord.replica.leadership.proposer import Proposer
-from coord.replica.snapshots.writer import SnapshotWriter
-from coord.tree.snapshots import Frozen
+from coord.core.frontend.budget import Budget
+from coord.core.frontend.command_queue import CommandQueue
+from coord.core.frontend.flow import output
+from coord.core.frontend.read_index import ReadIndexWaiters
+from coord.core.raft.log import Log
+from coord.core.replica.leadership.proposer import Proposer
+from coord.core.replica.snapshots.writer import SnapshotWriter
+from coord.core.state.snapshots import Frozen
 from tests.sim.bugs.registry import bug
 from tests.sim.generator.limits import scaled
 from tests.sim.generator.swarm import with_limits
@@ -52,13 +52,13 @@ def block_is_forwarded_many_times_in_one_frame(patch: pytest.MonkeyPatch) -> Non
     patch.setattr(CommandQueue, "seal", lambda self, now: seal(self, now) * 100)
 
 
-@bug(BUSY.but(limits={"tree.outcomes.STEP_BYTES": 1}), "the work of a turn is bounded")
+@bug(BUSY.but(limits={"core.state.outcomes.STEP_BYTES": 1}), "the work of a turn is bounded")
 def batch_is_applied_without_a_pause(patch: pytest.MonkeyPatch) -> None:
     """A turn applies a whole entry batch, however long that takes."""
     patch.setattr(Budget, "is_overspent", False)
 
 
-@bug(BUSY.but(limits={"frontend.flow.output.MAX_CHUNKS": 1}), "the work of a turn is bounded")
+@bug(BUSY.but(limits={"core.frontend.flow.output.MAX_CHUNKS": 1}), "the work of a turn is bounded")
 def all_connections_are_served_in_one_turn(patch: pytest.MonkeyPatch) -> None:
     """A turn writes to each connection that has output."""
     take_replies = output.Output.take_replies

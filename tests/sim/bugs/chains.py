@@ -1,4 +1,4 @@
-"""Bugs of the chain (`coord.backends.chain`): its gates, its read leases and its stable index.
+"""Bugs of the chain (`coord.core.backends.chain`): its gates, its read leases and its stable index.
 
 The relay has no bugs here. If it fails, the next renewal of a lease makes the leader send the entries itself, so only
 time is lost. `tests.chain.test_relay` checks that time.
@@ -11,14 +11,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from coord.backends.chain.backend import ChainBackend
-from coord.backends.chain.member import ChainMember
-from coord.frontend.backend import ReadPlan
-from coord.frontend.connections import Connections
-from coord.frontend.flow.reply_queue import ReplyQueue
-from coord.frontend.gates import NO_GATE, Gates
-from coord.tree.chain import Chain, LeaseRequest
-from coord.tree.outcomes import Outcome
+from coord.core.backends.chain.backend import ChainBackend
+from coord.core.backends.chain.member import ChainMember
+from coord.core.frontend.backend import ReadPlan
+from coord.core.frontend.connections import Connections
+from coord.core.frontend.flow.reply_queue import ReplyQueue
+from coord.core.frontend.gates import NO_GATE, Gates
+from coord.core.state.chain import Chain, LeaseRequest
+from coord.core.state.outcomes import Outcome
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 from tests.sim.checks.chain import READS, REPORTED, SHOWN, STABLE

@@ -5,17 +5,17 @@ from typing import Any
 
 import pytest
 
-from coord.frontend.read_index import ReadIndexWaiters
-from coord.raft import Raft
-from coord.raft.candidate import Candidate
-from coord.raft.follower import Follower
-from coord.raft.leader import Leader
-from coord.raft.log import Log
-from coord.raft.messages import VoteReply
-from coord.raft.quorum import agreed
-from coord.raft.reads import ForwardedReads, ReadRounds
-from coord.raft.types import Round
-from coord.tree.policies import Policies
+from coord.core.frontend.read_index import ReadIndexWaiters
+from coord.core.raft import Raft
+from coord.core.raft.candidate import Candidate
+from coord.core.raft.follower import Follower
+from coord.core.raft.leader import Leader
+from coord.core.raft.log import Log
+from coord.core.raft.messages import VoteReply
+from coord.core.raft.quorum import agreed
+from coord.core.raft.reads import ForwardedReads, ReadRounds
+from coord.core.raft.types import Round
+from coord.core.state.policies import Policies
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
 
@@ -289,7 +289,7 @@ def synced_read_joins_the_round_under_way(patch: pytest.MonkeyPatch) -> None:
 def isolated_leader_answers_reads(patch: pytest.MonkeyPatch) -> None:
     """The leader waits for no round, and does not step down, so its clients miss the writes of the next leader."""
     patch.setattr(Leader, "_confirmed_round", lambda self: self.round)
-    patch.setattr("coord.raft.leader._contact", lambda peer: float("inf"))
+    patch.setattr("coord.core.raft.leader._contact", lambda peer: float("inf"))
 
 
 @bug(scenarios.DISTANT_REGISTERS, "linearizability", is_slow=True)

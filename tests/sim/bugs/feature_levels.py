@@ -5,9 +5,9 @@ from weakref import WeakSet
 
 import pytest
 
-from coord.replica.command_sender import CommandSender
-from coord.replica.leadership.upgrades import Upgrades
-from coord.tree.feature_levels import FeatureLevels
+from coord.core.replica.command_sender import CommandSender
+from coord.core.replica.leadership.upgrades import Upgrades
+from coord.core.state.feature_levels import FeatureLevels
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 from tests.sim.bugs.snapshots import forget_when_adopting

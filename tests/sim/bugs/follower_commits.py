@@ -1,14 +1,14 @@
-"""Bugs of the rule by which a follower commits before its leader (`coord.raft.follower`)."""
+"""Bugs of the rule by which a follower commits before its leader (`coord.core.raft.follower`)."""
 
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 
-from coord.raft import Raft
-from coord.raft.follower import Follower
-from coord.raft.leader import Leader
-from coord.raft.progress import Progress
+from coord.core.raft import Raft
+from coord.core.raft.follower import Follower
+from coord.core.raft.leader import Leader
+from coord.core.raft.progress import Progress
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 

@@ -5,14 +5,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from coord.raft import Raft
-from coord.raft.configuration import Configuration
-from coord.raft.leader import Leader
-from coord.raft.log import Log
-from coord.raft.types import Index
-from coord.replica.command_sender import CommandSender
-from coord.replica.leadership.membership_changes import MembershipChanges
-from coord.tree.members import Members
+from coord.core.raft import Raft
+from coord.core.raft.leader import Leader
+from coord.core.raft.log import Log
+from coord.core.raft.membership import Configuration
+from coord.core.raft.types import Index
+from coord.core.replica.command_sender import CommandSender
+from coord.core.replica.leadership.membership_changes import MembershipChanges
+from coord.core.state.members import Members
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 from tests.sim.bugs.snapshots import forget_when_adopting
@@ -106,7 +106,7 @@ def snapshot_has_no_members(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.RESTART_AFTER_JOIN, "a leader is elected", "all members reach the same state", is_slow=True)
 def restart_from_a_snapshot_falls_back_to_the_initial_members(patch: pytest.MonkeyPatch) -> None:
     """The member then uses an outdated configuration after a restart."""
-    patch.setattr("coord.replica.core.replace", lambda stored, membership: stored)
+    patch.setattr("coord.core.replica.core.replace", lambda stored, membership: stored)
 
 
 # -- removed members

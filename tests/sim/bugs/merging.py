@@ -6,14 +6,14 @@ from collections.abc import Generator
 import msgspec
 import pytest
 
-from coord.backends.crdt import backend, deltas
-from coord.backends.crdt.backend import CrdtBackend
-from coord.backends.crdt.deltas import DeltaStore
-from coord.backends.crdt.exchange import Exchange, _Peer
-from coord.crdt.delta import Changes, Delta, DeltaId, MergedAdditions
-from coord.crdt.entries import IsMerged, Sum, Text, Texts, Value
-from coord.tree.merging import Merging
-from coord.tree.policies import Policies
+from coord.core.backends.crdt import backend, deltas
+from coord.core.backends.crdt.backend import CrdtBackend
+from coord.core.backends.crdt.deltas import DeltaStore
+from coord.core.backends.crdt.exchange import Exchange, _Peer
+from coord.core.crdt.delta import Changes, Delta, DeltaId, MergedAdditions
+from coord.core.crdt.entries import IsMerged, Sum, Text, Texts, Value
+from coord.core.state.merging import Merging
+from coord.core.state.policies import Policies
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
 

@@ -1,4 +1,4 @@
-"""Bugs in the recovery of members that have lost data (`coord.raft.recovery`)."""
+"""Bugs in the recovery of members that have lost data (`coord.core.raft.recovery`)."""
 
 from contextlib import suppress
 from dataclasses import replace
@@ -6,19 +6,19 @@ from typing import Any
 
 import pytest
 
-from coord.raft import Raft, leader
-from coord.raft.candidate import Candidate
-from coord.raft.leader import Leader
-from coord.raft.messages import AppendRejected, SetIntegrity
-from coord.raft.progress import Progress
-from coord.raft.quorum import agreed
-from coord.raft.recovery import Recovery
-from coord.raft.types import Integrity, MemberId
-from coord.storage.files import Files
-from coord.storage.identity import Identity, write_identity
-from coord.storage.store import Store
-from coord.transport import codec, handshake
-from coord.transport.handshake import LostData
+from coord.core.raft import Raft, leader
+from coord.core.raft.candidate import Candidate
+from coord.core.raft.leader import Leader
+from coord.core.raft.messages import AppendRejected, SetIntegrity
+from coord.core.raft.progress import Progress
+from coord.core.raft.quorum import agreed
+from coord.core.raft.recovery import Recovery
+from coord.core.raft.types import Integrity, MemberId
+from coord.server.peers import codec, handshake
+from coord.server.peers.handshake import LostData
+from coord.server.storage.files import Files
+from coord.server.storage.identity import Identity, write_identity
+from coord.server.storage.store import Store
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 
@@ -82,7 +82,7 @@ def member_forgets_at_restart_that_it_lost_data(patch: pytest.MonkeyPatch) -> No
     def write_intact(files: Files, identity: Identity) -> None:
         write_identity(files, replace(identity, integrity=Integrity.INTACT))
 
-    patch.setattr("coord.storage.store.write_identity", write_intact)
+    patch.setattr("coord.server.storage.store.write_identity", write_intact)
 
 
 @bug(scenarios.SLOW_RECOVERY, "each start has a higher incarnation")

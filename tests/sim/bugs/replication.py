@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from coord.tree import restore
+from coord.core.state import restore
 from coord_client.recipes.log.appender import Appender
 from coord_client.recipes.log.log import Log
 from coord_client.recipes.log.reader import LogEntry, LogReader

@@ -3,9 +3,9 @@
 import pytest
 
 from coord.backup.survivors import Survivor
-from coord.raft.types import Index
-from coord.tree import restore
-from coord.tree.machine import Machine
+from coord.core.raft.types import Index
+from coord.core.state import restore
+from coord.core.state.machine import Machine
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
 from tests.sim.faults import restore as restore_fault

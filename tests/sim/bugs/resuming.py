@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
-from coord.frontend.handlers import changes
-from coord.tree.change_history import ChangeHistory
-from coord.tree.multi import Multi
-from coord.tree.outcomes import MultiFailed, Steps
-from coord.tree.znode import Znode
+from coord.core.frontend.handlers import changes
+from coord.core.state.change_history import ChangeHistory
+from coord.core.state.multi import Multi
+from coord.core.state.outcomes import MultiFailed, Steps
+from coord.core.state.znode import Znode
 from coord_client.changes import ChangeSet, ChangeStream, HistoryCursor
 from coord_client.recipes import TreeCache
 from coord_client.watches import Change, Watches

@@ -51,4 +51,4 @@ def failure_without_bug(scenario: Scenario, seed: int) -> str | None:
 
 
 def _is_defect_of_the_test(crash: Crash) -> bool:
-    return crash.module.startswith(("coord.sim.", "tests.")) or crash.error in _ERRORS_OF_A_STALE_PATCH
+    return crash.module.startswith(("coord.testing.sim.", "tests.")) or crash.error in _ERRORS_OF_A_STALE_PATCH

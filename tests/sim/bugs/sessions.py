@@ -6,24 +6,24 @@ from typing import Any
 
 import pytest
 
-from coord.frontend import reply_encoding
-from coord.frontend.connection import CHEAPLY, Answer, Connection, Served, Slot
-from coord.frontend.dispatcher import Dispatcher
-from coord.frontend.flow.read_scheduler import ReadScheduler
-from coord.frontend.flow.reply_queue import Encode, ReplyQueue
-from coord.frontend.handlers.control import ControlRequests
-from coord.frontend.operations import Operation
-from coord.frontend.request import Caller
-from coord.frontend.sessions.handshakes import Handshakes
-from coord.frontend.sessions.keep_alives import KeepAlives
-from coord.frontend.sessions.patience import Patience
-from coord.frontend.sessions.read_only import ReadOnlyMode
-from coord.replica.command_sender import CommandSender
-from coord.replica.leadership.proposer import Proposer
-from coord.tree import commands
-from coord.tree.command_bodies import EndLease
-from coord.tree.leases import Lease, Leases
-from coord.tree.machine import Machine
+from coord.core.frontend import reply_encoding
+from coord.core.frontend.connection import CHEAPLY, Answer, Connection, Served, Slot
+from coord.core.frontend.dispatcher import Dispatcher
+from coord.core.frontend.flow.read_scheduler import ReadScheduler
+from coord.core.frontend.flow.reply_queue import Encode, ReplyQueue
+from coord.core.frontend.handlers.control import ControlRequests
+from coord.core.frontend.operations import Operation
+from coord.core.frontend.request import Caller
+from coord.core.frontend.sessions.deadlines import Patience
+from coord.core.frontend.sessions.handshakes import Handshakes
+from coord.core.frontend.sessions.keep_alives import KeepAlives
+from coord.core.frontend.sessions.read_only import ReadOnlyMode
+from coord.core.replica.command_sender import CommandSender
+from coord.core.replica.leadership.proposer import Proposer
+from coord.core.state import commands
+from coord.core.state.command_bodies import EndLease
+from coord.core.state.leases import Lease, Leases
+from coord.core.state.machine import Machine
 from coord_protocol.frames import PING_XID
 from coord_protocol.paths import parent_of
 from coord_protocol.requests import ConnectRequest

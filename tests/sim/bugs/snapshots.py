@@ -6,18 +6,18 @@ from weakref import WeakKeyDictionary
 import pytest
 from msgspec.structs import replace
 
-from coord.frontend.command_queue import CommandQueue
-from coord.frontend.frontend import Frontend
-from coord.raft import Raft
-from coord.raft.leader import Leader
-from coord.replica.snapshots.disk_work import CutLog
-from coord.replica.snapshots.installer import SnapshotInstaller
-from coord.replica.snapshots.writer import SnapshotWriter
-from coord.sim.servers.disk import VirtualFiles
-from coord.storage import snapshot_files
-from coord.storage.store import Store
-from coord.tree.machine import Machine
-from coord.tree.snapshots import Frozen
+from coord.core.frontend.command_queue import CommandQueue
+from coord.core.frontend.frontend import Frontend
+from coord.core.raft import Raft
+from coord.core.raft.leader import Leader
+from coord.core.replica.disk_requests import CutLog
+from coord.core.replica.snapshots.installer import SnapshotInstaller
+from coord.core.replica.snapshots.writer import SnapshotWriter
+from coord.core.state.machine import Machine
+from coord.core.state.snapshots import Frozen
+from coord.server.storage import snapshot_files
+from coord.server.storage.store import Store
+from coord.testing.sim.servers.disk import VirtualFiles
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
 

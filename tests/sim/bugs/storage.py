@@ -5,12 +5,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from coord.raft.types import Index
-from coord.sim.servers.disk import VirtualFiles
-from coord.storage.errors import DiskFailed
-from coord.storage.recovery import cut_off
-from coord.storage.store import Store
-from coord.storage.wal import Wal
+from coord.core.raft.types import Index
+from coord.server.storage.errors import DiskFailed
+from coord.server.storage.recovery import cut_off
+from coord.server.storage.store import Store
+from coord.server.storage.wal import Wal
+from coord.testing.sim.servers.disk import VirtualFiles
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
 

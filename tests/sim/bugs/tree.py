@@ -6,16 +6,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from coord.frontend.flow.output import Output
-from coord.frontend.handlers import reads
-from coord.tree import commands, machine, multi, transactions
-from coord.tree.machine import Machine
-from coord.tree.multi import Multi
-from coord.tree.outcomes import Created
-from coord.tree.transactions import create, set_data
-from coord.tree.tree import Tree
-from coord.tree.watches import Watches
-from coord.tree.znode import Znode
+from coord.core.frontend.flow.output import Output
+from coord.core.frontend.handlers import reads
+from coord.core.state import commands, machine, multi, znode_operations
+from coord.core.state.machine import Machine
+from coord.core.state.multi import Multi
+from coord.core.state.outcomes import Created
+from coord.core.state.tree import Tree
+from coord.core.state.watches import Watches
+from coord.core.state.znode import Znode
+from coord.core.state.znode_operations import create, set_data
 from coord_protocol.errors import Code
 from coord_protocol.jute import encode_texts
 from coord_protocol.requests import WatcherType
@@ -210,7 +210,7 @@ def write_keeps_the_old_mzxid(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.PAIRS, "a multi fails at the expected operation")
 def check_in_a_multi_always_succeeds(patch: pytest.MonkeyPatch) -> None:
     """The other operations are applied although their condition is not met."""
-    patch.setattr(transactions, "check", lambda *_: None)
+    patch.setattr(znode_operations, "check", lambda *_: None)
 
 
 @bug(scenarios.PAIRS, "all or nothing")

@@ -20,35 +20,35 @@ from typing import Final
 
 import msgspec
 
-from coord.assembly import ServerParts
-from coord.audit import MAX_UNDECIDED_BYTES
-from coord.backends.crdt.backend import CrdtBackend
-from coord.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
-from coord.crdt import delta
-from coord.frontend.connection import MAX_UNSENT_BYTES
-from coord.frontend.flow.output import MAX_CHUNKS
-from coord.frontend.handlers.listings import MAX_CACHED_BYTES
-from coord.frontend.inputs import Replies
-from coord.raft import Persist
-from coord.raft.log import COMMITTED, Log
-from coord.raft.messages import Append
-from coord.raft.types import MAX_BATCHES, EntryBatch, MemberId
-from coord.replica.core import Core
-from coord.replica.messages import MAX_CHUNK_BYTES, FetchSnapshot, PeerMessage, RelayedAppend
-from coord.replica.replica import Replica
-from coord.replica.snapshots.disk_work import SnapshotWork, WritePiece
-from coord.replica.snapshots.installer import SnapshotInstaller
-from coord.sim.servers.disk import DiskImage
-from coord.sim.servers.server import Server
-from coord.sim.timing.clock import RandomStopwatch
-from coord.sim.violation import Violation
-from coord.storage.records import BATCH_HEAD, MAGIC, SECTOR_BYTES, LogRecord, RecordKind, decode_records
-from coord.transport.codec import MAX_FRAME_BYTES
-from coord.tree.commands import MAX_BLOCK_BYTES
-from coord.tree.machine import Machine
-from coord.tree.policies import Policies
-from coord.tree.snapshots import Frozen
-from coord.tree.znode import Znode
+from coord.core.assembly import ServerParts
+from coord.core.audit import MAX_UNDECIDED_BYTES
+from coord.core.backends.crdt.backend import CrdtBackend
+from coord.core.config import SNAPSHOT_LOG_BYTES, ReplicaConfig
+from coord.core.crdt import delta
+from coord.core.frontend.connection import MAX_UNSENT_BYTES
+from coord.core.frontend.flow.output import MAX_CHUNKS
+from coord.core.frontend.handlers.listings import MAX_CACHED_BYTES
+from coord.core.frontend.inputs import Replies
+from coord.core.raft import Persist
+from coord.core.raft.log import COMMITTED, Log
+from coord.core.raft.messages import Append
+from coord.core.raft.types import MAX_BATCHES, EntryBatch, MemberId
+from coord.core.replica.core import Core
+from coord.core.replica.disk_requests import SnapshotWork, WritePiece
+from coord.core.replica.messages import MAX_CHUNK_BYTES, FetchSnapshot, PeerMessage, RelayedAppend
+from coord.core.replica.replica import Replica
+from coord.core.replica.snapshots.installer import SnapshotInstaller
+from coord.core.state.commands import MAX_BLOCK_BYTES
+from coord.core.state.machine import Machine
+from coord.core.state.policies import Policies
+from coord.core.state.snapshots import Frozen
+from coord.core.state.znode import Znode
+from coord.server.peers.codec import MAX_FRAME_BYTES
+from coord.server.storage.records import BATCH_HEAD, MAGIC, SECTOR_BYTES, LogRecord, RecordKind, decode_records
+from coord.testing.sim.servers.disk import DiskImage
+from coord.testing.sim.servers.server import Server
+from coord.testing.sim.timing.clock import RandomStopwatch
+from coord.testing.sim.violation import Violation
 from coord_protocol.frames import LENGTH
 
 MEMORY: Final = "memory is bounded"
@@ -231,4 +231,6 @@ def _children_of(parent: object) -> Iterable[object]:
     if isinstance(parent, msgspec.Struct):
         return msgspec.structs.astuple(parent)
     module = type(parent).__module__
-    return gc.get_referents(parent) if module.startswith("coord.") and not module.startswith("coord.sim") else ()
+    return (
+        gc.get_referents(parent) if module.startswith("coord.") and not module.startswith("coord.testing.sim") else ()
+    )

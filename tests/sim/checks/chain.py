@@ -1,4 +1,4 @@
-"""Invariants of chain subtrees (`coord.backends.chain`), across all servers.
+"""Invariants of chain subtrees (`coord.core.backends.chain`), across all servers.
 
     leases   When a client is sent a chain change, each process with a valid read lease has applied that change.
              The same holds when any process takes an index to be stable, and for a member that reports an index.
@@ -11,15 +11,15 @@ shows the state at its zxid.
 
 from typing import Final, NamedTuple
 
-from coord.assembly import ServerParts
-from coord.frontend.inputs import ConnectionId
-from coord.raft.types import MemberId
-from coord.replica.messages import ChainReport
-from coord.sim.servers.server import Server
-from coord.sim.trace import Trace
-from coord.sim.violation import Violation
-from coord.tree.machine import Machine
-from coord.tree.outcomes import READ_LEASE_REFUSED, Outcome
+from coord.core.assembly import ServerParts
+from coord.core.frontend.inputs import ConnectionId
+from coord.core.raft.types import MemberId
+from coord.core.replica.messages import ChainReport
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import READ_LEASE_REFUSED, Outcome
+from coord.testing.sim.servers.server import Server
+from coord.testing.sim.trace import Trace
+from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER
 from coord_protocol.multi import culprit_of, decode_multi_request, decode_multi_response

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from math import inf
 from operator import attrgetter
 
-from coord.sim.violation import Violation
-from coord.tree.znode import Znode
+from coord.core.state.znode import Znode
+from coord.testing.sim.violation import Violation
 from coord_client.changes import ChangeSet, ZnodeEvent
 from coord_protocol.records import EventType, Permission
 from tests.sim.checks.committed import Change, Committed

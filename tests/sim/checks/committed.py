@@ -9,13 +9,13 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 from unittest.mock import ANY
 
-from coord.raft.types import EntryBatch
-from coord.sim.violation import Violation
-from coord.tree.commands import BATCH_HEAD
-from coord.tree.machine import Machine
-from coord.tree.outcomes import MultiFailed, Outcome
-from coord.tree.watches import Watches
-from coord.tree.znode import Znode
+from coord.core.raft.types import EntryBatch
+from coord.core.state.commands import BATCH_HEAD
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import MultiFailed, Outcome
+from coord.core.state.watches import Watches
+from coord.core.state.znode import Znode
+from coord.testing.sim.violation import Violation
 from coord_client.recipes.log import layout
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType

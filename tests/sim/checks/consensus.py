@@ -30,20 +30,28 @@ from itertools import pairwise
 from operator import attrgetter
 from types import MappingProxyType
 
-from coord.raft.configuration import (
+from coord.core.raft.leader import Leader
+from coord.core.raft.membership import (
     UNKNOWN_MEMBERSHIP,
     Configuration,
     Membership,
     decode_configuration,
     encode_configuration,
 )
-from coord.raft.leader import Leader
-from coord.raft.messages import Append, AppendReply, Message, OfferSnapshot, RecoveringReply, RequestVote, VoteReply
-from coord.raft.quorum import is_majority
-from coord.raft.server import Raft
-from coord.raft.stored import Stored
-from coord.raft.types import BEGINNING, EntryBatch, Index, Integrity, LogId, MemberId, Term
-from coord.sim.violation import Violation
+from coord.core.raft.messages import (
+    Append,
+    AppendReply,
+    Message,
+    OfferSnapshot,
+    RecoveringReply,
+    RequestVote,
+    VoteReply,
+)
+from coord.core.raft.quorum import is_majority
+from coord.core.raft.server import Raft
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import BEGINNING, EntryBatch, Index, Integrity, LogId, MemberId, Term
+from coord.testing.sim.violation import Violation
 
 
 @dataclass(slots=True)

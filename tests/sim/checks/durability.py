@@ -8,10 +8,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from math import inf
 
-from coord.raft import Persist
-from coord.raft.stored import Stored
-from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
-from coord.sim.violation import Violation
+from coord.core.raft import Persist
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
+from coord.testing.sim.violation import Violation
 
 
 @dataclass(slots=True)

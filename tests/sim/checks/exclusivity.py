@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from coord_client.session import Session
 
 

@@ -7,11 +7,11 @@ much longer.
 
 from collections.abc import Sequence
 
-from coord.raft.types import BEGINNING, EntryBatch, LogId
-from coord.sim.servers.disk import VirtualFiles
-from coord.sim.servers.server import Server
-from coord.storage.snapshot_files import SNAPSHOTS_NAME
-from coord.storage.store import Store
+from coord.core.raft.types import BEGINNING, EntryBatch, LogId
+from coord.server.storage.snapshot_files import SNAPSHOTS_NAME
+from coord.server.storage.store import Store
+from coord.testing.sim.servers.disk import VirtualFiles
+from coord.testing.sim.servers.server import Server
 from tests.sim.generator.limits import REQUEST_BYTES, value_of
 from tests.sim.generator.swarm import Profile
 

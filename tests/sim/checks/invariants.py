@@ -21,35 +21,35 @@ compared with the simulated disk: recovery from the *durable* data must find all
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
-from coord.assembly import ServerParts
-from coord.frontend.inputs import ConnectionId, Replies
-from coord.raft import Persist, Raft
-from coord.raft.configuration import Configuration
-from coord.raft.messages import Message, ReadIndex, ReadIndexReply
-from coord.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
-from coord.replica.inputs import ReplicaReady
-from coord.replica.messages import ChainReport, Deltas, PeerMessage
-from coord.replica.replica import Replica
-from coord.replica.snapshots.disk_work import (
+from coord.core.assembly import ServerParts
+from coord.core.frontend.inputs import ConnectionId, Replies
+from coord.core.raft import Persist, Raft
+from coord.core.raft.membership import Configuration
+from coord.core.raft.messages import Message, ReadIndex, ReadIndexReply
+from coord.core.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
+from coord.core.replica.disk_requests import (
     BeginSnapshot,
     SnapshotAnswer,
     SnapshotReceived,
     SnapshotSaved,
     SnapshotWork,
 )
-from coord.sim.servers.disk import VirtualFiles
-from coord.sim.servers.server import Server
-from coord.sim.timing.clock import Timeline
-from coord.sim.violation import Violation
-from coord.storage.errors import DamagedDirectory
-from coord.storage.store import Store
-from coord.tree.change_history import ChangeHistory
-from coord.tree.machine import Machine, OnOutcome, Origin
-from coord.tree.members import Members
-from coord.tree.outcomes import MAX_EVENTS_PER_STEP, Outcome
-from coord.tree.policies import Policies
-from coord.tree.state import ReplicatedState
-from coord.tree.znode import Znode
+from coord.core.replica.inputs import ReplicaReady
+from coord.core.replica.messages import ChainReport, Deltas, PeerMessage
+from coord.core.replica.replica import Replica
+from coord.core.state.change_history import ChangeHistory
+from coord.core.state.machine import Machine, OnOutcome, Origin
+from coord.core.state.members import Members
+from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, Outcome
+from coord.core.state.policies import Policies
+from coord.core.state.replicated_state import ReplicatedState
+from coord.core.state.znode import Znode
+from coord.server.storage.errors import DamagedDirectory
+from coord.server.storage.store import Store
+from coord.testing.sim.servers.disk import VirtualFiles
+from coord.testing.sim.servers.server import Server
+from coord.testing.sim.timing.clock import Timeline
+from coord.testing.sim.violation import Violation
 from tests.sim.checks.answers import OpenRequests
 from tests.sim.checks.bounds import (
     TurnMeter,

@@ -8,10 +8,10 @@ expired in time.
 
 from dataclasses import dataclass, field
 
-from coord.raft.types import Index, Term
-from coord.sim.servers.server import Server
-from coord.sim.violation import Violation
-from coord.tree.commands import BATCH_HEAD
+from coord.core.raft.types import Index, Term
+from coord.core.state.commands import BATCH_HEAD
+from coord.testing.sim.servers.server import Server
+from coord.testing.sim.violation import Violation
 
 TOLERANCE = 0.002
 """In seconds. Timestamps are whole milliseconds."""

@@ -1,4 +1,4 @@
-"""Checks each merge of a delta (`coord.crdt`).
+"""Checks each merge of a delta (`coord.core.crdt`).
 
     copies      the leader proposes the delta of another process only when all members have reported their copies
     additions   the state remembers each merged addition until the client reports that it has the reply
@@ -7,15 +7,15 @@
 The final values (`tests.sim.programs.tally`) show a broken rule only if further faults follow at once, which is rare.
 """
 
-from coord.assembly import ServerParts
-from coord.crdt.delta import MAX_CLIENTS, Delta, DeltaId, MergedAdditions
-from coord.raft.types import MemberId
-from coord.replica.messages import Deltas
-from coord.sim.violation import Violation
-from coord.tree.change_history import ChangeHistory
-from coord.tree.outcomes import Steps
-from coord.tree.tree import Tree
-from coord.tree.watches import Watches
+from coord.core.assembly import ServerParts
+from coord.core.crdt.delta import MAX_CLIENTS, Delta, DeltaId, MergedAdditions
+from coord.core.raft.types import MemberId
+from coord.core.replica.messages import Deltas
+from coord.core.state.change_history import ChangeHistory
+from coord.core.state.outcomes import Steps
+from coord.core.state.tree import Tree
+from coord.core.state.watches import Watches
+from coord.testing.sim.violation import Violation
 
 
 class Merges:

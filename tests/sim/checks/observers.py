@@ -1,16 +1,16 @@
-"""Observers (`coord.sim.observer`) that pass the events of one simulated process to the checks."""
+"""Observers (`coord.testing.sim.observer`) that pass the events of one simulated process to the checks."""
 
 from collections.abc import Sequence
 
-from coord.assembly import ServerParts
-from coord.frontend.inputs import ConnectionId, Replies
-from coord.raft import Persist
-from coord.raft.types import MemberId
-from coord.replica.snapshots.disk_work import SnapshotAnswer, SnapshotWork
-from coord.sim.observer import Messages
-from coord.sim.servers.server import Server
-from coord.sim.timing.clock import RandomStopwatch
-from coord.storage.store import Store
+from coord.core.assembly import ServerParts
+from coord.core.frontend.inputs import ConnectionId, Replies
+from coord.core.raft import Persist
+from coord.core.raft.types import MemberId
+from coord.core.replica.disk_requests import SnapshotAnswer, SnapshotWork
+from coord.server.storage.store import Store
+from coord.testing.sim.observer import Messages
+from coord.testing.sim.servers.server import Server
+from coord.testing.sim.timing.clock import RandomStopwatch
 from tests.sim.checks.bounds import TurnMeter, check_message
 from tests.sim.checks.invariants import Invariants
 from tests.sim.checks.patience import Waits

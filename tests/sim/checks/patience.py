@@ -1,13 +1,13 @@
-"""Checks that a process does not keep a client that it cannot serve (`coord.frontend.sessions.patience`)."""
+"""Checks that a process does not keep a client that it cannot serve (`coord.core.frontend.sessions.deadlines`)."""
 
 from math import inf
 from typing import Final
 
-from coord.config import ReplicaConfig
-from coord.frontend.connection import Connection, Phase
-from coord.frontend.frontend import Frontend
-from coord.frontend.inputs import ConnectionId
-from coord.sim.violation import Violation
+from coord.core.config import ReplicaConfig
+from coord.core.frontend.connection import Connection, Phase
+from coord.core.frontend.frontend import Frontend
+from coord.core.frontend.inputs import ConnectionId
+from coord.testing.sim.violation import Violation
 
 RULE: Final = "a server that cannot serve lets its clients go"
 

@@ -13,10 +13,10 @@ from collections import defaultdict
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
-from coord.raft.configuration import Configuration
-from coord.raft.messages import AppendReply, Message, ReadIndex, ReadIndexReply, RecoveringReply, SetIntegrity
-from coord.raft.types import Integrity, MemberId, Term
-from coord.sim.violation import Violation
+from coord.core.raft.membership import Configuration
+from coord.core.raft.messages import AppendReply, Message, ReadIndex, ReadIndexReply, RecoveringReply, SetIntegrity
+from coord.core.raft.types import Integrity, MemberId, Term
+from coord.testing.sim.violation import Violation
 
 
 @dataclass(slots=True)

@@ -2,13 +2,13 @@
 
 from typing import NamedTuple
 
-from coord.backends.chain.backend import ChainBackend
-from coord.frontend.connections import Connections
-from coord.frontend.gates import Gates
-from coord.raft.types import MemberId
-from coord.replica.replica import Replica
-from coord.sim.servers.server import Server
-from coord.tree.machine import Machine
+from coord.core.backends.chain.backend import ChainBackend
+from coord.core.frontend.connections import Connections
+from coord.core.frontend.gates import Gates
+from coord.core.raft.types import MemberId
+from coord.core.replica.replica import Replica
+from coord.core.state.machine import Machine
+from coord.testing.sim.servers.server import Server
 
 
 class ProcessView(NamedTuple):

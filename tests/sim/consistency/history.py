@@ -13,7 +13,7 @@ from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field
 from math import inf
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from tests.sim.consistency.linearizability import MAX_STEPS, Operation, State, Undecided, is_linearizable
 
 NO_NODE, BAD_VERSION, NODE_EXISTS = -101, -103, -110

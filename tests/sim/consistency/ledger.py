@@ -9,7 +9,7 @@
 
 from dataclasses import dataclass, field
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from coord_protocol.requests import GetDataResponse
 
 

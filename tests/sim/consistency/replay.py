@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeAlias
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
 from coord_protocol.extensions import CreateWithLeaseRequest
 from coord_protocol.jute import Record

@@ -12,7 +12,7 @@ lost by design.
 
 from dataclasses import dataclass, field
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from coord_protocol.records import EventType, Stat
 
 MISSING = 0

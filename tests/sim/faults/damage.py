@@ -1,8 +1,8 @@
 """Damage to the files on a simulated disk, beyond what a power failure may do."""
 
-from coord.raft.log import COMMITTED
-from coord.sim.servers.disk import DiskImage
-from coord.storage.records import BATCH_HEAD, MAGIC, SECTOR_BYTES, LogRecord, RecordKind, decode_records
+from coord.core.raft.log import COMMITTED
+from coord.server.storage.records import BATCH_HEAD, MAGIC, SECTOR_BYTES, LogRecord, RecordKind, decode_records
+from coord.testing.sim.servers.disk import DiskImage
 
 
 def corrupt(image: DiskImage, name: str) -> None:

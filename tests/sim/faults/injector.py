@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 from typing import assert_never
 
-from coord.raft import Raft
-from coord.raft.quorum import is_majority
-from coord.raft.types import Index, MemberId
-from coord.replica.inputs import HandOver
-from coord.sim.servers.process import Process
-from coord.sim.servers.server import Server
+from coord.core.raft import Raft
+from coord.core.raft.quorum import is_majority
+from coord.core.raft.types import Index, MemberId
+from coord.core.replica.inputs import HandOver
+from coord.testing.sim.servers.process import Process
+from coord.testing.sim.servers.server import Server
 from tests.sim.cluster import Backup, CheckedCluster
 from tests.sim.faults.damage import corrupt, damage_log, lose_writes
 from tests.sim.faults.kinds import (

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 
 import trio
 
-from coord.raft.types import MemberId
-from coord.sim.cluster import peer_address_of
+from coord.core.raft.types import MemberId
+from coord.testing.sim.cluster import peer_address_of
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, ExtensionFailure, JoiningMember
 from coord_protocol.requests import OpCode

@@ -18,12 +18,12 @@ from typing import NamedTuple
 
 from coord.backup.bootstrap import NewMember, bootstrap_member, load
 from coord.backup.survivors import Survivor, losses, most_up_to_date
-from coord.raft.types import BEGINNING, LogId, MemberId
-from coord.sim.cluster import peer_address_of
-from coord.sim.servers.disk import DiskImage, PowerLost, VirtualFiles
-from coord.sim.violation import Violation
-from coord.tree.machine import Machine
-from coord.tree.restore import RestoredCluster
+from coord.core.raft.types import BEGINNING, LogId, MemberId
+from coord.core.state.machine import Machine
+from coord.core.state.restore import RestoredCluster
+from coord.testing.sim.cluster import peer_address_of
+from coord.testing.sim.servers.disk import DiskImage, PowerLost, VirtualFiles
+from coord.testing.sim.violation import Violation
 from coord_protocol.paths import GAPLESS
 from tests.sim.checks.invariants import Invariants
 from tests.sim.cluster import CheckedCluster

@@ -22,13 +22,13 @@ from random import Random
 from types import ModuleType
 from typing import Final, TypeAlias, get_args
 
-from coord.limits import Limit
+from coord.core.limits import Limit
 
 Limits: TypeAlias = Mapping[str, int]
 """Values of the limits that differ from production, by the name of their constant below `coord`; for a recipe, below
 `coord_client`."""
 
-REQUEST_BYTES: Final = "config.MAX_FRAME_BYTES"
+REQUEST_BYTES: Final = "core.config.MAX_FRAME_BYTES"
 
 
 OF_RECIPES: Final = {

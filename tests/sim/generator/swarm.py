@@ -10,9 +10,9 @@ from dataclasses import dataclass, field, replace
 from random import Random
 
 from coord.server.configuration.settings import Settings
-from coord.sim.network.links import NetworkProfile
-from coord.sim.profile import LEASE_DRIFT, ClusterProfile, Hardware
-from coord.storage.records import SECTOR_BYTES
+from coord.server.storage.records import SECTOR_BYTES
+from coord.testing.sim.network.links import NetworkProfile
+from coord.testing.sim.profile import LEASE_DRIFT, ClusterProfile, Hardware
 from tests.sim.faults.kinds import (
     LEADER,
     TURN_POINTS,
@@ -215,7 +215,7 @@ def _add_limits(profile: Profile, rng: Random) -> Profile:
     scale = rng.choice(SCALES)
     limits = draw_limits(rng, scale)
     if scale == max(SCALES) and rng.random() < 0.1:
-        limits[REQUEST_BYTES] = limits["config.LARGEST_FRAME_BYTES"]
+        limits[REQUEST_BYTES] = limits["core.config.LARGEST_FRAME_BYTES"]
     window = rng.choice((1, profile.inflight_bytes, profile.inflight_bytes))
     profile = with_limits(replace(profile, inflight_bytes=window), limits)
     if len(limits) > len(scaled(scale)):
@@ -233,14 +233,14 @@ def _add_limits(profile: Profile, rng: Random) -> Profile:
 
 def with_limits(profile: Profile, limits: Limits) -> Profile:
     """Give the servers these limits, and lower the sizes in the profile so that they keep their proportion to them."""
-    piece_bytes = value_of(limits, "config.PIECE_BYTES")
-    frame_bytes = value_of(limits, "transport.codec.MAX_FRAME_BYTES")
+    piece_bytes = value_of(limits, "core.config.PIECE_BYTES")
+    frame_bytes = value_of(limits, "server.peers.codec.MAX_FRAME_BYTES")
     return replace(
         profile,
         limits=limits,
         append_bytes=min(profile.append_bytes, frame_bytes // 64),
         inflight_bytes=min(profile.inflight_bytes, frame_bytes // 8),
-        outstanding_bytes=min(profile.outstanding_bytes, value_of(limits, "config.MAX_OUTSTANDING_BYTES")),
+        outstanding_bytes=min(profile.outstanding_bytes, value_of(limits, "core.config.MAX_OUTSTANDING_BYTES")),
         snapshot_piece_bytes=min(profile.snapshot_piece_bytes, piece_bytes),
     )
 
@@ -253,7 +253,7 @@ def with_bulk(profile: Profile) -> Profile:
         profile,
         workloads=(*profile.workloads, "bulk", "bulk"),
         hardware=replace(profile.hardware, segment_bytes=segment_bytes // SECTOR_BYTES * SECTOR_BYTES),
-        snapshot_piece_bytes=value_of(profile.limits, "config.PIECE_BYTES"),
+        snapshot_piece_bytes=value_of(profile.limits, "core.config.PIECE_BYTES"),
     )
 
 

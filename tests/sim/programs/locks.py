@@ -9,7 +9,7 @@ from math import inf
 
 import trio
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from coord_client.recipes import ReadWriteLock, Semaphore
 from coord_client.recipes.holding import Held
 from coord_client.sync.facade import to_facade

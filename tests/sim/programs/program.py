@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import trio
 
-from coord.sim.hosts import Host
-from coord.tree.znode import Znode
+from coord.core.state.znode import Znode
+from coord.testing.sim.hosts import Host
 from coord_client import Client
 from coord_protocol.errors import ConnectionLost, LeaseLost, LockLost, LockTimeout, NotReadOnly, SessionExpired
 from tests.sim.checks.exclusivity import belief_in

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from coord.sim.hosts import Host
-from coord.sim.violation import Violation
+from coord.testing.sim.hosts import Host
+from coord.testing.sim.violation import Violation
 from coord_client import Client
 from coord_client.recipes import Log, Replicated
 from coord_client.recipes.replicated.batches import split_commands

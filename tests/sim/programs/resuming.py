@@ -12,7 +12,7 @@ from typing import Final, Literal
 
 import trio
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from coord_client.changes import ChangeStream
 from coord_client.recipes import TreeCache
 from coord_client.transaction import Check, Create, Delete, Op, Set

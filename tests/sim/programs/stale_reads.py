@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import trio
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.policies import Policy, SubtreeConsistency
 from tests.sim.programs.program import EXPECTED, Program

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from coord.sim.violation import Violation
-from coord.tree.machine import Machine
+from coord.core.state.machine import Machine
+from coord.testing.sim.violation import Violation
 from coord_client.transaction import Create, Set
 from coord_protocol.errors import BadArguments, BadVersion, ExtensionError, NodeExists, NoNode, NotEmpty
 from coord_protocol.policies import POLICY_PATH, DataType, Policy, policy_path

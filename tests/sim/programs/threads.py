@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 
 import trio
 
-from coord.sim.timing.clock import Timeline
-from coord.sim.violation import Violation
+from coord.testing.sim.timing.clock import Timeline
+from coord.testing.sim.violation import Violation
 
 
 class _Latch(NamedTuple):

@@ -36,7 +36,7 @@ from tests.sim.workloads.world import WorkloadWorld, children, create, ensure, e
 
 AUDIT_READS = 50
 """Number of reads that the auditor sends at once. More reads would delay its pings too much, because a simulated server
-may serve only one request in a turn (`coord.sim.timing.clock.RandomStopwatch`)."""
+may serve only one request in a turn (`coord.testing.sim.timing.clock.RandomStopwatch`)."""
 
 # -- queue
 

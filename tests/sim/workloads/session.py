@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from coord.sim.hosts import Host, client_address_of
-from coord.sim.profile import LEASE_DRIFT
-from coord.sim.violation import Violation
+from coord.testing.sim.hosts import Host, client_address_of
+from coord.testing.sim.profile import LEASE_DRIFT
+from coord.testing.sim.violation import Violation
 from coord_client.chroot import Chroot
 from coord_client.connection import (
     ANSWER_OFFSET,

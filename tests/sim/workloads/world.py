@@ -7,7 +7,7 @@ from random import Random
 
 import trio
 
-from coord.sim.violation import Violation
+from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.policies import POLICY_PATH, Policy, policy_path

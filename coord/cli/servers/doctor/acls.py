@@ -13,9 +13,9 @@ from coord.cli.common.acl_option import format_acl
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.cli.servers.doctor.findings import Finding, ok, unknown, warn
-from coord.tree.quotas import QUOTA_PATH
-from coord.tree.system import is_system_path
-from coord.tree.tree import ROOT, SYSTEM_ROOT
+from coord.core.state.quotas import QUOTA_PATH
+from coord.core.state.system import is_system_path
+from coord.core.state.tree import ROOT, SYSTEM_ROOT
 from coord_client import ACL, Client
 from coord_client.concurrency import for_each
 from coord_client.profiles.values import LETTERS

@@ -16,7 +16,7 @@ from coord.server.configuration.zookeeper.translation import is_zoo_cfg, transla
 from coord.server.security.kerberos import check_keytab
 from coord.server.security.peer_credentials import credentials_of
 from coord.server.security.users import read_users
-from coord_protocol.names import is_loopback_alias, look_up
+from coord_protocol.dns import is_loopback_alias, look_up
 
 
 def check_configuration(path: Path) -> tuple[list[Finding], Settings | None]:

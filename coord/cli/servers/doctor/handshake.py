@@ -4,9 +4,9 @@ import socket
 import ssl
 from typing import Final
 
-from coord.admin.statistics import NOT_SERVING
 from coord.cli.servers.doctor.findings import Finding, bad
-from coord.transport.handshake import REFUSAL_MAGIC
+from coord.server.monitoring.statistics import NOT_SERVING
+from coord.server.peers.handshake import REFUSAL_MAGIC
 from coord_client.four_letter_words import open_socket
 from coord_client.renewal import Tls
 from coord_protocol.address import Address

@@ -11,7 +11,7 @@ sync of the slowest disk. These steps must fit into a timer:
     renewing a read lease of the chain   2R + F     the election timeout, which is half of the lease
     a sync that blocks the leader        F          the election timeout
     moving a session to another server   4R + F     a third of the session timeout
-    connecting two members, with TLS     about 4R   `coord.transport.links.HANDSHAKE_SECONDS`
+    connecting two members, with TLS     about 4R   `coord.server.peers.links.HANDSHAKE_SECONDS`
 
 Reads and forwarded writes have no such limit. They are repeated after a fixed time, but a late answer still counts.
 """
@@ -24,9 +24,9 @@ from statistics import median_low
 from typing import Final, NamedTuple
 
 from coord.cli.servers.doctor.findings import Finding, Verdict, ok, unknown, warn
-from coord.config import TimingSettings
+from coord.core.config import TimingSettings
 from coord.server.configuration.plausibility import BUSY_STALL
-from coord.transport.links import HANDSHAKE_SECONDS
+from coord.server.peers.links import HANDSHAKE_SECONDS
 from coord_protocol.status import DurationStatistics, Part, ServerStatus, TimingStatus
 
 LONGEST_ROUND_TRIP: Final = HANDSHAKE_SECONDS / 5

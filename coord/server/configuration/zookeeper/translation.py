@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from coord.admin.four_letter_words import WORDS
-from coord.config import LARGEST_FRAME_BYTES
+from coord.core.config import LARGEST_FRAME_BYTES
+from coord.core.state.configuration import SERVER_ADDRESSES
 from coord.platform.sockets import is_wildcard
 from coord.server.configuration.settings import ConfigError
 from coord.server.configuration.zookeeper.entries import (
@@ -27,8 +27,8 @@ from coord.server.configuration.zookeeper.entries import (
 )
 from coord.server.configuration.zookeeper.jaas import jaas_file, read_jaas
 from coord.server.configuration.zookeeper.rules import TRANSLATED, Refused, rule_for
-from coord.storage.identity import IDENTITY_NAME
-from coord.tree.configuration import SERVER_ADDRESSES
+from coord.server.monitoring.four_letter_words import WORDS
+from coord.server.storage.identity import IDENTITY_NAME
 from coord_protocol.address import MAX_PORT, Address
 from coord_protocol.errors import LocalProtocolError
 

@@ -1,0 +1,149 @@
+"""Builds a server from its parts. This is the only module that knows all features.
+
+The frontend and the replica know features only through interfaces (coord/docs/contributing/architecture.md). The
+real server and the simulator both call `build_server`, so they run the same combination of parts.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from types import MappingProxyType
+
+from coord.core.audit import Auditor
+from coord.core.backends.chain.backend import ChainBackend
+from coord.core.backends.chain.member import ChainMember
+from coord.core.backends.crdt.backend import CrdtBackend
+from coord.core.backends.crdt.deltas import DeltaStore
+from coord.core.backends.crdt.departures import Departures
+from coord.core.backends.crdt.exchange import Exchange
+from coord.core.backends.linearizable import LinearizableBackend
+from coord.core.backends.notifier import Notifier
+from coord.core.config import ReplicaConfig
+from coord.core.frontend.backend import Backend
+from coord.core.frontend.frontend import Features, Frontend, Host
+from coord.core.frontend.router import Mounts
+from coord.core.frontend.visibility import Viewer
+from coord.core.raft import Stored
+from coord.core.replica.core import Core
+from coord.core.replica.environment import Surroundings
+from coord.core.replica.handlers.backups import BackupRequests
+from coord.core.replica.handlers.freshness import FreshnessRequests
+from coord.core.replica.handlers.members import MemberRequests
+from coord.core.replica.handlers.proofs import ProofRequests
+from coord.core.replica.handlers.status import StatusRequests
+from coord.core.replica.integrity.disk_space import DiskSpace
+from coord.core.replica.integrity.log_comparison import LogComparison
+from coord.core.replica.integrity.state_comparison import StateComparison
+from coord.core.replica.leadership.priorities import Priorities
+from coord.core.replica.leadership.tasks import LeaderTasks
+from coord.core.replica.replica import Replica
+from coord.core.replica.round_trips import RoundTrips
+from coord.core.state.machine import Machine
+from coord.core.state.policies import SubtreeKind
+from coord_protocol.requests import OpCode
+from coord_protocol.status import ServerStatus
+
+NewBackend = Callable[[Machine, Notifier], Backend]
+"""Creates a backend for a fixed subtree."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServerParts:
+    """The parts of a server. The driver needs only `replica`; monitoring and tests look at the other parts."""
+
+    replica: Replica
+    disk_space: DiskSpace
+    chain: ChainMember
+    deltas: DeltaStore
+    exchange: Exchange
+
+    auditor: Auditor | None
+    """None unless `ReplicaConfig.audit` is set."""
+
+
+def build_server(
+    config: ReplicaConfig,
+    stored: Stored,
+    now: float,
+    surroundings: Surroundings,
+    state: Iterable[bytes] = (),
+    *,
+    mounts: Mapping[str, NewBackend] = MappingProxyType({}),
+) -> ServerParts:
+    """Build a server from what its disk has stored.
+
+    `state` has the pieces of the snapshot at `stored.snapshot`.
+    `mounts` has additional backends by the path of their subtree.
+    """
+    core = Core(config, stored, now, surroundings, state)
+    machine, clock = core.machine, core.clock
+    notifier = Notifier(machine)
+
+    disk_space, state_comparison = DiskSpace(core), StateComparison(core)
+    chain_backend = ChainBackend(machine, clock)
+    chain = ChainMember(core, chain_backend)
+    deltas = DeltaStore(core, notifier, stored.values)
+    exchange, crdt_backend = Exchange(core, deltas), CrdtBackend(core, deltas, disk_space)
+    priorities = Priorities(core, disk_space)
+    members, freshness = MemberRequests(core, priorities), FreshnessRequests(core)
+    auditor = Auditor(clock, machine, surroundings.on_event) if config.audit else None
+
+    def status(viewer: Viewer) -> ServerStatus:
+        return replica.status(viewer)
+
+    operations = (
+        members,
+        BackupRequests(core),
+        ProofRequests(core),
+        freshness,
+        StatusRequests(machine, status),
+    )
+    features = Features(
+        mounts=Mounts(
+            by_kind={
+                SubtreeKind.LINEARIZABLE: LinearizableBackend(machine),
+                SubtreeKind.CHAIN: chain_backend,
+                SubtreeKind.CRDT: crdt_backend,
+            },
+            by_opcode={OpCode.CRDT: crdt_backend},
+            by_path={path: new_backend(machine, notifier) for path, new_backend in mounts.items()},
+        ),
+        gatekeeper=chain_backend,
+        handlers={opcode: handler for group in operations for opcode, handler in group.handlers.items()},
+        listener=auditor,
+    )
+    frontend = Frontend(_host_of(core, surroundings), features)
+    replica: Replica = Replica(
+        core,
+        frontend,
+        subsystems=[
+            state_comparison,
+            LogComparison(core),
+            RoundTrips(core),
+            disk_space,
+            exchange,
+            LeaderTasks(core, Departures(core)),
+            priorities,
+            chain,
+            crdt_backend,
+            members,
+            freshness,
+        ],
+        state_comparison=state_comparison,
+    )
+    return ServerParts(replica, disk_space, chain, deltas, exchange, auditor)
+
+
+def _host_of(core: Core, surroundings: Surroundings) -> Host:
+    """Return the parts of the server that its frontend uses."""
+    return Host(
+        core.config,
+        core.clock,
+        core.budget,
+        core.machine,
+        core.command_queue,
+        core.read_index,
+        surroundings.entropy,
+        surroundings.on_event,
+        core.write_latency.add,
+        surroundings.logins,
+    )

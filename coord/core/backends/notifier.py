@@ -1,0 +1,31 @@
+"""Fires watches for changes that a backend makes to its own data. The state machine fires the watches for the log."""
+
+from coord.core.state.acl import Acl
+from coord.core.state.machine import Machine
+from coord.core.state.watches import Change, ChangeKind
+from coord_protocol.paths import parent_of
+
+
+class Notifier:
+    """Sends watch events to the clients of this server."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+
+    @property
+    def has_watchers(self) -> bool:
+        """Whether any client has a watch. If not, the caller can save the work of finding a change's ACL."""
+        return bool(self._machine.watches.connections)
+
+    def fire(self, kind: ChangeKind, path: str, acl: Acl | None = None) -> None:
+        """Send the events for a change of a znode to the clients that may read it.
+
+        Only a backend whose view `has_own_acls` gives `acl`: the ACL of the znode, and of its parent if it is new.
+        """
+        change = Change(kind, path, self._machine.applied_index)
+        acl_of = self._machine.tree.nearest_acl
+        self._machine.watches.fire(change, acl or acl_of(path), acl or acl_of(parent_of(path)))
+
+    def finish(self) -> None:
+        """Send the events that still wait because there were many. Call this after a series of calls of `fire`."""
+        self._machine.watches.deliver_waiting()

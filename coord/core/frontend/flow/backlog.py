@@ -1,0 +1,88 @@
+"""Requests that wait for a later turn: the order in which they are served, and the limit for their memory.
+
+If the waiting or incomplete requests of all connections, together with the held output, take more memory than
+`limits.max_waiting_bytes`, the connections that take the most memory are closed.
+"""
+
+from collections import deque
+from collections.abc import Iterator
+from typing import Final
+
+from coord.core.frontend.connection import SMALL_BYTES, Connection, Pause, Phase
+from coord.core.frontend.connections import Connections
+from coord.core.frontend.flow.output import Output
+
+_DECODED_FACTOR: Final = 7
+"""Memory of a decoded request with many short strings, as a multiple of the length of its frame (measured)."""
+
+
+class Backlog:
+    """The connections that have requests to serve, and the memory of all waiting requests."""
+
+    def __init__(self, connections: Connections, output: Output, max_bytes: int) -> None:
+        self._connections = connections
+        self._output = output
+        self._max_bytes = max_bytes
+        self.scheduled: deque[Connection] = deque()
+        """Connections with requests that are served as soon as a turn has time, in this order."""
+        self._new_bytes = 0
+        """Bytes that have begun to wait since the memory of all connections was last added up."""
+
+    def resume(self, connection: Connection, reason: Pause) -> None:
+        """End one pause of a connection. Its requests are served in this turn or later, unless it has other pauses."""
+        connection.pauses.discard(reason)
+        self.schedule(connection)
+
+    def schedule(self, connection: Connection) -> None:
+        """Put a connection at the end of `scheduled` if it has unread bytes and no pause."""
+        inbox = connection.inbox
+        if inbox.unread and not inbox.is_scheduled and not connection.pauses:
+            inbox.is_scheduled = True
+            self.scheduled.append(connection)
+
+    def serve_in_steps(self, connection: Connection, steps: Iterator[None], size: int) -> None:
+        """Serve a request of `size` bytes over as many turns as it needs. The connection's next request waits."""
+        connection.queue.weight = _DECODED_FACTOR * size
+        self.count(connection.queue.weight)
+        if connection.phase is not Phase.CLOSING:
+            self.continue_later(connection, steps)
+
+    def continue_later(self, connection: Connection, steps: Iterator[None]) -> None:
+        """Schedule the remaining steps of a request."""
+        inbox = connection.inbox
+        assert inbox.steps in (None, steps), "a connection has at most one request that is served in steps"
+        assert not inbox.is_scheduled, "a connection is scheduled at most once"
+        connection.pause(Pause.IN_STEPS)
+        inbox.steps, inbox.is_scheduled = steps, True
+        self.scheduled.append(connection)
+
+    def count_held_output(self) -> None:
+        """Count the output that was held since the last call."""
+        self.count(self._output.held_bytes)
+        self._output.held_bytes = 0
+
+    def count(self, size: int) -> None:
+        """Count bytes that begin to wait, and enforce the limit. This may close any connection."""
+        self._new_bytes += size
+        if self._new_bytes > self._max_bytes // 4:
+            self._new_bytes = 0
+            self._close_largest()
+
+    def _close_largest(self) -> None:
+        """Close the connections with the most waiting bytes until the total is within the limit."""
+        total = 0
+        candidates = []
+        for connection in self._connections.table.values():
+            size = len(connection.inbox.unread) + connection.queue.weight
+            if connection.id in self._output.held:
+                size += connection.outbox.held_bytes
+            total += size
+            if size > SMALL_BYTES:
+                candidates.append((size, connection.id, connection))
+        if total <= self._max_bytes:
+            return
+        for size, _, connection in sorted(candidates, reverse=True):
+            self._connections.close_at_limit(connection, f"limits.max_waiting_bytes = {self._max_bytes}")
+            total -= size
+            if total <= self._max_bytes:
+                break

@@ -1,0 +1,217 @@
+"""Splits the bytes from clients into frames, and serves them in order, within the time budget of a turn.
+
+Bytes that cannot be served yet stay in the connection's `ClientInbox`, for one of these reasons:
+
+* The rest of the frame has not arrived.
+* The connection is paused: see `Pause`.
+* The turn's budget is spent. The connection is then in `Backlog.scheduled`.
+
+Scheduled connections are served in rotation, each for one slice. So a client whose short requests are expensive to
+serve delays no heartbeat, and delays other clients by at most one slice.
+
+While more than `MAX_UNREAD_BYTES` of a connection's requests wait, the hub reads nothing from its socket.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import Annotated, Final
+
+from coord.core.frontend.budget import Budget
+from coord.core.frontend.connection import AT_A_COST, NOT_YET, OPEN, Connection, Pause, Phase, Served
+from coord.core.frontend.connections import Connections
+from coord.core.frontend.events import ClientEvent, FrameTooLong
+from coord.core.frontend.flow.backlog import Backlog
+from coord.core.frontend.flow.output import Output
+from coord.core.frontend.inputs import Received
+from coord.core.frontend.sessions.keep_alives import KeepAlives
+from coord.core.limits import Limit
+from coord_protocol.frames import LENGTH, PING_XID, REQUEST_HEADER, frame
+from coord_protocol.requests import OpCode
+
+MAX_UNREAD_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 256 * 1024
+"""Bytes of one client's requests that may wait in its inbox: four reads from its socket. The rest stays in the
+socket."""
+
+_SLICE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2048
+"""Bytes of requests after which the time budget is checked. It is also checked after each expensive request."""
+
+_PING: Final = frame(REQUEST_HEADER.pack(PING_XID, OpCode.PING))
+
+# Python binds the method of an imported object anew for each call. For the length and the header of a request together,
+# that takes 7 % of the time that the replica needs for a pipelined read (measured).
+_unpack_length = LENGTH.unpack_from
+
+
+class Intake:
+    """Decides when each frame of each connection is given to the dispatcher."""
+
+    def __init__(
+        self,
+        serve: Callable[[Connection, bytes], Served],
+        connections: Connections,
+        output: Output,
+        backlog: Backlog,
+        keep_alives: KeepAlives,
+        budget: Budget,
+        max_frame_bytes: int,
+        on_event: Callable[[ClientEvent], None],
+    ) -> None:
+        """`serve` serves one frame, which it gets without its length."""
+        self._serve = serve
+        self._connections = connections
+        self._output = output
+        self._backlog = backlog
+        self._keep_alives = keep_alives
+        self._budget = budget
+        self._max_frame_bytes = max_frame_bytes
+        self._on_event = on_event
+        self._served_bytes = 0
+        """Bytes of requests, of all connections, that were served since the budget was last checked."""
+        self.is_spent = False
+        """Whether this turn serves no more requests, except pings. The frontend sets it when a turn begins."""
+
+    def receive(self, item: Received) -> None:
+        """Serve the requests in bytes from a client, or keep them for later."""
+        connection, data = self._connections.table.get(item.connection), item.data
+        if connection is None:
+            return
+        if connection.inbox.unread or connection.pauses or self._backlog.scheduled or self.is_spent:
+            self._keep(connection, data)
+            return
+        size = len(data)
+        if size > _SLICE_BYTES or size < 4 or _unpack_length(data)[0] != size - 4 or size > self._max_frame_bytes:
+            self._serve_frames(connection, data)
+            return
+        # Nearly always, the bytes are one short request. `_serve_frames` would do the same, but would add 0.4 µs to the
+        # 12 µs that such a read costs a server.
+        try:
+            served = self._serve(connection, data[4:])
+        except Exception as error:  # a defect in one handler must not stop the server
+            self._connections.close_failed(connection, error)
+            return
+        self._served_bytes += size
+        if served is NOT_YET:
+            connection.inbox.unread += data
+            self._backlog.count(size)
+        if served is AT_A_COST or self._served_bytes > _SLICE_BYTES:
+            self._check_budget()
+
+    def on_drained(self, connection: Connection) -> None:
+        """Serve a connection again, because its client has read all its output."""
+        connection.outbox.large_bytes = 0
+        self._backlog.resume(connection, Pause.OUTPUT_FULL)
+
+    def serve_scheduled(self) -> None:
+        """Serve the scheduled connections, each for one slice, until none is left or the budget is spent. At least one
+        connection is served."""
+        scheduled = self._backlog.scheduled
+        while scheduled:
+            connection = scheduled.popleft()
+            inbox = connection.inbox
+            assert inbox.is_scheduled, "a connection is scheduled at most once"
+            inbox.is_scheduled = False
+            if inbox.steps is not None:
+                self._take_steps(connection, inbox.steps)
+            elif not connection.pauses:
+                self._serve_unread(connection)
+            else:
+                continue
+            if self.is_spent or self._budget.is_spent:
+                break
+
+    def _take_steps(self, connection: Connection, steps: Iterator[None]) -> None:
+        try:
+            for _ in steps:
+                if self._budget.is_spent:
+                    self._backlog.continue_later(connection, steps)
+                    return
+        except Exception as error:  # a defect in one handler must not stop the server
+            self._connections.close_failed(connection, error)
+            return
+        connection.inbox.steps = None
+        connection.queue.weight = 0
+        self._backlog.resume(connection, Pause.IN_STEPS)
+
+    def _keep(self, connection: Connection, data: bytes) -> None:
+        """Store bytes that cannot be served at once, or only together with earlier bytes."""
+        inbox, is_open = connection.inbox, connection.phase is OPEN
+        if data == _PING and is_open and not inbox.unread and Pause.ENDING not in connection.pauses:
+            self._serve(connection, data[LENGTH.size :])  # a ping is cheap, and its reply keeps the client connected
+            return
+        inbox.unread += data
+        self._backlog.count(len(data))
+        if connection.phase is Phase.CLOSING:
+            return
+        if connection.pauses:
+            self._wait(connection)
+        elif len(inbox.unread) >= inbox.needed:
+            if self._backlog.scheduled or self.is_spent:
+                self._wait(connection)
+            else:
+                self._serve_unread(connection)
+
+    def _wait(self, connection: Connection) -> None:
+        """Leave the unread requests of a connection for later. They already count as a sign of life."""
+        if connection.phase is OPEN:
+            self._keep_alives.touch(connection)
+        self._backlog.schedule(connection)
+        self._limit_reading(connection)
+
+    def _limit_reading(self, connection: Connection) -> None:
+        """Read from a socket only while few of its requests wait. The rest of an incomplete frame is always read."""
+        inbox = connection.inbox
+        self._output.set_reading(connection, may_read=len(inbox.unread) <= max(MAX_UNREAD_BYTES, inbox.needed))
+
+    def _check_budget(self) -> None:
+        self._served_bytes = 0
+        self.is_spent = self.is_spent or self._budget.is_spent
+
+    def _serve_unread(self, connection: Connection) -> None:
+        assert not connection.pauses, "no request of a paused connection is served"
+        inbox = connection.inbox
+        data = bytes(inbox.unread)
+        inbox.unread.clear()
+        inbox.needed = 0
+        self._serve_frames(connection, data)
+        if inbox.is_stopped:
+            self._limit_reading(connection)
+
+    def _serve_frames(self, connection: Connection, data: bytes) -> None:
+        """Serve the complete frames in `data`, as far as the connection and the budget allow, and store the rest."""
+        offset, size = 0, len(data)
+        needed: int | None = LENGTH.size  # length of the incomplete frame at `offset`; None if the loop stops early
+        slice_end = _SLICE_BYTES
+        while offset + 4 <= size:
+            (length,) = _unpack_length(data, offset)
+            if not 0 <= length <= self._max_frame_bytes:
+                self._on_event(FrameTooLong(connection.caller.address, length, self._max_frame_bytes))
+                self._connections.close(connection)
+                return
+            end = offset + 4 + length
+            if end > size:
+                needed = 4 + length
+                break
+            try:
+                served = self._serve(connection, data[offset + 4 : end])
+            except Exception as error:  # a defect in one handler must not stop the server
+                self._connections.close_failed(connection, error)
+                return
+            if served is not NOT_YET:
+                offset = end
+            if served is AT_A_COST or offset > slice_end:
+                slice_end = offset + _SLICE_BYTES
+                self._check_budget()
+                if self.is_spent or self._backlog.scheduled:
+                    needed = None
+                    break
+            if connection.pauses:
+                needed = None
+                break
+        self._served_bytes += offset
+        if self._served_bytes > _SLICE_BYTES:
+            self._check_budget()
+        if offset < size and connection.phase is not Phase.CLOSING:
+            connection.inbox.needed = needed or 0
+            connection.inbox.unread += data[offset:]
+            self._backlog.count(size - offset)
+            if needed is None and not connection.pauses:
+                self._wait(connection)

@@ -1,0 +1,56 @@
+"""Decides at which moment a read is answered, so that it keeps its place among the writes of its connection.
+
+A read behind a write is answered in the middle of an entry batch, before the next write is applied. That work cannot be
+put off, so only few and cheap reads may wait there (`MAX_QUEUED_BYTES`). Any other read blocks its connection until all
+earlier requests are answered.
+"""
+
+from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.connection import AT_A_COST, CHEAPLY, MAX_QUEUED_BYTES, SLOT_BYTES, Connection, Served, Slot
+from coord.core.frontend.flow.reply_queue import ReplyQueue
+from coord.core.frontend.handlers.reads import Reads
+from coord.core.frontend.operations import Operation
+from coord.core.frontend.read_index import ReadIndexWaiters
+
+
+class ReadScheduler:
+    """Serves the reads of one view."""
+
+    def __init__(self, reads: Reads, clock: TurnClock, replies: ReplyQueue, read_index: ReadIndexWaiters) -> None:
+        self.reads = reads
+        self.handlers = reads.handlers
+        self._clock = clock
+        self._replies = replies
+        self._read_index = read_index
+
+    def serve(self, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
+        """Answer a read as soon as the earlier requests of its connection are answered."""
+        answer, queue = self.handlers[operation.opcode], connection.queue
+        if not queue.pending:
+            self._replies.answer_read(connection, operation, answer, xid, frame)
+            return CHEAPLY if operation.is_cheap and not connection.outbox.large_bytes else AT_A_COST
+        weight = SLOT_BYTES + len(frame) + self.reads.weigh(operation, frame)
+        if queue.longest_write:
+            weight = max(weight, queue.longest_write)
+        if queue.weight + weight > MAX_QUEUED_BYTES:
+            return connection.block()
+        now = self._clock.now
+        self._replies.append(Slot(connection, xid, now, answer=answer, frame=frame, weight=weight, read=operation))
+        return CHEAPLY
+
+    def serve_when_current(self, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
+        """Answer a read when this server has applied all entries that are committed now."""
+        replies, queue = self._replies, connection.queue
+        weight = len(frame) + self.reads.weigh(operation, frame)
+        if queue.weight + weight <= MAX_QUEUED_BYTES:
+            slot = replies.reserve(connection, xid, frame=frame, weight=weight)
+            slot.read = operation
+            self._read_index.add(lambda index: replies.settle(slot, self.handlers[operation.opcode]))
+            return CHEAPLY
+        if not queue.pending:
+            # The reply is long, and may need several turns. So a placeholder waits for the quorum round, and the read
+            # is then served again, as a read that needs no round.
+            queue.confirmed_xid = xid
+            placeholder = replies.reserve(connection, xid)
+            self._read_index.add(lambda index: replies.withdraw(placeholder))
+        return connection.block()

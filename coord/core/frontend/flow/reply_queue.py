@@ -1,0 +1,330 @@
+"""Keeps the replies of each connection in the order of its requests.
+
+Each request that has no reply yet has a `Slot` in its connection's `RequestQueue`. The reply has one of three sources:
+
+    the log          for a write: `on_outcome` replies when the command is applied
+    the local state  for a read behind a write: it is answered after that write, and before the next write is applied
+    a handler        for `sync`, snapshots and other requests: `reserve` takes the slot, and `settle` sets its reply
+
+A reply that is available too early waits for the replies before it. So a read never shows a later write of its own
+connection.
+"""
+
+from collections.abc import Callable, Iterator
+from typing import Annotated, Final
+
+from coord.core.frontend import reply_encoding
+from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.command_queue import CommandQueue
+from coord.core.frontend.connection import (
+    MAX_ANSWERED_BYTES,
+    MAX_UNSENT_BYTES,
+    OPEN,
+    SLOT_BYTES,
+    Answer,
+    Connection,
+    HeldCommand,
+    Pause,
+    Phase,
+    ReplySteps,
+    Slot,
+)
+from coord.core.frontend.connections import Connections
+from coord.core.frontend.events import ClientEvent, LimitReached
+from coord.core.frontend.flow.backlog import Backlog
+from coord.core.frontend.flow.output import Output
+from coord.core.frontend.handlers.reads import ReplyTooLarge
+from coord.core.frontend.operations import Operation
+from coord.core.frontend.request import Caller, RequestRefused, explained
+from coord.core.limits import Limit
+from coord.core.state.machine import Machine, OnOutcome, Outcome
+from coord.core.state.outcomes import MAX_EVENTS_PER_STEP
+from coord.core.state.watches import TooManyWatches
+from coord_protocol.errors import Code, MarshallingError, TooManyItems
+
+COUNTED_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 8192
+"""Pending requests are counted against `limits.max_waiting_bytes` in steps of this many bytes."""
+
+Encode = Callable[[int, int], bytes]
+"""Encodes a reply when all earlier replies are sent: (xid, the applied index at that time) → frame."""
+
+REFUSALS: Final = (RequestRefused, MarshallingError, ReplyTooLarge, TooManyWatches)
+"""Errors of a handler that the client gets as a reply. Any other error is a defect, and closes the connection."""
+
+
+class ReplyQueue:
+    """The replies of all connections."""
+
+    def __init__(
+        self,
+        clock: TurnClock,
+        machine: Machine,
+        command_queue: CommandQueue,
+        connections: Connections,
+        output: Output,
+        backlog: Backlog,
+        on_event: Callable[[ClientEvent], None],
+    ) -> None:
+        self._clock = clock
+        self._machine = machine
+        self._command_queue = command_queue
+        self._connections = connections
+        self._output = output
+        self._gates = output.gates
+        self._backlog = backlog
+        self._on_event = on_event
+        self._newest_write: Slot | None = None
+        """The write that was answered last since `take_latency`."""
+
+    # Requests that the log answers
+
+    def propose(self, slot: Slot, command: bytes, receiver: Slot | OnOutcome) -> None:
+        """Propose the command of a pending request, after all earlier reserved slots of its connection are settled.
+
+        `receiver` gets the outcome: see `CommandQueue.add`.
+        """
+        connection = slot.connection
+        if not connection.queue.held:
+            self._command_queue.add(command, receiver)
+            return
+        weight = SLOT_BYTES + len(command)
+        connection.queue.held.append(HeldCommand(command, receiver))
+        slot.weight += weight
+        self._count(connection, weight)
+
+    def on_outcome(self, zxid: int, outcome: Outcome) -> None:
+        """Handle the outcome of the oldest command in the command queue. For a write, this sends the reply."""
+        slot = self._command_queue.take_applied()
+        if not isinstance(slot, Slot):
+            slot(zxid, outcome)
+            return
+        assert slot.encode is not None, "only the slot of a write is in the command queue"
+        if slot.observer is not None:
+            slot.observer(slot.encode(slot.xid, zxid, outcome), zxid)
+        connection = slot.connection
+        if connection.phase is not OPEN:
+            return
+        if type(outcome) is Code and outcome in (Code.SESSION_MOVED, Code.SESSION_EXPIRED):
+            self._connections.close(connection)
+            return
+        self._newest_write = slot
+        if slot.received_at > connection.liveness.covered_at:  # each command is a sign of life of its session
+            connection.liveness.covered_at = slot.received_at
+            if self._output.held:
+                self._output.release(connection)
+        queue = connection.queue
+        pending = queue.pending
+        first = pending.popleft()
+        assert first is slot, "the requests before a write are answered before the write is applied"
+        queue.weight -= slot.weight
+        if gate := self._gates.keeper.gate_for_write(zxid):
+            self._gates.close(connection, gate)
+        self._output.enqueue(connection, slot.encode(slot.xid, zxid, outcome))
+        # `_drain` has work only if a reply waits behind this write, or if this was the last pending request.
+        if not pending or pending[0].answer is not None:
+            self._drain(connection)
+
+    def take_latency(self) -> float | None:
+        """Return the seconds from the request to this turn for the write that was answered last; None if no write was
+        answered since the last call."""
+        slot, self._newest_write = self._newest_write, None
+        return None if slot is None else self._clock.now - slot.received_at
+
+    # Requests that a handler answers later
+
+    def reserve(
+        self,
+        connection: Connection,
+        xid: int,
+        *,
+        frame: bytes = b"",
+        weight: int = 0,
+        backend: object = None,
+        proposal: tuple[bytes, OnOutcome] | None = None,
+    ) -> Slot:
+        """Return a slot whose reply is given to `settle` later. The writes behind the slot wait until then.
+
+        `proposal` is a command of this request, and the receiver of its outcome. For the other arguments, see `Slot`.
+        """
+        slot = Slot(connection, xid, self._clock.now, frame=frame, backend=backend)
+        if proposal is not None:
+            self.propose(slot, *proposal)
+        if connection.phase is not Phase.CLOSING:  # a limit can close a connection while its request is served
+            slot.weight += SLOT_BYTES + weight
+            connection.queue.pending.append(slot)
+            connection.queue.held.append(slot)
+            self._count(connection, SLOT_BYTES + weight)
+        return slot
+
+    def settle(self, slot: Slot, answer: Answer) -> None:
+        """Set the reply of a pending slot. The reply is encoded and sent when all earlier replies are sent."""
+        assert slot.answer is None, "a request is answered once"
+        if slot.connection.phase is not Phase.CLOSING:
+            slot.answer = answer
+            self._propose_held(slot.connection)
+            self._drain(slot.connection)
+
+    def withdraw(self, slot: Slot) -> None:
+        """Remove a reserved slot without a reply. No other request of its connection may be pending before it."""
+        connection, queue = slot.connection, slot.connection.queue
+        if connection.phase is not Phase.CLOSING:
+            assert queue.pending[0] is slot, "a slot is withdrawn only when all earlier requests are answered"
+            assert queue.held[0] is slot, "only a reserved slot is withdrawn"
+            queue.pending.popleft()
+            queue.held.popleft()
+            queue.weight -= slot.weight
+            self._propose_held(connection)
+            self._drain(connection)
+
+    def _propose_held(self, connection: Connection) -> None:
+        """Propose the commands that have no unsettled slot before them."""
+        held = connection.queue.held
+        while held:
+            first = held[0]
+            if isinstance(first, HeldCommand):
+                self._command_queue.add(*first)
+            elif first.answer is None:
+                break
+            held.popleft()
+
+    # Requests whose reply is known
+
+    def answer_of(self, encode: Encode) -> Answer:
+        """Return the `Answer` for a reply that depends only on its xid and on the applied index."""
+        return lambda caller, xid, frame: encode(xid, self._machine.applied_index)
+
+    def answer_in_order(self, connection: Connection, xid: int, encode: Encode, backend: object = None) -> None:
+        """Send a reply now, or as soon as all earlier requests of the connection are answered."""
+        if connection.queue.pending:
+            answer = self.answer_of(encode)
+            self.append(Slot(connection, xid, self._clock.now, answer=answer, weight=SLOT_BYTES, backend=backend))
+        else:
+            self._output.enqueue(connection, encode(xid, self._machine.applied_index))
+
+    def end(self, connection: Connection, xid: int, encode: Encode) -> None:
+        """Send the last reply of a connection after all earlier replies, and then close the connection."""
+        assert Pause.ENDING not in connection.pauses, "a connection that is ending serves no further request"
+        connection.pause(Pause.ENDING)
+        self.answer_in_order(connection, xid, encode)
+        self._connections.close_if_finished(connection)
+
+    def append(self, slot: Slot) -> None:
+        """Add a slot with an `answer` behind the pending requests of its connection."""
+        slot.connection.queue.pending.append(slot)
+        self._count(slot.connection, slot.weight)
+
+    def answer_read(self, connection: Connection, read: Operation, answer: Answer, xid: int, frame: bytes) -> None:
+        """Answer a read of a connection that has no pending request. A long read takes several turns."""
+        steps = self._answer(connection, read, answer, xid, frame)
+        if steps is not None:
+            for _ in steps:  # the first step is taken at once, and is often the only step
+                self._backlog.serve_in_steps(connection, steps, len(frame))
+                break
+
+    def _answer(
+        self, connection: Connection, read: Operation | None, answer: Answer, xid: int, frame: bytes
+    ) -> Iterator[None] | None:
+        """Call `answer`, and send its reply. If `answer` works in steps, return the steps: the caller must run them."""
+        try:
+            reply = answer(connection.caller, xid, frame)
+        except Exception as error:
+            self.send_failure(connection, xid, error)
+            return None
+        if not isinstance(reply, bytes):
+            return self._answer_in_steps(connection, read, reply, xid, frame)
+        self._send(connection, read, frame, reply)
+        return None
+
+    def _answer_in_steps(
+        self, connection: Connection, read: Operation | None, steps: ReplySteps, xid: int, frame: bytes
+    ) -> Iterator[None]:
+        try:
+            reply = yield from steps
+        except Exception as error:
+            self.send_failure(connection, xid, error)
+        else:
+            self._send(connection, read, frame, reply)
+
+    def _send(self, connection: Connection, read: Operation | None, frame: bytes, reply: bytes) -> None:
+        # A read of a plain znode may need a gate too: its subtree may have received a policy while the read waited.
+        if read is not None and (gate := self._gates.keeper.gate_for_read(read, frame)):
+            self._gates.close(connection, gate)
+        self._output.enqueue(connection, reply)
+
+    def _drain(self, connection: Connection) -> None:
+        """Send the replies at the head of a connection's queue that are available."""
+        queue, outbox = connection.queue, connection.outbox
+        pending, large_before = queue.pending, outbox.large_bytes
+        while pending and (answer := pending[0].answer) is not None:
+            slot = pending.popleft()
+            queue.weight -= slot.weight
+            for _ in self._answer(connection, slot.read, answer, slot.xid, slot.frame) or ():
+                pass  # all steps are taken now, before the next write changes the state
+            if outbox.large_bytes > large_before:
+                large = outbox.large_bytes - large_before
+                # The machine pauses after a megabyte of replies, as it does after 1,000 watch events.
+                self._machine.watches.events_since_pause += large // MAX_EVENTS_PER_STEP
+                if large > MAX_ANSWERED_BYTES or outbox.large_bytes > MAX_UNSENT_BYTES:
+                    self._cut_off(connection)
+                    return
+        if pending:
+            return
+        assert not queue.held, "a command is held only behind a request without a reply"
+        queue.longest_write = queue.weight = 0
+        if not connection.pauses:
+            return
+        if Pause.ENDING in connection.pauses:
+            self._connections.close_if_finished(connection)
+        elif Pause.BLOCKED in connection.pauses:
+            self._backlog.resume(connection, Pause.BLOCKED)
+
+    def _count(self, connection: Connection, weight: int) -> None:
+        """Count the memory of a pending request. Above `limits.max_waiting_bytes`, this closes connections."""
+        before = connection.queue.weight
+        connection.queue.weight = after = before + weight
+        if after // COUNTED_BYTES > before // COUNTED_BYTES:
+            self._backlog.count(max(weight, COUNTED_BYTES))
+
+    # Errors
+
+    def encode_refusal(self, caller: Caller, error: Exception) -> Encode:
+        """Return the reply for one of the `REFUSALS`. If the cause is a limit, report it for the server's log."""
+        match error:
+            case RequestRefused():
+                refused = error
+            case MarshallingError():
+                if isinstance(error, TooManyItems):  # the reply has no room for the name of the limit
+                    self._on_event(LimitReached(caller.address, "refused a request", error.limit))
+                refused = RequestRefused(Code.MARSHALLING_ERROR)
+            case ReplyTooLarge():
+                refused = self._at_limit(caller, error.what, error.limit)
+            case TooManyWatches():
+                refused = self._at_limit(caller, "one more watch", f"limits.max_watch_bytes = {error.limit}")
+            case _:
+                raise AssertionError(f"{error!r} is not a refusal")
+        code, text, leader_hint = refused.code, refused.text, refused.leader_hint
+        return lambda xid, zxid: reply_encoding.error(xid, zxid, code, text, leader_hint)
+
+    def _at_limit(self, caller: Caller, what: str, limit: str) -> RequestRefused:
+        self._on_event(LimitReached(caller.address, f"refused {what}", limit))
+        return explained(caller, f"refused {what}: {limit}")
+
+    def send_failure(self, connection: Connection, xid: int, error: Exception) -> None:
+        """Reply at once to a request whose handler has raised `error`, or close the connection if that is a defect."""
+        if isinstance(error, REFUSALS):
+            encode = self.encode_refusal(connection.caller, error)
+            self._output.enqueue(connection, encode(xid, self._machine.applied_index))
+        else:
+            self._connections.close_failed(connection, error)
+
+    def _cut_off(self, connection: Connection) -> None:
+        """Disconnect a client whose replies to reads behind a write are too large."""
+        self._on_event(
+            LimitReached(
+                connection.caller.address,
+                f"disconnected, with {connection.outbox.large_bytes} bytes of answers at once",
+                f"MAX_ANSWERED_BYTES = {MAX_ANSWERED_BYTES}, or MAX_UNSENT_BYTES = {MAX_UNSENT_BYTES}",
+            )
+        )
+        connection.outbox.frames.clear()
+        self._connections.close(connection)

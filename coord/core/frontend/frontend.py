@@ -1,0 +1,273 @@
+"""The clients of one server, as one object.
+
+The replica calls these methods in each turn, in this order:
+
+    begin_turn(may_read)          after it has set the clock
+    handle(input)                 for each input from a client, in the order of arrival
+    finish_requests(may_serve)    before it takes the new commands from the command queue
+    on_outcome(zxid, outcome)     for each command of that queue that the machine applies
+    on_applied()                  after each entry batch
+    take_replies()                at the end of the turn
+"""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import assert_never
+
+from coord.core.config import ReplicaConfig
+from coord.core.frontend.budget import Budget
+from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.command_queue import CommandQueue
+from coord.core.frontend.connection import Connection, Phase
+from coord.core.frontend.connections import Connections
+from coord.core.frontend.dispatcher import Dispatcher, Handlers
+from coord.core.frontend.events import ClientEvent
+from coord.core.frontend.flow.backlog import Backlog
+from coord.core.frontend.flow.intake import Intake
+from coord.core.frontend.flow.output import Output
+from coord.core.frontend.flow.read_scheduler import ReadScheduler
+from coord.core.frontend.flow.reply_queue import ReplyQueue
+from coord.core.frontend.gates import Gatekeeper, Gates
+from coord.core.frontend.handlers.authentication import Authentication
+from coord.core.frontend.handlers.control import ControlRequests
+from coord.core.frontend.handlers.leases import LeaseWrites
+from coord.core.frontend.handlers.reads import Reads
+from coord.core.frontend.handlers.writes import write_handlers
+from coord.core.frontend.inputs import (
+    ClientInput,
+    Closed,
+    Drained,
+    Opened,
+    Received,
+    Replies,
+    TokenChecked,
+)
+from coord.core.frontend.logins import LoginSecrets
+from coord.core.frontend.mounted import MountedRequests
+from coord.core.frontend.read_index import ReadIndexWaiters
+from coord.core.frontend.reply import Handler, ReplyContext, RequestListener
+from coord.core.frontend.router import Mounts, Router
+from coord.core.frontend.sessions.deadlines import Patience
+from coord.core.frontend.sessions.handshakes import Handshakes
+from coord.core.frontend.sessions.keep_alives import KeepAlives
+from coord.core.frontend.sessions.read_only import ReadOnlyMode
+from coord.core.frontend.view import TreeView, View
+from coord.core.state.machine import Machine
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """The parts that a frontend needs from the process in which it runs."""
+
+    config: ReplicaConfig
+    clock: TurnClock
+    budget: Budget
+
+    machine: Machine
+    """The state that reads are answered from. `Frontend` makes it fire the watches of the frontend's clients."""
+
+    command_queue: CommandQueue
+    """Takes the commands of writes. The process passes them to the log."""
+
+    read_index: ReadIndexWaiters
+    """Takes the requests that wait for a quorum round. The process carries out the rounds."""
+
+    entropy: Callable[[int], bytes]
+    """Returns the given number of unpredictable bytes."""
+
+    on_event: Callable[[ClientEvent], None]
+
+    on_latency: Callable[[float], None]
+    """Gets samples of the seconds from a write's arrival to the turn that answers it."""
+
+    logins: LoginSecrets
+
+
+@dataclass(frozen=True, slots=True)
+class Features:
+    """The backends, handlers and listeners that other packages add to a frontend."""
+
+    mounts: Mounts
+    gatekeeper: Gatekeeper
+
+    handlers: Mapping[int, Handler] = field(default_factory=dict)
+    """Handlers by opcode, for the requests that the frontend cannot serve itself."""
+
+    listener: RequestListener | None = None
+
+
+class Frontend:
+    """Serves the clients of one server."""
+
+    def __init__(self, host: Host, features: Features) -> None:
+        config, clock, machine, queue = host.config, host.clock, host.machine, host.command_queue
+        self._host = host
+        self._output = output = Output(clock, Gates(features.gatekeeper))
+        self.connections = connections = Connections(machine, output, config.limits.max_watch_bytes, host.on_event)
+        """Other packages use this only to count and list the connections."""
+        self.watches = connections.watches
+        machine.use_watches(self.watches)
+        self._backlog = backlog = Backlog(connections, output, config.limits.max_waiting_bytes)
+        self._keep_alives = keep_alives = KeepAlives(config.timing.tick, clock, machine, queue, connections, output)
+        self._patience = patience = Patience(config, clock, connections, output.gates, host.on_event)
+        self._handshakes = Handshakes(
+            config, clock, machine, queue, host.read_index, connections, output, backlog, patience
+        )
+        self._router = router = Router(machine, features.mounts)
+        self.read_only = ReadOnlyMode(config, clock, machine, router, connections, self._handshakes, patience)
+        self._replies = replies = ReplyQueue(clock, machine, queue, connections, output, backlog, host.on_event)
+        self.on_outcome = replies.on_outcome
+        """Handles the outcome of the oldest command in the command queue: see `ReplyQueue.on_outcome`."""
+
+        context = ReplyContext(machine, connections, output, replies, host.read_index, features.listener)
+        tree_reads = self._new_scheduler(TreeView(machine))
+
+        def scheduler_for(view: View) -> ReadScheduler:
+            """Return the scheduler for a view. All views of the tree share one scheduler, and so one cache of
+            listings."""
+            return tree_reads if isinstance(view, TreeView) else self._new_scheduler(view)
+
+        mounted = MountedRequests(machine, router, context, scheduler_for)
+        self._all_reads = [scheduler.reads for scheduler in dict.fromkeys([tree_reads, *mounted.schedulers.values()])]
+        control = ControlRequests(clock, context, backlog, keep_alives, router, mounted, tree_reads.reads)
+        self._logins = Authentication(config, clock, context, backlog, host.entropy, host.logins)
+        handlers = Handlers(
+            reads=tree_reads,
+            writes={**write_handlers(mounted.check_transactional), **LeaseWrites(machine).handlers},
+            connection={**control.handlers, **self._logins.handlers},
+            external=features.handlers,
+            handshake=self._on_handshake,
+        )
+        dispatcher = Dispatcher(handlers, clock, context, backlog, keep_alives, router, mounted)
+        self._intake = Intake(
+            self._logins.guarded(dispatcher.serve),
+            connections,
+            output,
+            backlog,
+            keep_alives,
+            host.budget,
+            config.limits.max_frame_bytes,
+            host.on_event,
+        )
+        self.receive = self._intake.receive
+        """Handles the most frequent input of `handle`, the bytes from a client: see `Intake.receive`."""
+
+    def _new_scheduler(self, view: View) -> ReadScheduler:
+        host = self._host
+        reads = Reads(host.machine, view, self.watches, host.config.limits.max_frame_bytes, host.on_event)
+        return ReadScheduler(reads, host.clock, self._replies, host.read_index)
+
+    def _on_handshake(self, connection: Connection, frame: bytes) -> None:
+        request = self._handshakes.decode(connection, frame)
+        if connection.caller.is_status_only:
+            self._handshakes.accept_read_only(connection)
+        elif request is not None and not self.read_only.try_handshake(connection, request):
+            self._patience.on_handshake(connection, awaits_read_only=self.read_only.would_accept(request))
+            self._handshakes.attach(connection, request)
+
+    @property
+    def now(self) -> float:
+        """Time of the current turn, in seconds on the monotonic clock."""
+        return self._host.clock.now
+
+    @property
+    def is_in_outage(self) -> bool:
+        """Whether the server has known no leader for longer than an election takes."""
+        return self.now >= self._patience.outage_at
+
+    # The turn
+
+    def begin_turn(self, *, may_read: bool) -> None:
+        """Begin a turn. Unless `may_read`, a command is partly applied, and only pings are served."""
+        connections = self.connections
+        if connections.without_handshake:
+            self._handshakes.close_silent()
+        if self._output.held_bytes:
+            self._backlog.count_held_output()
+        self._intake.is_spent = not may_read
+        if may_read:
+            connections.sent_events = connections.withheld_events = 0
+
+    def handle(self, item: ClientInput) -> None:
+        """Handle an input from the hub. Requests are served at once, as far as the turn's budget allows."""
+        if isinstance(item, Received):
+            self.receive(item)
+        elif isinstance(item, Drained):
+            if item.connection in self.connections.table:
+                self._intake.on_drained(self.connections.table[item.connection])
+        elif isinstance(item, Opened):
+            self._handshakes.open(item)
+        elif isinstance(item, Closed):
+            self.connections.forget(item.connection)
+        elif isinstance(item, TokenChecked):
+            self._logins.on_token_checked(item)
+        else:
+            assert_never(item)
+
+    def finish_requests(self, *, may_serve: bool) -> None:
+        """Handle timeouts, serve the requests that have waited if `may_serve`, and add the keep-alive command."""
+        if not self.connections.has_leader:
+            self.read_only.tick()
+        self._patience.close_overdue(may_serve=may_serve)
+        if may_serve and self._backlog.scheduled:
+            self._intake.serve_scheduled()
+        if self._keep_alives.touched:
+            self._keep_alives.propose()
+
+    def take_replies(self) -> Replies:
+        """End the turn, and return the output for the hub."""
+        if self._output.gates.closed and self._output.gates.may_open:
+            self.connections.open_gates()
+        if self.watches.dropped:
+            self.watches.drop_some()
+        return self._output.take_replies()
+
+    def next_deadline(self, *, may_serve: bool) -> float:
+        """Return the time at which the frontend needs a turn without any input. It may be in the past."""
+        connections = self.connections
+        if self._output.has_more() or self.watches.dropped or (may_serve and self._backlog.scheduled):
+            return self._host.clock.now
+        deadline = min(self._keep_alives.next_deadline(), self._patience.next_deadline())
+        if connections.without_handshake:
+            deadline = min(deadline, self._handshakes.next_deadline())
+        return deadline if connections.has_leader else min(deadline, self.read_only.next_deadline())
+
+    # Changes of the cluster
+
+    def on_leader(self, *, is_known: bool) -> None:
+        """Handle a change of the leader. Call this when another leader is known, or no leader any more."""
+        self.connections.has_leader = is_known
+        self._patience.on_leader(is_known=is_known)
+        if is_known:
+            self.read_only.on_leader_known()
+            self._handshakes.continue_waiting()
+
+    def on_applied(self) -> None:
+        """React to a completely applied entry batch: disconnect departed clients, and update the routes."""
+        if self._host.machine.departed:
+            self.connections.close_departed()
+        self._router.update()
+        if self.connections.without_leader:
+            self._handshakes.continue_waiting()
+        if (latency := self._replies.take_latency()) is not None:
+            self._host.on_latency(latency)
+
+    def close_departed(self) -> None:
+        """Disconnect the clients whose sessions the machine has ended or moved since the last call."""
+        self.connections.close_departed()
+
+    def on_installed(self) -> None:
+        """Disconnect all clients. The machine has taken its state from a snapshot, so the clients have missed events.
+
+        When they reconnect, their watches are compared with the new state, and they repeat unanswered requests.
+        """
+        for connection in list(self.connections.table.values()):
+            if connection.phase is not Phase.HANDSHAKE:
+                self.connections.close(connection)
+        self._router.update()
+
+    # Statistics
+
+    def count_long_replies(self) -> int:
+        """Return the number of replies since the start that were longer than ZooKeeper's clients accept by default."""
+        return sum(reads.long_replies for reads in self._all_reads)

@@ -1,0 +1,260 @@
+"""Authentication of clients: `auth` requests and SASL add identities to a connection. A client certificate or the
+operator socket adds an identity during the handshake (`coord.core.frontend.sessions.handshakes`).
+
+Identities are replicated, because every member checks ACLs when it applies a command. Each identity therefore goes
+through the log, and the client receives the reply when it is applied. Identities belong to the connection; the client
+sends them again on its next connection.
+"""
+
+import base64
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Final
+
+from coord.core.config import ReplicaConfig
+from coord.core.frontend import reply_encoding
+from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.connection import AT_A_COST, Connection, Pause, Phase, Served, Slot
+from coord.core.frontend.flow.backlog import Backlog
+from coord.core.frontend.handlers.control import ConnectionHandler
+from coord.core.frontend.inputs import TokenChecked
+from coord.core.frontend.logins import LoginSecrets
+from coord.core.frontend.reply import ReplyContext
+from coord.core.frontend.request import BODY
+from coord.core.state import commands
+from coord.core.state.acl import MAX_ID_LENGTH, SUPER, Identity, digest_of, is_digest_of
+from coord.core.state.leases import MAX_IDENTITIES, MAX_SESSIONS_BYTES
+from coord.core.state.machine import Outcome
+from coord_protocol import digest_md5
+from coord_protocol.errors import Code
+from coord_protocol.frames import REQUEST_HEADER
+from coord_protocol.requests import AuthPacket, GetSASLRequest, OpCode, SetSASLResponse
+
+_NONCE_BYTES = 24
+
+MAX_TOKEN_BYTES: Final = 65_535
+"""Limit for a Kerberos token. Active Directory, whose tickets list the user's groups, has the same limit."""
+
+_LOGGED_CHARACTERS: Final = 64
+"""Number of characters of a client's scheme or ensemble name that the log shows."""
+
+_Serve = Callable[[Connection, bytes], Served]
+
+
+class Authentication:
+    """The handlers of `auth` and of SASL. Each failed login is reported as `LoginFailed`."""
+
+    def __init__(
+        self,
+        config: ReplicaConfig,
+        clock: TurnClock,
+        context: ReplyContext,
+        backlog: Backlog,
+        entropy: Callable[[int], bytes],
+        secrets: LoginSecrets,
+    ) -> None:
+        self._config = config
+        self._clock = clock
+        self._machine = context.machine
+        self._connections = context.connections
+        self._output = context.output
+        self._replies = context.replies
+        self._backlog = backlog
+        self._entropy = entropy
+        self._secrets = secrets
+        self._report = context.connections.report_failed_login
+        self.handlers: Mapping[int, ConnectionHandler] = {OpCode.AUTH: self._auth, OpCode.SASL: self._sasl}
+
+    # Required identities
+
+    def guarded(self, serve: _Serve) -> _Serve:
+        """Return a function that passes a frame to `serve` only if its client has a required identity, or logs in."""
+        return partial(self._serve_if_admitted, serve) if self._config.required_auth else serve
+
+    def _serve_if_admitted(self, serve: _Serve, connection: Connection, frame: bytes) -> Served:
+        login, caller, required = connection.login, connection.caller, self._config.required_auth
+        if login.is_admitted:
+            return serve(connection, frame)
+        if connection.phase is Phase.HANDSHAKE:
+            login.is_admitted = caller.is_operator or "ip" in required or ("x509" in required and bool(caller.subject))
+            return serve(connection, frame)
+        if len(frame) < REQUEST_HEADER.size:
+            return serve(connection, frame)  # the dispatcher closes the connection
+        xid, opcode = REQUEST_HEADER.unpack_from(frame)
+        # A ping overtakes the token that is being checked, so it may come from a client that has finished its login.
+        if opcode in self.handlers or (opcode == OpCode.PING and Pause.CHECKING_TOKEN in connection.pauses):
+            return serve(connection, frame)
+        self._report(
+            connection, " or ".join(required), "it sent a request without the identity that required_auth names"
+        )
+        self._end(connection, xid, Code.SESSION_CLOSED_REQUIRE_SASL_AUTH)
+        return AT_A_COST
+
+    # The request `auth`
+
+    def _auth(self, connection: Connection, xid: int, frame: bytes) -> None:
+        request, caller = AuthPacket.decode(frame, BODY), connection.caller
+        scheme, data = request.scheme, request.auth or b""
+        if scheme == "digest":
+            self._add(connection, xid, self._identities_of_password(connection, data))
+        elif scheme == "ip":
+            self._add(connection, xid, [("ip", caller.address)])
+        elif scheme == "x509" and caller.subject:
+            self._add(connection, xid, [("x509", caller.subject)])
+        elif scheme == "ensemble":
+            self._check_ensemble(connection, xid, data.decode(errors="replace"))
+        else:
+            reason = "it has no certificate" if scheme == "x509" else "`auth` accepts digest, ip, x509 and ensemble"
+            # A user who confuses the arguments puts `USER:PASSWORD` here.
+            self._report(connection, scheme.partition(":")[0][:_LOGGED_CHARACTERS], reason)
+            self._end(connection, xid, Code.AUTH_FAILED)
+
+    def _identities_of_password(self, connection: Connection, credentials: bytes) -> list[Identity]:
+        """Return the identities of `USER:PASSWORD`. The scheme `digest` accepts any name and password: it only proves
+        that the client knows them."""
+        digest, super_digest = digest_of(credentials), self._secrets.super_digest()
+        if is_digest_of(super_digest, credentials):
+            return [SUPER, ("digest", digest)]
+        if super_digest and digest.partition(":")[0] == super_digest.partition(":")[0]:
+            self._report(connection, "digest", "wrong password for the superuser")
+        return [("digest", digest)]
+
+    def _check_ensemble(self, connection: Connection, xid: int, name: str) -> None:
+        """Disconnect a client that expects another cluster. As in ZooKeeper, the client gets no error, so that it tries
+        its next server."""
+        names = self._config.ensemble_names
+        if not name or not names or name in names:
+            self._replies.answer_in_order(connection, xid, lambda xid, zxid: reply_encoding.ok(xid, 0))
+            return
+        reason = f"it expects the cluster {name[:_LOGGED_CHARACTERS]!r}, and ensemble_names is {', '.join(names)}"
+        self._report(connection, "ensemble", reason)
+        self._connections.close(connection)
+
+    # SASL
+
+    def _sasl(self, connection: Connection, xid: int, frame: bytes) -> None:
+        """Serve one token of a SASL exchange. ZooKeeper's protocol does not name the mechanism: DIGEST-MD5 begins with
+        an empty token, and Kerberos with a ticket."""
+        token, login = GetSASLRequest.decode(frame, BODY).token or b"", connection.login
+        users = self._secrets.sasl_users()
+        if not users and self._secrets.kerberos is None:
+            self._report(
+                connection, "sasl", "neither sasl_users nor kerberos.keytab is set; the client stays anonymous"
+            )
+            self._send_token(connection, xid, None)  # as in ZooKeeper
+        elif login.kerberos is not None or (token and not login.nonce):
+            self._check_token(connection, xid, token)
+        elif token:
+            self._check_password(connection, xid, token)
+        elif users:
+            login.nonce = base64.b64encode(self._entropy(_NONCE_BYTES)).decode()
+            self._send_token(connection, xid, digest_md5.challenge(login.nonce))
+        else:
+            self._refuse_sasl(connection, xid, "DIGEST-MD5", "sasl_users is not set; the server accepts only Kerberos")
+
+    def _check_password(self, connection: Connection, xid: int, token: bytes) -> None:
+        nonce, connection.login.nonce = connection.login.nonce, ""
+        try:
+            user, proof = digest_md5.check(token, nonce, self._secrets.sasl_users())
+        except digest_md5.InvalidProof as error:
+            self._refuse_sasl(connection, xid, "DIGEST-MD5", str(error))
+        else:
+            self._accept_sasl(connection, xid, "DIGEST-MD5", user, proof)
+
+    def _check_token(self, connection: Connection, xid: int, token: bytes) -> None:
+        """Pass a token to Kerberos. The connection is paused until `on_token_checked` answers the request."""
+        login = connection.login
+        if self._secrets.kerberos is None:
+            self._refuse_sasl(
+                connection, xid, "GSSAPI", "kerberos.keytab is not set; the server accepts only DIGEST-MD5"
+            )
+            return
+        if len(token) > MAX_TOKEN_BYTES:
+            self._refuse_sasl(connection, xid, "GSSAPI", f"the token has more than {MAX_TOKEN_BYTES} bytes")
+            return
+        login.kerberos, login.xid = login.kerberos or self._secrets.kerberos(connection.id), xid
+        if login.kerberos(token):
+            connection.pause(Pause.CHECKING_TOKEN)
+        else:  # not an error reply, after which the client would not try again
+            self._report(connection, "sasl GSSAPI", "too many logins wait; check that the keytab's disk responds")
+            self._connections.close(connection)
+
+    def on_token_checked(self, result: TokenChecked) -> None:
+        """Answer the request with a Kerberos token, unless its client has disconnected."""
+        connection = self._connections.table.get(result.connection)
+        if connection is None:
+            return
+        xid = connection.login.xid
+        if result.problem:
+            self._refuse_sasl(connection, xid, "GSSAPI", result.problem)
+        elif result.user:
+            self._accept_sasl(connection, xid, "GSSAPI", result.user, None)
+        else:
+            self._send_token(connection, xid, result.token)
+        self._backlog.resume(connection, Pause.CHECKING_TOKEN)
+
+    def _accept_sasl(self, connection: Connection, xid: int, mechanism: str, user: str, token: bytes | None) -> None:
+        connection.login.kerberos = None
+        if len(user) > MAX_ID_LENGTH:
+            self._refuse_sasl(connection, xid, mechanism, f"the user name has more than {MAX_ID_LENGTH} characters")
+            return
+        rights = [SUPER] if user in self._config.sasl_superusers else []
+        self._add(connection, xid, [*rights, ("sasl", user)], SetSASLResponse(token).encode())
+
+    def _refuse_sasl(self, connection: Connection, xid: int, mechanism: str, reason: str) -> None:
+        """End a failed exchange, with the replies of ZooKeeper's `processSasl`."""
+        connection.login.kerberos = None
+        self._report(connection, f"sasl {mechanism}", reason)
+        is_required = "sasl" in self._config.required_auth
+        if self._config.sasl_allow_failed and not is_required:
+            self._send_token(connection, xid, None)
+            return
+        code = Code.SESSION_CLOSED_REQUIRE_SASL_AUTH if is_required else Code.AUTH_FAILED
+        self._replies.end(connection, xid, lambda xid, zxid: reply_encoding.sasl_failed(xid, code))
+
+    def _send_token(self, connection: Connection, xid: int, token: bytes | None) -> None:
+        self._replies.answer_in_order(connection, xid, partial(reply_encoding.ok, body=SetSASLResponse(token).encode()))
+
+    # Outcomes
+
+    def _end(self, connection: Connection, xid: int, code: Code) -> None:
+        self._replies.end(connection, xid, lambda xid, zxid: reply_encoding.error(xid, 0, code))
+
+    def _add(self, connection: Connection, xid: int, identities: list[Identity], body: bytes = b"") -> None:
+        """Add identities, and reply with `body` when the log has applied them. Raises `MarshallingError` if an identity
+        is too long."""
+        caller, reply = connection.caller, reply_encoding.ok(xid, 0, body)
+        *earlier, last = [commands.add_auth(caller.session, caller.epoch, *identity) for identity in identities]
+        caller.is_operator |= SUPER in identities
+        connection.login.is_admitted |= any(scheme in self._config.required_auth for scheme, _ in identities)
+        if connection.phase is Phase.READ_ONLY:  # there is no log, and no other member checks this client's requests
+            caller.identities = tuple(dict.fromkeys((*caller.identities, *identities)))
+            if len(caller.identities) > MAX_IDENTITIES:
+                self._connections.close_at_limit(connection, f"MAX_IDENTITIES = {MAX_IDENTITIES}")
+            else:
+                self._output.enqueue(connection, reply)
+            return
+        slot = Slot(connection, xid, self._clock.now)
+        connection.queue.pending.append(slot)
+        for command in earlier:
+            self._replies.propose(slot, command, partial(self._on_added, slot, None))
+        self._replies.propose(slot, last, partial(self._on_added, slot, reply))
+
+    def _on_added(self, slot: Slot, reply: bytes | None, zxid: int, outcome: Outcome) -> None:
+        """Copy the session's identities to the connection, after the log has added an identity. `reply` is None if the
+        same request adds a further identity, whose outcome then sends the reply."""
+        connection = slot.connection
+        if connection.phase is not Phase.OPEN:
+            return
+        if outcome is Code.QUOTA_EXCEEDED:
+            limits = f"MAX_IDENTITIES = {MAX_IDENTITIES}, or MAX_SESSIONS_BYTES = {MAX_SESSIONS_BYTES}"
+            self._connections.close_at_limit(connection, limits)
+            return
+        if outcome is not None:
+            self._connections.close(connection)
+            return
+        session = self._machine.leases.session(connection.caller.session)
+        assert session is not None, "a session is alive when the command that adds its identity has succeeded"
+        connection.caller.identities = session.identities
+        if reply is not None:
+            self._replies.settle(slot, lambda caller, xid, frame: reply)

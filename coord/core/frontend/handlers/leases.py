@@ -1,0 +1,125 @@
+"""Converts the requests that change leases (`coord_protocol.extensions`) into commands, and checks their secrets.
+
+The secret of a lease is derived from the cluster's secret. It is computed for the reply, and checked before a command
+is created: commands in the log are already authorized. A wrong secret gets the same answer as a lease that does not
+exist, so that the client learns nothing about the lease.
+
+Operators can end leases and sessions without a secret.
+"""
+
+from collections.abc import Mapping
+
+from coord.core.frontend import reply_encoding
+from coord.core.frontend.handlers.writes import WriteHandler
+from coord.core.frontend.request import BODY, Caller, RequestRefused
+from coord.core.frontend.sessions.passwords import is_password_of, password_of
+from coord.core.state import commands
+from coord.core.state.command_bodies import MAX_TTL_MS
+from coord.core.state.leases import MAX_LEASES_BYTES, Lease
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Outcome
+from coord_protocol.errors import Code
+from coord_protocol.extensions import (
+    MAX_LEASES_PER_REQUEST,
+    CreateWithLeaseRequest,
+    EndLeaseRequest,
+    LeaseGrantRequest,
+    LeaseGrantResponse,
+    LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse,
+    LeaseRevokeRequest,
+)
+from coord_protocol.requests import CreateMode, OpCode
+
+# A keep-alive may wait for a tick and a round trip. A shorter lease would expire between two keep-alives.
+MIN_TTL_MS = 1000
+
+_NO_LEASE_ID = 0
+"""An id that no lease has. In a keep-alive command, it replaces each id whose secret was wrong."""
+
+
+class LeaseWrites:
+    """The handlers of the writes that change leases."""
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self.handlers: Mapping[int, WriteHandler] = {
+            OpCode.LEASE_GRANT: WriteHandler(self._grant, self._granted),
+            OpCode.LEASE_KEEP_ALIVE: WriteHandler(self._keep_alive, self._kept_alive),
+            OpCode.LEASE_REVOKE: WriteHandler(self._revoke, reply_encoding.done),
+            OpCode.CREATE_WITH_LEASE: WriteHandler(self._create, reply_encoding.created2),
+            OpCode.END_LEASE: WriteHandler(self._end, reply_encoding.done),
+        }
+
+    def _grant(self, caller: Caller, frame: bytes) -> bytes:
+        request = LeaseGrantRequest.decode(frame, BODY)
+        if not MIN_TTL_MS <= request.ttl_ms <= MAX_TTL_MS:
+            raise RequestRefused(
+                Code.EXTENSION_ERROR,
+                f"ttl_ms {request.ttl_ms}: expected {MIN_TTL_MS} to {MAX_TTL_MS} milliseconds",
+            )
+        if request.lease_id:
+            raise RequestRefused(
+                Code.EXTENSION_ERROR,
+                f"lease_id {request.lease_id}: the cluster chooses ids, so that none is ever used twice; give 0",
+            )
+        return commands.lease_grant(caller.session, caller.epoch, request.ttl_ms, request.name, request.meta)
+
+    def _granted(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
+        if outcome == Code.QUOTA_EXCEEDED:
+            text = (
+                f"the state is full, or leases take their share of limits.max_state_bytes or MAX_LEASES_BYTES ="
+                f" {MAX_LEASES_BYTES}; revoke leases (`coord lease list`), or delete znodes"
+            )
+            return reply_encoding.error(xid, zxid, Code.EXTENSION_ERROR, text)
+        if type(outcome) is Code:  # a leader of another release may refuse a command that this release accepts
+            return reply_encoding.error(xid, zxid, outcome)
+        assert isinstance(outcome, Lease)
+        cluster = self._machine.cluster
+        assert cluster is not None, "a cluster that has sessions has a secret"
+        secret = password_of(cluster.secret, outcome.id)
+        return reply_encoding.ok(xid, zxid, LeaseGrantResponse(outcome.id, outcome.ttl_ms, secret).encode())
+
+    def _keep_alive(self, caller: Caller, frame: bytes) -> bytes:
+        leases = LeaseKeepAliveRequest.decode(frame, BODY).leases
+        if len(leases) > MAX_LEASES_PER_REQUEST:
+            text = f"{len(leases)} leases in one request: expected at most {MAX_LEASES_PER_REQUEST}"
+            raise RequestRefused(Code.EXTENSION_ERROR, text)
+        ids = [one.lease_id if self._is_secret_of(one.secret, one.lease_id) else _NO_LEASE_ID for one in leases]
+        return commands.lease_keep_alive(caller.session, caller.epoch, ids)
+
+    def _kept_alive(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
+        if type(outcome) is Code:
+            return reply_encoding.error(xid, zxid, outcome)
+        assert isinstance(outcome, list)
+        return reply_encoding.ok(xid, zxid, LeaseKeepAliveResponse(outcome).encode())
+
+    def _revoke(self, caller: Caller, frame: bytes) -> bytes:
+        request = LeaseRevokeRequest.decode(frame, BODY)
+        self._check(request.secret, request.lease_id)
+        return commands.lease_revoke(caller.session, caller.epoch, request.lease_id)
+
+    def _create(self, caller: Caller, frame: bytes) -> bytes:
+        request = CreateWithLeaseRequest.decode(frame, BODY)
+        self._check(request.secret, request.lease_id)
+        return commands.create(
+            caller.session,
+            caller.epoch,
+            request.path,
+            request.data,
+            request.acl,
+            request.flags if request.flags < CreateMode.CONTAINER else commands.NO_SUCH_MODE,
+            request.lease_id,
+        )
+
+    def _end(self, caller: Caller, frame: bytes) -> bytes:
+        lease = EndLeaseRequest.decode(frame, BODY).lease_id
+        return commands.end_lease(caller.session, caller.epoch, lease)
+
+    def _check(self, secret: bytes | None, lease: int) -> None:
+        if not self._is_secret_of(secret, lease):
+            raise RequestRefused(Code.NO_LEASE)
+
+    def _is_secret_of(self, secret: bytes | None, lease: int) -> bool:
+        cluster = self._machine.cluster
+        return cluster is not None and 0 < lease < 1 << 63 and is_password_of(secret, cluster.secret, lease)

@@ -1,0 +1,188 @@
+"""Encoded answers to getChildren, shared by all clients that ask for the same znode.
+
+After a change, all clients that watch a znode list it at once. So the names of many children are kept encoded, in
+chunks, in the order in which the children were created: new children come last, and a deletion changes one chunk.
+Updating a listing of 300,000 names takes 5 ms, or 20 ms if the names are not in the processor's cache. Encoding them
+all takes 75 ms, over several turns.
+"""
+
+from collections.abc import Iterable, Sequence
+from struct import Struct
+from sys import getsizeof
+from typing import Annotated, Final, NamedTuple
+from weakref import WeakValueDictionary
+
+from coord.core.limits import Limit
+from coord.core.state.tree import ROOT
+from coord.core.state.znode import Znode
+from coord_protocol.jute import encode_texts
+
+MAX_CACHED_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=100)]] = 64 * 1024 * 1024
+"""Memory limit for all cached listings in bytes."""
+
+MIN_CACHED_CHILDREN: Final[Annotated[int, Limit(smallest=1)]] = 1000
+"""Listings with fewer children are not cached: encoding them takes 0.2 ms at most."""
+
+CHUNK: Final[Annotated[int, Limit(smallest=1)]] = 1000
+"""Number of children in a chunk."""
+
+MAX_ENCODED: Final[Annotated[int, Limit(smallest=2)]] = 10_000
+"""Base number of names that one call of `Listings.update` encodes: two or three milliseconds of work."""
+
+ATTEMPTS_PER_SPEEDUP: Final[Annotated[int, Limit(smallest=1)]] = 50
+"""Number of unsuccessful calls of `Listings.update` for one request after which each call encodes `MAX_ENCODED` more
+names."""
+
+_PATH_BYTES: Final = 8  # size of the reference to a path in a chunk's tuple
+
+_LENGTH: Final = Struct(">i")
+_NO_NAMES: Final = _LENGTH.pack(0)
+
+_State = tuple[int, int, int]
+"""A znode's `pzxid`, `creates` and `child_count`. This value changes with every change of the znode's children."""
+
+
+class _Chunk(NamedTuple):
+    paths: tuple[str, ...]
+    names: bytes
+    """Encoded names of the children."""
+    size: int
+    """Memory in bytes. The names count twice, because `Listing.encoded` keeps a joined copy. The paths count too,
+    because the chunk keeps them in memory after their znodes are deleted."""
+
+
+class Listing:
+    """Encoded names of one znode's children. Updated by `Listings`."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self.chunks: list[_Chunk] = []
+        self.state: _State | None = None
+        """State of the znode at the time for which `chunks` contains all its children; None if the listing is
+        incomplete."""
+        self._paths: tuple[_State, list[str]] | None = None
+        """State of the znode and paths of its children at the start of the current pass; None if no pass is in
+        progress."""
+        self.passes = 0
+        """Number of consecutive passes over the children that were already out of date when they ended."""
+        self._encoded = b""
+        """Cached result of `encoded`; empty after a change."""
+
+    def encoded(self) -> bytes:
+        """Return the names as a vector of strings, in no particular order."""
+        assert self.state is not None, "only a complete listing is encoded"
+        if not self._encoded:
+            count = sum(len(chunk.paths) for chunk in self.chunks)
+            self._encoded = b"".join([_LENGTH.pack(count), *(chunk.names for chunk in self.chunks)])
+        return self._encoded
+
+    @property
+    def size(self) -> int:
+        """Memory in bytes of a complete listing."""
+        return sum(chunk.size for chunk in self.chunks)
+
+    def catch_up(self, znode: Znode, limit: int) -> bool:
+        """Bring the listing up to date with the children of `znode`, encoding about `limit` names. Return whether the
+        listing is complete."""
+        state = znode.pzxid, znode.creates, znode.child_count
+        if state == self.state:
+            return True
+        self.state = None
+        self._encoded = b""
+        if self._paths is None:  # the paths are copied once per pass: a copy in each step would take quadratic time
+            self._paths = state, list(znode.children or ())
+        copied, paths = self._paths
+        chunks: list[_Chunk] = []
+        position = encoded = 0
+        for number, chunk in enumerate(self.chunks):
+            known = chunk.paths
+            end = position + len(known)
+            # New children come last, so a chunk is unchanged if its first and its last child are still as far apart.
+            if end > len(paths) or paths[position] is not known[0] or paths[end - 1] is not known[-1]:
+                if encoded >= limit:
+                    self.chunks = chunks + self.chunks[number:]
+                    return False
+                encoded += len(known)
+                left = []
+                end = position
+                for path in known:  # a child that was created again, or put back by an undone multi, comes later
+                    if end < len(paths) and paths[end] is path:
+                        left.append(path)
+                        end += 1
+                if not left:
+                    continue
+                chunks.append(_chunk(self.path, left))
+            else:
+                chunks.append(chunk)
+            position = end
+        if chunks and position < len(paths) and len(chunks[-1].paths) < CHUNK:
+            position -= len(chunks.pop().paths)
+        while position < len(paths) and encoded < limit:
+            some = paths[position : position + CHUNK]
+            chunks.append(_chunk(self.path, some))
+            position += CHUNK
+            encoded += CHUNK
+        self.chunks = chunks
+        if position < len(paths):
+            return False
+        self.state, self._paths = copied, None
+        self.passes = 0 if copied == state else self.passes + 1
+        return copied == state
+
+
+class Listings:
+    """Listings of znodes with many children."""
+
+    def __init__(self) -> None:
+        self._all = WeakValueDictionary[str, Listing]()
+        """All listings in use, by path. Requests for the same znode share one listing, even if it is no longer
+        cached."""
+        self._cached: dict[str, tuple[Listing, int]] = {}
+        """Listings and their sizes by path, the least recently used first."""
+        self._cached_bytes = 0
+
+    def of(self, path: str) -> Listing:
+        """Return the listing of the znode at `path`. It may be incomplete: call `update`."""
+        listing = self._all.get(path)
+        if listing is None:
+            listing = self._all[path] = Listing(path)
+        return listing
+
+    def update(self, listing: Listing, znode: Znode, attempt: int) -> bool:
+        """Update a listing for as long as one turn allows; return whether the listing is complete.
+
+        `attempt` counts the calls for one request. Later calls do more work, so that the listing gets complete even if
+        other clients create and delete children all the time.
+        """
+        is_complete = listing.catch_up(znode, MAX_ENCODED * (1 + listing.passes + attempt // ATTEMPTS_PER_SPEEDUP))
+        _, before = self._cached.pop(listing.path, (None, 0))
+        self._cached_bytes -= before
+        if is_complete:  # an incomplete listing is kept in memory only by its requests
+            size = listing.size
+            self._cached[listing.path] = listing, size
+            self._cached_bytes += size
+        while self._cached_bytes > MAX_CACHED_BYTES:
+            _, size = self._cached.pop(next(iter(self._cached)))
+            self._cached_bytes -= size
+        assert self._cached_bytes >= 0, "the size of a listing is counted once"
+        return is_complete
+
+
+def encode_names(path: str, znode: Znode) -> bytes:
+    """Return the names of the children of the znode at `path` as a vector of strings, sorted."""
+    if not znode.children:
+        return _NO_NAMES
+    assert len(znode.children) == znode.child_count, "the znode is the tree's current version"
+    # The names are sorted, not the paths: each comparison of paths would read the parent's path, which may have 4,000
+    # characters.
+    return _LENGTH.pack(znode.child_count) + encode_texts(sorted(_names(path, znode.children)))
+
+
+def _chunk(path: str, children: Sequence[str]) -> _Chunk:
+    names = encode_texts(_names(path, children))
+    return _Chunk(tuple(children), names, 2 * len(names) + _PATH_BYTES * len(children) + sum(map(getsizeof, children)))
+
+
+def _names(path: str, children: Iterable[str]) -> list[str]:
+    start = len(path) + 1 if path != ROOT else 1
+    return [child[start:] for child in children]

@@ -1,0 +1,470 @@
+"""Requests that are answered from this server's state alone: reads, and requests about the client's own watches.
+
+Each handler takes (caller, xid, frame) and returns the reply frame. It is called when all earlier requests of the
+connection are answered, so a session sees its own writes. It sees other clients' writes when this server has applied
+them; a client that needs all these writes sends `sync` first. A watch is set only if the request succeeds, except for
+`exists` of a missing znode.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Generator, Iterator, Sequence
+from functools import partial
+from itertools import count
+from struct import Struct
+from struct import error as struct_error
+from typing import Annotated, Final
+
+from coord.core.frontend import reply_encoding
+from coord.core.frontend.connection import MAX_QUEUED_BYTES, Answer, ReplySteps
+from coord.core.frontend.events import ClientEvent, ReplyTooLong
+from coord.core.frontend.handlers.changes import Changes
+from coord.core.frontend.handlers.listings import MIN_CACHED_CHILDREN, Listings, encode_names
+from coord.core.frontend.operations import Operation, ReplySize
+from coord.core.frontend.pages import Page
+from coord.core.frontend.reply_encoding import HEAD_BYTES, pack_head
+from coord.core.frontend.request import BODY, Caller
+from coord.core.frontend.view import TreeView, View
+from coord.core.limits import Limit
+from coord.core.state.acl import ADMIN, OPEN, READ, permits, shown_to
+from coord.core.state.machine import Machine
+from coord.core.state.watches import Watches
+from coord.core.state.znode import Znode
+from coord_protocol.errors import Code, MarshallingError
+from coord_protocol.extensions import (
+    ChildrenPageRequest,
+    LeaseInfoRequest,
+    LeaseListRequest,
+)
+from coord_protocol.frames import LENGTH
+from coord_protocol.jute import Record, encode_texts
+from coord_protocol.multi import END, encode_error_result, encode_result, iterate_multi_read_request
+from coord_protocol.records import ClientInfo
+from coord_protocol.requests import (
+    AddWatchMode,
+    AddWatchRequest,
+    CheckWatchesRequest,
+    ErrorResponse,
+    ExistsRequest,
+    GetACLRequest,
+    GetACLResponse,
+    GetAllChildrenNumberRequest,
+    GetAllChildrenNumberResponse,
+    GetChildrenRequest,
+    GetDataRequest,
+    GetEphemeralsRequest,
+    OpCode,
+    RemoveWatchesRequest,
+    SetWatches,
+    SetWatches2,
+    WatcherType,
+    WhoAmIResponse,
+)
+
+_unpack_size = Struct(">I").unpack_from
+
+_PATH: Final = BODY + 4
+"""Offset of the text of a path that is the first field of its record."""
+
+_NO_ZXID: Final = -1
+"""Zxid of the events that setWatches finds, as in ZooKeeper."""
+
+_WATCHES_IN_STEP: Final[Annotated[int, Limit(smallest=1)]] = 200
+"""Number of watches of a setWatches request that are set between two checks of the budget."""
+
+MAX_COMPARED: Final[Annotated[int, Limit(smallest=1)]] = 10_000
+"""Number of ephemeral znodes that one turn compares with a request: one or two milliseconds."""
+
+MAX_RESTARTS: Final[Annotated[int, Limit(smallest=1)]] = 3
+"""Number of times a multiRead is restarted before it continues in long steps."""
+
+LONG_STEP_READS: Final[Annotated[int, Limit(smallest=100)]] = 25_000
+"""Number of small reads in a long step: 0.1 s, which is well below an election timeout."""
+
+MAX_LONG_STEPS: Final[Annotated[int, Limit(smallest=2)]] = 10
+"""Number of long steps after which a multiRead is refused, because its znodes change faster than they can be read."""
+
+MAX_READS: Final[Annotated[int, Limit(smallest=2)]] = 500
+"""Number of reads of a multiRead that one turn answers: two milliseconds, if they are small."""
+
+_RESULT_BYTES: Final = 81
+"""Length of the result of a getData without the data. These bytes of each read do not count for the length limit of a
+multiRead's reply, so that the number of reads is limited only by the size of the request."""
+
+_NO_NODE: Final = encode_error_result(Code.NO_NODE)
+
+_NAMES_LIKE_A_READ: Final = 10
+"""Number of names in a listing that take as long as one small read."""
+
+_MAX_ACL_READS: Final = 16
+"""Number of small reads that take as long as the check of the most expensive ACL. A short ACL counts one per entry."""
+
+MAX_QUEUED_CHILDREN: Final[Annotated[int, Limit(smallest=1)]] = 1000
+"""Number of children above which a listing after a write waits until everything before it is answered: encoding it
+takes more than 0.1 ms."""
+
+_NAME_BYTES: Final = 32
+"""Typical length of a child's name in a listing."""
+
+_SMALL_DATA: Final[Annotated[int, Limit(smallest=1)]] = 1024
+"""While no znode has more data than this, reads after a write are weighed without looking up their znodes."""
+
+_MIN_NAME_BYTES: Final = LENGTH.size + 1
+"""Minimum length of a name or path in a reply."""
+
+
+class ReplyTooLarge(Exception):
+    """A read is refused, because its reply would be longer than clients accept, or would take too long."""
+
+    def __init__(self, what: str, limit: str) -> None:
+        """`what` describes the request, and `limit` has the name and the value of the limit."""
+        super().__init__(f"{what}: {limit}")
+        self.what = what
+        self.limit = limit
+
+
+class Reads:
+    """The handlers of all reads, for one view."""
+
+    def __init__(
+        self,
+        machine: Machine,
+        view: View,
+        watches: Watches,
+        max_reply_bytes: int,
+        on_event: Callable[[ClientEvent], None],
+    ) -> None:
+        """`max_reply_bytes` is the length of a reply that clients accept by default. A longer reply about one znode is
+        sent, but also reported to `on_event`."""
+        self._machine = machine
+        self._view = view
+        self._is_tree = isinstance(view, TreeView)
+        self._watches = watches
+        self._max_reply = max_reply_bytes
+        self._on_event = on_event
+        self._listings = Listings()
+        self.long_replies = 0
+        """Number of replies that were longer than `max_reply_bytes`."""
+        self.handlers: dict[int, Answer] = {
+            OpCode.GET_DATA: self._get_data,
+            OpCode.EXISTS: self._exists,
+            OpCode.GET_CHILDREN: partial(self._list, has_stat=False),
+            OpCode.GET_CHILDREN2: partial(self._list, has_stat=True),
+            OpCode.CHILDREN_PAGE: self._list_page,
+            OpCode.GET_ACL: self._get_acl,
+            OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
+            OpCode.GET_EPHEMERALS: self._get_ephemerals,
+            OpCode.WHO_AM_I: self._who_am_i,
+            OpCode.MULTI_READ: self._multi_read,
+            OpCode.ADD_WATCH: self._add_watch,
+            OpCode.REMOVE_WATCHES: self._remove_watches,
+            OpCode.CHECK_WATCHES: self._check_watches,
+            OpCode.READ_CHANGES: Changes(machine, watches).read,
+            OpCode.LEASE_INFO: self._lease_info,
+            OpCode.LEASE_LIST: self._lease_list,
+        }
+
+    def weigh(self, operation: Operation, frame: bytes) -> int:
+        """Estimate the length of a read's reply in the present state. Return `MAX_QUEUED_BYTES` if it is unknown."""
+        size = operation.reply_size
+        if size is ReplySize.DATA and (longest := self._view.longest_data()) <= _SMALL_DATA:
+            return longest  # five times as fast as looking up the znode
+        if size is ReplySize.SMALL:
+            return 0
+        if size is ReplySize.UNKNOWN:
+            return MAX_QUEUED_BYTES
+        try:
+            znode = self._view.find(frame[_PATH:-1].decode() or "/")  # the record has a path and the flag `watch`
+        except UnicodeDecodeError:
+            return MAX_QUEUED_BYTES
+        if znode is None:
+            return 0
+        if size is ReplySize.DATA:
+            return len(znode.data or b"")
+        return znode.child_count * _NAME_BYTES if znode.child_count <= MAX_QUEUED_CHILDREN else MAX_QUEUED_BYTES
+
+    # Znodes
+
+    def _get_data(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        # This is the most frequent request, so it has three shortcuts. Without them, a pipelined read takes longer:
+        # by 27 % with the decoder of its record, and by 2 % each with calls of `TreeView.find` and `reply_encoding.ok`.
+        try:
+            end = _PATH + _unpack_size(frame, BODY)[0]
+            path, watch = frame[_PATH:end].decode(), frame[end]
+        except (struct_error, IndexError, UnicodeDecodeError):  # the path is null, truncated, or not UTF-8
+            request = GetDataRequest.decode(frame, BODY)
+            path, watch = request.path, request.watch
+        znode = self._machine.znodes.get(path or "/") if self._is_tree else self._view.find(path or "/")
+        zxid = self._machine.applied_index
+        if znode is None:
+            return reply_encoding.error(xid, zxid, Code.NO_NODE)
+        if znode.acl is not OPEN and not permits(znode.acl, READ, caller.identities):
+            return reply_encoding.error(xid, zxid, Code.NO_AUTH)
+        if watch:
+            self._watches.add_data(caller.connection, path)
+        body = znode.body
+        if body is None:
+            return self._maybe_long(caller, path, reply_encoding.ok(xid, zxid, znode.get_data_body()))
+        return pack_head(HEAD_BYTES + len(body), xid, zxid, 0) + body
+
+    def _exists(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request = ExistsRequest.decode(frame, BODY)
+        path = request.path
+        znode = self._view.find(path or "/")
+        zxid = self._machine.applied_index
+        if znode is None:
+            if "\0" in path:
+                return reply_encoding.error(xid, zxid, Code.BAD_ARGUMENTS)
+            if request.watch:
+                self._watches.add_data(caller.connection, path)
+            return reply_encoding.error(xid, zxid, Code.NO_NODE)
+        if not permits(znode.acl, READ, caller.identities):
+            return reply_encoding.error(xid, zxid, Code.NO_AUTH)
+        if request.watch:
+            self._watches.add_data(caller.connection, path)
+        return reply_encoding.ok(xid, zxid, znode.stat_bytes())
+
+    def _list(self, caller: Caller, xid: int, frame: bytes, *, has_stat: bool) -> bytes | ReplySteps:
+        request = GetChildrenRequest.decode(frame, BODY)
+        path = request.path or "/"
+        found = self._look_up(caller, path, READ)
+        if isinstance(found, Code):
+            return self._error(xid, found)
+        if found.child_count < MIN_CACHED_CHILDREN:
+            names = encode_names(path, found)
+            return self._answer_list(caller, xid, path, found, names, watch=request.watch, has_stat=has_stat)
+        return self._list_many(caller, xid, path, watch=request.watch, has_stat=has_stat)
+
+    def _list_many(self, caller: Caller, xid: int, path: str, *, watch: bool, has_stat: bool) -> ReplySteps:
+        found = yield from self._find_names(caller, path)
+        if isinstance(found, Code):
+            return self._error(xid, found)
+        return self._answer_list(caller, xid, path, *found, watch=watch, has_stat=has_stat)
+
+    def _answer_list(
+        self, caller: Caller, xid: int, path: str, znode: Znode, names: bytes, *, watch: bool, has_stat: bool
+    ) -> bytes:
+        if watch:
+            self._watches.add_child(caller.connection, path)
+        reply = reply_encoding.ok(xid, self._machine.applied_index, names, znode.stat_bytes() if has_stat else b"")
+        return self._maybe_long(caller, path, reply)
+
+    def _find_names(self, caller: Caller, path: str) -> Generator[None, None, tuple[Znode, bytes] | Code]:
+        """Return a znode and the encoded names of its children, both as of the last step, or an error code."""
+        listing = None
+        for attempt in count():
+            found = self._look_up(caller, path, READ)
+            if isinstance(found, Code):
+                return found
+            if found.child_count < MIN_CACHED_CHILDREN:
+                return found, encode_names(path, found)
+            listing = listing or self._listings.of(path)
+            if self._listings.update(listing, found, attempt):
+                return found, listing.encoded()
+            yield
+        raise AssertionError("unreachable")
+
+    def _list_page(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request = ChildrenPageRequest.decode(frame, BODY)
+        path = request.path or "/"
+        found = self._look_up(caller, path, READ)
+        if isinstance(found, Code):
+            return self._error(xid, found)
+        return self._ok(xid, self._view.list_page(Page(self._machine, caller), path, found, request.before))
+
+    def _get_acl(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        found = self._look_up(caller, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)
+        if isinstance(found, Code):
+            return self._error(xid, found)
+        return self._ok(xid, GetACLResponse(shown_to(found.acl, caller.identities), found.stat()))
+
+    def _get_all_children_number(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        path = GetAllChildrenNumberRequest.decode(frame, BODY).path or "/"
+        found = self._look_up(caller, path, READ)
+        if isinstance(found, Code):
+            return self._error(xid, found)
+        return self._ok(xid, GetAllChildrenNumberResponse(self._view.descendants(path)))
+
+    def _get_ephemerals(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
+        prefix = GetEphemeralsRequest.decode(frame, BODY).prefix_path
+        session = self._machine.leases.session(caller.session)
+        paths = list(session.znodes) if session is not None else []
+        found: list[bytes] = []
+        number = size = 0
+        for start in range(0, len(paths), MAX_COMPARED):
+            if start:
+                yield
+            some = [path for path in paths[start : start + MAX_COMPARED] if path.startswith(prefix)]
+            found.append(encode_texts(some))
+            number += len(some)
+            size += len(found[-1])
+            self._check_length(size, "getEphemerals")
+        return reply_encoding.ok(xid, self._machine.applied_index, LENGTH.pack(number), b"".join(found))
+
+    def _multi_read(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
+        """Answer all reads from the same state, as ZooKeeper does. If the state changes during a pause, the reads of
+        the znodes that have changed are repeated. The last repetition must not pause, so its work is limited."""
+        reads: list[tuple[OpCode, str]] = []
+        for opcode, request in iterate_multi_read_request(frame, BODY):
+            reads.append((opcode, request.path or "/"))  # type: ignore[attr-defined]  # both kinds of reads have a path
+            if len(reads) % MAX_READS == 0:
+                yield
+        distinct = Counter(reads)
+        znodes: list[Znode | None] = [None] * len(distinct)
+        results = dict.fromkeys(distinct, _NO_NODE)
+        size, long_steps = len(reads) * (len(_NO_NODE) - _RESULT_BYTES), 0
+        for attempt in count():
+            index, work, is_late = self._machine.applied_index, 0, attempt >= MAX_RESTARTS
+            for number, (read, times) in enumerate(distinct.items()):
+                opcode, path = read
+                znode = self._view.find(path)
+                if znode is not znodes[number]:  # a change replaces a znode's object
+                    size -= times * len(results[read])
+                    znodes[number] = znode
+                    results[read] = yield from self._read_one(caller, opcode, path, size)
+                    size += times * len(results[read])
+                    self._check_length(size, "multiRead")
+                    work += _work_of(opcode, znode)
+                elif not is_late:
+                    work += 1
+                if work >= (LONG_STEP_READS if is_late else MAX_READS):
+                    work, long_steps = 0, long_steps + is_late
+                    if long_steps > MAX_LONG_STEPS:
+                        what = "a multiRead of too many znodes that keep changing"
+                        raise ReplyTooLarge(what, f"LONG_STEP_READS = {LONG_STEP_READS}")
+                    yield
+            if self._machine.applied_index == index:
+                body = b"".join(map(results.__getitem__, reads))
+                return self._maybe_long(caller, "/", reply_encoding.ok(xid, index, body, END))
+        raise AssertionError("unreachable")
+
+    def _read_one(self, caller: Caller, opcode: OpCode, path: str, size: int) -> Generator[None, None, bytes]:
+        """Return the encoded result of one read of a multiRead. `size` is the length of the other results."""
+        found = self._look_up(caller, path, READ)
+        if isinstance(found, Code):
+            return encode_error_result(found)
+        if opcode is OpCode.GET_DATA:
+            return encode_result(opcode, found.get_data_body())
+        self._check_length(size + _MIN_NAME_BYTES * found.child_count, "multiRead")
+        listed = yield from self._find_names(caller, path)
+        return encode_error_result(listed) if isinstance(listed, Code) else encode_result(opcode, listed[1])
+
+    def _look_up(self, caller: Caller, path: str, perms: int) -> Znode | Code:
+        """Return the znode, or an error code."""
+        znode = self._view.find(path or "/")
+        if znode is None:
+            return Code.NO_NODE
+        return znode if permits(znode.acl, perms, caller.identities) else Code.NO_AUTH
+
+    # Watches
+
+    def restore_watches(
+        self, caller: Caller, opcode: int, frame: bytes, find: Callable[[str], Znode | None]
+    ) -> Iterator[bytes]:
+        """Serve setWatches or setWatches2 in steps. Each step yields the events that the client has missed.
+
+        `find` returns a znode of any subtree, or None. Raises `MarshallingError` or `TooManyWatches`.
+        """
+        request = (SetWatches if opcode == OpCode.SET_WATCHES else SetWatches2).decode(frame, BODY)
+        kinds = [request.data, request.exist, request.child]
+        if isinstance(request, SetWatches2):
+            kinds += [request.persistent, request.persistent_recursive]
+        for kind, paths in enumerate(kinds):
+            for start in range(0, len(paths), _WATCHES_IN_STEP):
+                step: list[Sequence[str]] = [()] * len(kinds)
+                step[kind] = paths[start : start + _WATCHES_IN_STEP]
+                missed = self._watches.set_watches(caller.connection, request.relative_zxid, find, *step)
+                yield b"".join(
+                    reply_encoding.notification(_NO_ZXID, event_type, path)
+                    for event_type, path in missed
+                    if (znode := find(path)) is None or permits(znode.acl, READ, caller.identities)
+                )
+
+    def _add_watch(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request = AddWatchRequest.decode(frame, BODY)
+        match request.mode:
+            case AddWatchMode.PERSISTENT:
+                self._watches.add_persistent(caller.connection, request.path)
+            case AddWatchMode.PERSISTENT_RECURSIVE:
+                self._watches.add_recursive(caller.connection, request.path)
+            case _:
+                raise MarshallingError(request.path, f"unknown watch mode {request.mode}")
+        return self._ok(xid, ErrorResponse(0))
+
+    def _remove_watches(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request = RemoveWatchesRequest.decode(frame, BODY)
+        had_one = self._watches.remove(caller.connection, request.path, _watcher_type(request))
+        return self._done(xid) if had_one else self._error(xid, Code.NO_WATCHER)
+
+    def _check_watches(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request = CheckWatchesRequest.decode(frame, BODY)
+        is_there = self._watches.contains(caller.connection, request.path, _watcher_type(request))
+        return self._done(xid) if is_there else self._error(xid, Code.NO_WATCHER)
+
+    # The client
+
+    def _who_am_i(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        """Return the client's identities. Of a digest only the user name is shown, which is the part before the
+        colon."""
+        return self._ok(
+            xid,
+            WhoAmIResponse(
+                [
+                    ClientInfo(scheme, name.partition(":")[0] if scheme == "digest" else name)
+                    for scheme, name in caller.identities
+                ]
+            ),
+        )
+
+    # Leases
+
+    def _lease_info(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request = LeaseInfoRequest.decode(frame, BODY)
+        lease = self._machine.leases.table.get(request.lease_id)
+        if lease is None:
+            return self._error(xid, Code.NO_LEASE)
+        page = Page(self._machine, caller)
+        return self._ok(xid, page.lease(lease, request.before, with_znodes=not request.omits_znodes))
+
+    def _lease_list(self, caller: Caller, xid: int, frame: bytes) -> bytes:
+        request = LeaseListRequest.decode(frame, BODY)
+        if request.kind not in ("", "lease", "session"):
+            raise MarshallingError(detail=f'kind {request.kind!r}: expected "lease", "session" or "" for both')
+        page = Page(self._machine, caller)
+        return self._ok(xid, page.leases(request.kind, request.after, with_znodes=not request.omits_znodes))
+
+    def _check_length(self, size: int, request: str) -> None:
+        """Refuse a request as soon as its answer is longer than clients accept."""
+        if size > self._max_reply:
+            raise ReplyTooLarge(f"a {request} whose reply is too large", f"limits.max_frame_bytes = {self._max_reply}")
+
+    def _maybe_long(self, caller: Caller, path: str, reply: bytes) -> bytes:
+        """Return the reply, and report it if it is longer than clients accept by default. A client that does not accept
+        such a reply disconnects, and then asks again, endlessly."""
+        if len(reply) - LENGTH.size > self._max_reply:
+            self.long_replies += 1
+            self._on_event(ReplyTooLong(caller.address, path, len(reply) - LENGTH.size, self._max_reply))
+        return reply
+
+    def _ok(self, xid: int, record: Record) -> bytes:
+        return reply_encoding.ok(xid, self._machine.applied_index, record.encode())
+
+    def _done(self, xid: int) -> bytes:
+        return reply_encoding.ok(xid, self._machine.applied_index)
+
+    def _error(self, xid: int, code: Code) -> bytes:
+        return reply_encoding.error(xid, self._machine.applied_index, code)
+
+
+def _watcher_type(request: CheckWatchesRequest | RemoveWatchesRequest) -> WatcherType:
+    try:
+        return WatcherType(request.type)
+    except ValueError:
+        raise MarshallingError(request.path, f"unknown watch type {request.type}") from None
+
+
+def _work_of(opcode: OpCode, znode: Znode | None) -> int:
+    """Return the number of small reads that take as long as one read of a multiRead."""
+    if znode is None:
+        return 1
+    names = znode.child_count if opcode is OpCode.GET_CHILDREN else 0
+    return min(len(znode.acl) or 1, _MAX_ACL_READS) + names // _NAMES_LIKE_A_READ

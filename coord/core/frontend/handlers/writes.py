@@ -1,0 +1,186 @@
+"""Convert requests that change something into commands for the log.
+
+A frame is decoded once, on the server that has the client. Whether the change is possible is decided later, by each
+member, when it applies the command.
+"""
+
+from collections.abc import Callable, Generator, Mapping
+from functools import partial
+from struct import Struct
+from struct import error as struct_error
+from typing import Final, NamedTuple
+
+from coord.core.frontend import reply_encoding
+from coord.core.frontend.reply_encoding import EncodeOutcome
+from coord.core.frontend.request import BODY, Caller
+from coord.core.state import commands
+from coord.core.state.commands import CommandKind, on_ascii_path
+from coord.core.state.outcomes import STEP
+from coord_protocol.errors import MarshallingError
+from coord_protocol.extensions import NameSessionRequest
+from coord_protocol.multi import iterate_multi_request
+from coord_protocol.records import OPEN_ACL_BYTES
+from coord_protocol.requests import (
+    CheckVersionRequest,
+    CreateMode,
+    CreateRequest,
+    CreateTTLRequest,
+    DeleteRequest,
+    OpCode,
+    SetACLRequest,
+    SetDataRequest,
+)
+
+_PATH: Final = BODY + 4
+"""Offset of a path's text if the path is the first field of a record."""
+
+_unpack_int: Final = Struct(">i").unpack_from
+
+_PLAIN_MODES: Final = {OPEN_ACL_BYTES + mode.to_bytes(4, "big"): mode for mode in range(CreateMode.CONTAINER)}
+"""Modes of creates with the open ACL, by the last two fields of the request."""
+
+_NO_SESSION: Final = (0, 0)
+"""Session and epoch in the operations of a multi. Only the multi itself names its session."""
+
+CheckPath = Callable[[Caller, str], None]
+"""Raises `RequestRefused` if a znode cannot be part of a multi."""
+
+
+class WriteHandler(NamedTuple):
+    """The functions that serve one type of write."""
+
+    command: Callable[[Caller, bytes], bytes]
+    """Returns the command for the frame of a request. It may raise `MarshallingError` or `RequestRefused`."""
+
+    encode: EncodeOutcome
+
+    command_in_steps: Callable[[Caller, bytes], Generator[None, None, bytes]] | None = None
+    """Does the same as `command`, with pauses. Only requests that can take long to decode need it."""
+
+
+def _path_and_data(frame: bytes) -> tuple[bytes, bytes, int]:
+    """Return the first two fields of nearly all creates and of setData, and the offset of the next field.
+
+    These fields are copied into the command unchanged. Decoding the record would make a pipelined write 8 % slower. The
+    path is empty if the record must be decoded, because a field is null or truncated, or the path is not ASCII.
+    """
+    try:
+        path_end = _PATH + _unpack_int(frame, BODY)[0]
+        data_end = path_end + 4 + _unpack_int(frame, path_end)[0]
+    except struct_error:
+        return b"", b"", 0
+    path = frame[_PATH:path_end]
+    if _PATH < path_end <= data_end - 4 and path.isascii():
+        return path, frame[path_end + 4 : data_end], data_end
+    return b"", b"", 0
+
+
+def _create(caller: Caller, frame: bytes) -> bytes:
+    """Create a znode. As in ZooKeeper, the container flag creates a plain znode with this opcode, and TTL flags are
+    invalid."""
+    path, data, rest = _path_and_data(frame)
+    if path and (plain_mode := _PLAIN_MODES.get(frame[rest:])) is not None:
+        return on_ascii_path(CommandKind.CREATE, caller.session, caller.epoch, path, data, plain_mode)
+    request = CreateRequest.decode(frame, BODY)
+    mode = request.flags
+    if mode >= CreateMode.CONTAINER:
+        mode = 0 if mode == CreateMode.CONTAINER else commands.NO_SUCH_MODE
+    return commands.create(caller.session, caller.epoch, request.path, request.data, request.acl, mode)
+
+
+def _create_container(caller: Caller, frame: bytes) -> bytes:
+    request = CreateRequest.decode(frame, BODY)
+    mode = request.flags if request.flags == CreateMode.CONTAINER else commands.NO_SUCH_MODE
+    return commands.create(caller.session, caller.epoch, request.path, request.data, request.acl, mode)
+
+
+def _create_ttl(caller: Caller, frame: bytes) -> bytes:
+    return _with_ttl(caller.session, caller.epoch, CreateTTLRequest.decode(frame, BODY))
+
+
+def _with_ttl(session: int, epoch: int, request: CreateTTLRequest) -> bytes:
+    mode = request.flags if request.flags in commands.TTL_MODES else commands.NO_SUCH_MODE
+    return commands.create(session, epoch, request.path, request.data, request.acl, mode, ttl_ms=request.ttl_ms)
+
+
+def _delete(caller: Caller, frame: bytes) -> bytes:
+    path = frame[_PATH:-4]
+    if path and len(path) == _unpack_int(frame, BODY)[0] and path.isascii():  # the same shortcut as `_path_and_data`
+        return on_ascii_path(CommandKind.DELETE, caller.session, caller.epoch, path, b"", _unpack_int(frame, -4)[0])
+    request = DeleteRequest.decode(frame, BODY)
+    return commands.delete(caller.session, caller.epoch, request.path, request.version)
+
+
+def _set_data(caller: Caller, frame: bytes) -> bytes:
+    path, data, rest = _path_and_data(frame)
+    if path and len(frame) >= rest + 4:
+        return on_ascii_path(
+            CommandKind.SET_DATA, caller.session, caller.epoch, path, data, _unpack_int(frame, rest)[0]
+        )
+    request = SetDataRequest.decode(frame, BODY)
+    return commands.set_data(caller.session, caller.epoch, request.path, request.data, request.version)
+
+
+def _set_acl(caller: Caller, frame: bytes) -> bytes:
+    request = SetACLRequest.decode(frame, BODY)
+    return commands.set_acl(caller.session, caller.epoch, request.path, request.acl, request.version)
+
+
+def _multi(check_path: CheckPath, caller: Caller, frame: bytes) -> bytes:
+    """Return the command of a multi."""
+    steps = _multi_in_steps(check_path, caller, frame)
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            command: bytes = end.value
+            return command
+
+
+def _multi_in_steps(check_path: CheckPath, caller: Caller, frame: bytes) -> Generator[None, None, bytes]:
+    """Return the command of a multi. Pauses after every `STEP` operations or entries of ACLs: 10,000 take 50 ms."""
+    operations = []
+    work = 0
+    for opcode, request in iterate_multi_request(frame, BODY):
+        match request:
+            case CreateTTLRequest():
+                operation = _with_ttl(*_NO_SESSION, request)
+            case CreateRequest():
+                operation = commands.create(*_NO_SESSION, request.path, request.data, request.acl, request.flags)
+            case DeleteRequest():
+                operation = commands.delete(*_NO_SESSION, request.path, request.version)
+            case SetDataRequest():
+                operation = commands.set_data(*_NO_SESSION, request.path, request.data, request.version)
+            case CheckVersionRequest():
+                operation = commands.check(*_NO_SESSION, request.path, request.version)
+            case _:
+                raise MarshallingError(detail=f"{type(request).__name__} is not allowed in a multi")
+        check_path(caller, request.path)
+        operations.append((opcode, operation))
+        work += max(1, len(request.acl)) if isinstance(request, CreateRequest | CreateTTLRequest) else 1
+        if work >= STEP:
+            work = 0
+            yield
+    return commands.multi(caller.session, caller.epoch, operations)
+
+
+def _name_session(caller: Caller, frame: bytes) -> bytes:
+    request = NameSessionRequest.decode(frame, BODY)
+    return commands.name_session(caller.session, caller.epoch, request.name)
+
+
+def write_handlers(check_path: CheckPath) -> Mapping[int, WriteHandler]:
+    """Return the handlers of this module by opcode."""
+    return {
+        OpCode.CREATE: WriteHandler(_create, reply_encoding.created),
+        OpCode.CREATE2: WriteHandler(_create, reply_encoding.created2),
+        OpCode.CREATE_CONTAINER: WriteHandler(_create_container, reply_encoding.created2),
+        OpCode.CREATE_TTL: WriteHandler(_create_ttl, reply_encoding.created2),
+        OpCode.DELETE: WriteHandler(_delete, reply_encoding.done),
+        OpCode.SET_DATA: WriteHandler(_set_data, reply_encoding.stat),
+        OpCode.SET_ACL: WriteHandler(_set_acl, reply_encoding.stat),
+        OpCode.MULTI: WriteHandler(
+            partial(_multi, check_path), reply_encoding.multi, partial(_multi_in_steps, check_path)
+        ),
+        OpCode.NAME_SESSION: WriteHandler(_name_session, reply_encoding.done),
+    }

@@ -1,0 +1,232 @@
+"""The table of request types: everything that the server knows about an opcode, apart from its handler.
+
+The dispatcher, the router, the read-only mode and the audit log all derive their behaviour from this
+table. So a new request type needs a row here, and no entry in any other list.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from coord.core.frontend.request import BODY
+from coord.core.state.acl import ADMIN, CREATE, DELETE, WRITE
+from coord_protocol import extensions, requests
+from coord_protocol.errors import MarshallingError
+from coord_protocol.jute import Record
+from coord_protocol.multi import iterate_multi_read_request
+from coord_protocol.requests import OpCode
+
+
+class Kind(Enum):
+    """How the server answers a request."""
+
+    READ = auto()
+    """The server answers from its own state, when all earlier requests of the connection are answered."""
+
+    WRITE = auto()
+    """The server answers with the outcome of a command in the log, or the backend of the znode's subtree answers."""
+
+    CONTROL = auto()
+    """A handler replies whenever it is ready. These requests concern the connection, the server or the cluster."""
+
+    UNSERVED = auto()
+    """The server answers with Unimplemented. ZooKeeper has the opcode, but clients never send it as a request."""
+
+
+class ReplySize(Enum):
+    """The property of a znode on which the length of a read's reply depends. Only reads with short replies may wait
+    behind a write."""
+
+    SMALL = auto()
+    DATA = auto()
+    CHILDREN = auto()
+    UNKNOWN = auto()
+
+
+def _no_paths(frame: bytes) -> list[str]:
+    return []
+
+
+def _first_path(frame: bytes) -> list[str]:
+    """Return the path with which the record of a request begins."""
+    try:
+        return [requests.SyncRequest.decode_from(frame, BODY)[0].path or "/"]  # this record has only a path
+    except MarshallingError:
+        return []
+
+
+def _paths_of_multi_read(frame: bytes) -> Iterator[str]:
+    """Yield the paths while the frame is decoded, so that the caller can pause. A malformed operation ends them."""
+    with suppress(MarshallingError):
+        for _, read in iterate_multi_read_request(frame, BODY):
+            yield read.path or "/"  # type: ignore[attr-defined]
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """The properties of one request type."""
+
+    opcode: OpCode
+    kind: Kind
+
+    record: type[Record] | None = None
+    """Body of the request. None if the request has no body, or a list of operations, as a multi has."""
+
+    paths: Callable[[bytes], Iterable[str]] = _no_paths
+    """Returns the paths in a frame that decide which backend serves the request. It returns no path if the frame cannot
+    be decoded: the handler for the plain tree then reports that."""
+
+    permission: int = 0
+    """ACL permission that a write to one znode needs; 0 for other requests. `CREATE` and `DELETE` are checked at the
+    parent, and other permissions at the znode itself."""
+
+    reply_size: ReplySize = ReplySize.UNKNOWN
+
+    shows_descendants: bool = False
+    """Whether the reply of a read depends on znodes below the children of its path, as a count of descendants does. The
+    reply still follows only the rules of its path's subtree."""
+
+    shows_other_subtrees: bool = False
+    """Whether the reply of a read has the data of znodes below its path, so that the reply must also follow the rules
+    of the subtrees that begin there."""
+
+    is_cheap: bool = False
+    """Whether the request takes only microseconds, so that the turn's time budget need not be checked after it."""
+
+    runs_alone: bool = False
+    """Whether the request waits until all earlier requests of its connection are answered."""
+
+    overtakes: bool = False
+    """Whether the request is served even while its connection's pending requests weigh more than `MAX_QUEUED_BYTES`."""
+
+    is_audited: bool = False
+    """Whether the audit log records the request."""
+
+    needs_operator: bool = False
+    """Whether the request is refused unless its client is an operator (`Caller.is_operator`)."""
+
+    works_without_quorum: bool = False
+    """Whether the request is served in read-only mode. For a request with a path, its backend decides too."""
+
+    works_without_session: bool = False
+    """Whether the request is served on a status-only connection."""
+
+
+def _read(
+    opcode: OpCode,
+    record: type[Record] | None,
+    paths: Callable[[bytes], Iterable[str]] = _no_paths,
+    reply_size: ReplySize = ReplySize.UNKNOWN,
+    *,
+    is_cheap: bool = False,
+    shows_descendants: bool = False,
+) -> Operation:
+    """Return the row of a read that is also served without a quorum."""
+    return Operation(
+        opcode,
+        Kind.READ,
+        record,
+        paths,
+        reply_size=reply_size,
+        shows_descendants=shows_descendants,
+        is_cheap=is_cheap,
+        works_without_quorum=True,
+    )
+
+
+def _write(opcode: OpCode, record: type[Record], permission: int) -> Operation:
+    """Return the row of a write to one znode."""
+    return Operation(opcode, Kind.WRITE, record, _first_path, permission, is_audited=True)
+
+
+def _administration(opcode: OpCode, record: type[Record]) -> Operation:
+    """Return the row of an operator's request about the cluster or its data."""
+    return Operation(opcode, Kind.CONTROL, record, is_audited=True, needs_operator=True)
+
+
+_ROWS: Final = (
+    # Reads of znodes.
+    _read(OpCode.GET_DATA, requests.GetDataRequest, _first_path, ReplySize.DATA, is_cheap=True),
+    _read(OpCode.EXISTS, requests.ExistsRequest, _first_path, ReplySize.SMALL, is_cheap=True),
+    _read(OpCode.GET_CHILDREN, requests.GetChildrenRequest, _first_path, ReplySize.CHILDREN),
+    _read(OpCode.GET_CHILDREN2, requests.GetChildrenRequest, _first_path, ReplySize.CHILDREN),
+    _read(OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest, _first_path),
+    _read(OpCode.GET_ACL, requests.GetACLRequest, _first_path),
+    _read(OpCode.GET_ALL_CHILDREN_NUMBER, requests.GetAllChildrenNumberRequest, _first_path, shows_descendants=True),
+    _read(OpCode.MULTI_READ, None, _paths_of_multi_read),
+    # Writes of znodes.
+    _write(OpCode.CREATE, requests.CreateRequest, CREATE),
+    _write(OpCode.CREATE2, requests.CreateRequest, CREATE),
+    _write(OpCode.CREATE_CONTAINER, requests.CreateRequest, CREATE),
+    _write(OpCode.CREATE_TTL, requests.CreateTTLRequest, CREATE),
+    _write(OpCode.CREATE_WITH_LEASE, extensions.CreateWithLeaseRequest, CREATE),
+    _write(OpCode.DELETE, requests.DeleteRequest, DELETE),
+    _write(OpCode.SET_DATA, requests.SetDataRequest, WRITE),
+    _write(OpCode.SET_ACL, requests.SetACLRequest, ADMIN),
+    # Only the log can apply a multi atomically, so it is never routed. Its handler checks each path as it decodes it.
+    Operation(OpCode.MULTI, Kind.WRITE, is_audited=True),
+    # The SDK's request for CRDT znodes also reads them. It counts as a write, so that it keeps its order with writes.
+    Operation(OpCode.CRDT, Kind.WRITE, extensions.CrdtRequest, is_audited=True),
+    # Watches.
+    _read(OpCode.ADD_WATCH, requests.AddWatchRequest, reply_size=ReplySize.SMALL),
+    _read(OpCode.REMOVE_WATCHES, requests.RemoveWatchesRequest, reply_size=ReplySize.SMALL),
+    _read(OpCode.CHECK_WATCHES, requests.CheckWatchesRequest, reply_size=ReplySize.SMALL),
+    Operation(OpCode.SET_WATCHES, Kind.CONTROL, requests.SetWatches, runs_alone=True, works_without_quorum=True),
+    Operation(OpCode.SET_WATCHES2, Kind.CONTROL, requests.SetWatches2, runs_alone=True, works_without_quorum=True),
+    # Without a quorum, a server cannot know which changes it may show (`coord.core.frontend.gates`).
+    Operation(OpCode.READ_CHANGES, Kind.READ, extensions.ReadChangesRequest, _first_path, shows_other_subtrees=True),
+    # The connection and its session.
+    Operation(
+        OpCode.PING, Kind.CONTROL, is_cheap=True, overtakes=True, works_without_quorum=True, works_without_session=True
+    ),
+    Operation(OpCode.SYNC, Kind.CONTROL, requests.SyncRequest, is_cheap=True),
+    Operation(OpCode.AUTH, Kind.CONTROL, requests.AuthPacket, works_without_quorum=True, works_without_session=True),
+    Operation(
+        OpCode.SASL, Kind.CONTROL, requests.GetSASLRequest, works_without_quorum=True, works_without_session=True
+    ),
+    Operation(OpCode.CLOSE_SESSION, Kind.CONTROL, is_cheap=True, works_without_quorum=True, works_without_session=True),
+    Operation(OpCode.NAME_SESSION, Kind.WRITE, extensions.NameSessionRequest),
+    _read(OpCode.GET_EPHEMERALS, requests.GetEphemeralsRequest),
+    _read(OpCode.WHO_AM_I, None),
+    # Leases. The lease clock does not advance without a leader, so a read would then report wrong remaining times.
+    Operation(OpCode.LEASE_INFO, Kind.READ, extensions.LeaseInfoRequest),
+    Operation(OpCode.LEASE_LIST, Kind.READ, extensions.LeaseListRequest),
+    Operation(OpCode.LEASE_GRANT, Kind.WRITE, extensions.LeaseGrantRequest, is_audited=True),
+    Operation(OpCode.LEASE_KEEP_ALIVE, Kind.WRITE, extensions.LeaseKeepAliveRequest),
+    Operation(OpCode.LEASE_REVOKE, Kind.WRITE, extensions.LeaseRevokeRequest, is_audited=True),
+    Operation(OpCode.END_LEASE, Kind.WRITE, extensions.EndLeaseRequest, is_audited=True, needs_operator=True),
+    # The server and the cluster.
+    Operation(
+        OpCode.STATUS,
+        Kind.CONTROL,
+        extensions.StatusRequest,
+        runs_alone=True,
+        works_without_quorum=True,
+        works_without_session=True,
+    ),
+    Operation(
+        OpCode.FRESHNESS,
+        Kind.CONTROL,
+        extensions.FreshnessRequest,
+        works_without_quorum=True,
+    ),
+    Operation(OpCode.HISTORY, Kind.CONTROL, extensions.HistoryRequest),
+    # The handler of `reconfig` checks for an operator itself, because ZooKeeper reports other errors first.
+    Operation(OpCode.RECONFIG, Kind.CONTROL, requests.ReconfigRequest, is_audited=True),
+    _administration(OpCode.CHANGE_MEMBERS, extensions.ChangeMembersRequest),
+    _administration(OpCode.TRANSFER_LEADERSHIP, extensions.TransferLeadershipRequest),
+    _administration(OpCode.SNAPSHOT, extensions.SnapshotRequest),
+    _administration(OpCode.READ_SNAPSHOT, extensions.ReadSnapshotRequest),
+    _administration(OpCode.READ_LOG, extensions.ReadLogRequest),
+    # Parts of a multi or of a reply, and transactions that ZooKeeper creates itself.
+    Operation(OpCode.CHECK, Kind.UNSERVED),
+    Operation(OpCode.ERROR, Kind.UNSERVED),
+    Operation(OpCode.NOTIFICATION, Kind.UNSERVED),
+    Operation(OpCode.CREATE_SESSION, Kind.UNSERVED),
+    Operation(OpCode.DELETE_CONTAINER, Kind.UNSERVED),
+)
+
+OPERATIONS: Final[Mapping[int, Operation]] = {int(row.opcode): row for row in _ROWS}
+"""The row of each `OpCode`."""

@@ -1,0 +1,95 @@
+"""Pages of the lists that clients can grow: sessions and leases, the znodes of a lease, and the children of a znode.
+
+The server keeps no state between two pages. Sessions and leases are listed by id, and a request names the last id that
+the client has. Paths are listed from the newest to the oldest, and a request names a position, counted from the oldest
+path. New paths come last and deletions only lower positions, so a path that exists during the whole listing is never
+skipped. A path may be listed twice. A delete in a multi that fails counts as a deletion and a new path.
+"""
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Annotated, Any, Final
+
+from coord.core.frontend.request import Caller
+from coord.core.frontend.visibility import Viewer
+from coord.core.limits import Limit
+from coord.core.state.leases import Lease
+from coord.core.state.machine import Machine
+from coord.core.state.tree import ROOT
+from coord_protocol.extensions import ChildrenPage, LeaseInfo, LeaseListResponse
+
+MAX_PAGE_ITEMS: Final[Annotated[int, Limit(smallest=1)]] = 1000
+"""Number of leases and paths in one page: about 5 ms of work for leases, less for paths."""
+
+MAX_PAGE_CHARACTERS: Final[Annotated[int, Limit(smallest=1)]] = 128 * 1024
+"""Total length of names, metadata and paths at which a page ends. With four bytes for each character and one more
+lease, a page is still shorter than the 1 MiB that all clients accept."""
+
+
+class Page:
+    """One reply to a client. The page ends at a limit, but has at least one item unless the list is empty."""
+
+    def __init__(self, machine: Machine, caller: Caller) -> None:
+        self._machine = machine
+        self._session = caller.session
+        self._viewer = Viewer.of(caller, machine.znodes)
+        self._items = 0
+        self._characters = 0
+
+    def leases(self, kind: str, after: int, *, with_znodes: bool) -> LeaseListResponse:
+        """Return the first leases of `kind` whose ids are higher than `after`. The kind "" selects both sessions and
+        leases."""
+        found: list[LeaseInfo] = []
+        for lease in self._machine.leases.after(after, kind):
+            if found and self._is_full:
+                return LeaseListResponse(found, has_more=True)
+            found.append(self.lease(lease, 0, with_znodes=with_znodes))
+        return LeaseListResponse(found, has_more=False)
+
+    def lease(self, lease: Lease, before: int, *, with_znodes: bool) -> LeaseInfo:
+        """Describe a lease as far as the client may see it, with its newest znodes before the position `before`."""
+        viewer, info = self._viewer, lease.info(self._machine.clock_ms)
+        refusals, is_own = viewer.refusals, lease.id == self._session
+        if not is_own and not viewer.sees_leases():
+            info.name, info.meta, info.address = "", b"", ""
+        self._count(len(info.name) + len(info.meta or b"") + len(info.address))
+        if with_znodes and lease.znodes:
+            info.older_znodes = end = _position(lease.znodes, before)
+            for path in self._take(lease.znodes, end):
+                info.older_znodes -= 1
+                if is_own or viewer.sees(path):
+                    info.znodes.append(path)
+            info.znodes.sort(key=lease.znodes.__getitem__)
+        info.is_filtered = viewer.refusals > refusals
+        return info
+
+    def children(self, path: str, children: dict[str, None], before: int) -> ChildrenPage:
+        """Return the newest children before the position `before`. The caller has checked the ACL of `path`."""
+        end, start = _position(children, before), len(path) + (path != ROOT)
+        names = [child[start:] for child in self._take(children, end)]
+        return ChildrenPage(names, end - len(names))
+
+    def _take(self, paths: dict[str, Any], end: int) -> Iterator[str]:
+        """Yield the paths before the position `end`, the newest first, until the page is full."""
+        # A dict has no access by position, so `islice` skips paths from the nearer end. An index would avoid this, but
+        # every create and delete would have to update it. Reaching the middle of a million paths takes 5 ms (measured).
+        start, newer = max(end - MAX_PAGE_ITEMS, 0), len(paths) - end
+        window = reversed(list(islice(paths, start, end))) if start < newer else islice(reversed(paths), newer, None)
+        for path in window:
+            self._count(len(path))
+            yield path
+            if self._is_full:
+                return
+
+    def _count(self, characters: int) -> None:
+        self._items += 1
+        self._characters += characters
+
+    @property
+    def _is_full(self) -> bool:
+        return self._items >= MAX_PAGE_ITEMS or self._characters >= MAX_PAGE_CHARACTERS or self._viewer.is_spent
+
+
+def _position(paths: dict[str, Any], before: int) -> int:
+    """Return the position that a client has asked for. 0 stands for the end."""
+    return before if 0 < before < len(paths) else len(paths)

@@ -1,0 +1,81 @@
+"""A request as its handler sees it: the client that sent it, its bytes, and the error that refuses it."""
+
+from typing import Final
+
+import msgspec
+
+from coord.core.frontend.inputs import ConnectionId
+from coord.core.state.acl import Identity
+from coord_protocol.errors import Code
+
+BODY: Final = 8
+"""Offset of the record in the frame of a request, after the xid and the opcode."""
+
+
+class Caller(msgspec.Struct, gc=False, array_like=True):
+    """The client of one connection. The handshake sets its session, and authentication adds identities."""
+
+    connection: ConnectionId
+
+    address: str
+    """IP address of the client."""
+
+    subject: str = ""
+    """Subject of the client's certificate; "" if the client has presented no certificate, or one without a name."""
+
+    is_operator: bool = False
+    """Whether the client may send requests that affect a whole server or cluster, or the sessions of other clients.
+
+    A client is an operator if it has connected through the server's operator socket, or has logged in as a superuser.
+    Its address does not matter: every process on the server's machine has a loopback address, and so has every client
+    behind a proxy there. This flag is set before `identities` has `SUPER`, because clients do not wait for the reply to
+    `auth`.
+    """
+
+    session: int = 0
+    """Id of the session; 0 before the handshake. A read-only server gives out negative ids, for placeholder sessions
+    that own nothing and are unknown to other servers. The id of an imported session may be negative too."""
+
+    epoch: int = 0
+    """Zxid at which the session was created, or attached to this connection. The log refuses commands with an older
+    epoch, which come from an earlier connection of the session."""
+
+    identities: tuple[Identity, ...] = ()
+    """Identities that ACLs are checked against. A new identity is added when the log has applied it."""
+
+    has_extensions: bool = False
+    """Whether the client is coord's SDK, which understands coord's own error codes and their texts."""
+
+    is_status_only: bool = False
+    """Whether the client has asked for no session. It may only log in, and read the status."""
+
+    @property
+    def has_session(self) -> bool:
+        """Whether the client has a session in the log. A client in read-only mode has none."""
+        return self.epoch != 0
+
+
+class Request(msgspec.Struct, frozen=True):
+    """A request for a handler that answers through a `Reply`."""
+
+    caller: Caller
+    opcode: int
+
+    frame: bytes
+    """The request's bytes, without their length. The record begins at `BODY`."""
+
+
+class RequestRefused(Exception):
+    """A handler refuses its request before it has changed anything. The client gets `code` as the reply."""
+
+    def __init__(self, code: Code, text: str = "", *, leader_hint: str = "") -> None:
+        """`text` and `leader_hint` reach the client only with coord's own error codes: see `ExtensionFailure`."""
+        super().__init__(text)
+        self.code = code
+        self.text = text
+        self.leader_hint = leader_hint
+
+
+def explained(caller: Caller, text: str, code: Code = Code.BAD_ARGUMENTS) -> RequestRefused:
+    """Return a refusal that gives `text` to coord's SDK, and `code` to other clients: ZooKeeper has no error texts."""
+    return RequestRefused(Code.EXTENSION_ERROR if caller.has_extensions else code, text)

@@ -1,0 +1,160 @@
+"""Disconnects the clients that this server cannot serve, in time for them to keep their sessions at another server.
+
+The rule does not ask for the cause. The log confirms each handshake and each sign of life. A server that is cut off,
+lags, has a stalled disk, or is not a member gets no confirmations. So a client is disconnected when it has waited too
+long for one. With a session timeout of T, these limits apply:
+
+  a handshake     waits for T/6. A client that comes from another failed server has T/3 left.
+  a session       waits until 2T/3 after its last confirmed message. ZooKeeper's clients leave a silent server at the
+                  same time. They would stay longer at this server, because it answers their pings for another T/3.
+
+An election must disconnect no client, so a client with a short timeout may wait longer: see `ELECTION_TIMEOUTS`.
+
+In an *outage*, the server has known no leader for longer than an election takes. Waiting is then useless. A handshake
+is refused at once, as ZooKeeper does it, and a client with a session is disconnected as soon as it may get no more
+replies (`coord.core.frontend.sessions.keep_alives`).
+
+`coord.server.network.accept_watchdog` closes the connections that do not reach the frontend.
+"""
+
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+from coord.core.config import ReplicaConfig
+from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.connection import Connection, Pause
+from coord.core.frontend.connections import Connections
+from coord.core.frontend.events import ClientEvent, ClientsSentAway
+from coord.core.frontend.gates import Gates
+
+ELECTION_TIMEOUTS: Final = 3
+"""Number of election timeouts for which a client may wait, if its session timeout allows that. Followers notice a
+silent leader within two timeouts, and then need a few round trips."""
+
+OUTAGE_ELECTION_TIMEOUTS: Final = 4
+"""Number of election timeouts without a leader after which an outage begins. An election takes a round trip, plus one
+or two timeouts for each split vote. By default, four timeouts are 2 s."""
+
+
+class Patience:
+    """Decides how long each client may wait, and closes the connections that have waited longer."""
+
+    def __init__(
+        self,
+        config: ReplicaConfig,
+        clock: TurnClock,
+        connections: Connections,
+        gates: Gates,
+        on_event: Callable[[ClientEvent], None],
+    ) -> None:
+        self._tick = config.timing.tick
+        self._election = ELECTION_TIMEOUTS * config.raft.election_timeout
+        self._outage_delay = OUTAGE_ELECTION_TIMEOUTS * config.raft.election_timeout
+        self._clock = clock
+        self._connections = connections
+        self._gates = gates
+        self._on_event = on_event
+        self.outage_at = clock.now + self._outage_delay
+        """Time at which the outage begins, or has begun; infinity while a leader is known."""
+        self._blocked_since = inf
+        """Time since which no turn could serve requests; infinity if the last turn could."""
+        self._check_handshakes_at = self._check_sessions_at = inf
+        """Times before which no handshake, and no client with a session, has waited too long."""
+
+    def on_leader(self, *, is_known: bool) -> None:
+        """Record whether a leader is known."""
+        self.outage_at = inf if is_known else min(self.outage_at, self._clock.now + self._outage_delay)
+        self._check_handshakes_at = min(self._check_handshakes_at, self.outage_at)
+        self._check_sessions_at = min(self._check_sessions_at, self.outage_at)
+
+    def on_handshake(self, connection: Connection, *, awaits_read_only: bool) -> None:
+        """Limit the wait of a handshake that has just arrived.
+
+        `awaits_read_only`: whether read-only mode would serve this client. Such a client has no session to lose, so it
+        may wait until that mode begins.
+        """
+        timeout = connection.liveness.timeout_ms / 1000
+        wait = max(timeout / 6, min(self._election, timeout / 3))
+        if awaits_read_only:
+            wait = max(wait, self._election + self._outage_delay)
+        deadline = self._connections.attaching[connection.id] = self._clock.now + wait
+        self._check_handshakes_at = min(self._check_handshakes_at, deadline, self.outage_at)
+
+    def on_attached(self, connection: Connection) -> None:
+        """Begin to check a connection whose handshake has succeeded."""
+        self._check_sessions_at = min(self._check_sessions_at, self._deadline_of(connection, self._clock.now))
+
+    def next_deadline(self) -> float:
+        """Return the time at which `close_overdue` may have work."""
+        deadline = min(self._check_handshakes_at, self._check_sessions_at)
+        return min(deadline, self._blocked_since + self._election) if self._connections.without_handshake else deadline
+
+    def close_overdue(self, *, may_serve: bool) -> None:
+        """Close the connections that have waited too long. The frontend calls this in each turn.
+
+        Unless `may_serve`, the server serves no requests in this turn, and may not even read them.
+        """
+        now = self._clock.now
+        if may_serve:
+            self._blocked_since = inf
+        elif now < self._blocked_since + self._election:
+            self._blocked_since = min(self._blocked_since, now)
+        else:  # the handshakes of these clients are not decoded, so their timeouts are unknown
+            self._close(list(self._connections.without_handshake.values()))
+        if now >= self._check_handshakes_at:
+            self._close(self._find_overdue_handshakes())
+        if now >= self._check_sessions_at:
+            self._close(self._find_overdue_sessions())
+
+    def _close(self, overdue: list[Connection]) -> None:
+        for connection in overdue:
+            self._connections.close(connection)
+        if overdue:
+            self._on_event(ClientsSentAway(len(overdue), self._connections.has_leader))
+
+    def _find_overdue_handshakes(self) -> list[Connection]:
+        now, overdue, earliest = self._clock.now, [], inf
+        for connection_id, own_deadline in self._connections.attaching.items():
+            deadline = min(own_deadline, self.outage_at)
+            if deadline <= now:
+                overdue.append(self._connections.table[connection_id])
+            else:
+                earliest = min(earliest, deadline)
+        self._check_handshakes_at = max(earliest, now + self._tick)
+        return overdue
+
+    def _find_overdue_sessions(self) -> list[Connection]:
+        """Return the overdue connections with a session. While a leader is known, a silent client is not overdue: it
+        keeps its connection until its session expires."""
+        now, connections, overdue, earliest = self._clock.now, self._connections, [], inf
+        # The reply to a closeSession may still wait behind a gate when the session is gone.
+        ending = [connection for connection in self._gates.closed if Pause.ENDING in connection.pauses]
+        for connection in dict.fromkeys([*connections.by_session.values(), *ending]):
+            waiting_since = min(_waiting_since(connection), self._blocked_since)
+            deadline = self._deadline_of(connection, min(waiting_since, now))
+            if deadline <= now and (waiting_since <= now or not connections.has_leader):
+                overdue.append(connection)
+            else:
+                earliest = min(earliest, deadline)
+        self._check_sessions_at = max(earliest, now + self._tick)  # at most one scan of all connections per tick
+        return overdue
+
+    def _deadline_of(self, connection: Connection, waiting_since: float) -> float:
+        """Return the time at which a client with a session is disconnected, unless the log confirms a message."""
+        liveness = connection.liveness
+        covered_at, timeout = liveness.covered_at, liveness.timeout_ms / 1000
+        usual = max(covered_at + timeout * 2 / 3, max(waiting_since, covered_at) + self._election)
+        in_outage = max(covered_at + liveness.reply_window, self.outage_at)
+        # kazoo does not give up while it sends requests, and must not believe in a session that has expired.
+        before_expiry = covered_at + timeout - self._tick
+        return min(usual, in_outage, before_expiry)
+
+
+def _waiting_since(connection: Connection) -> float:
+    """Return the time since which the client waits for a confirmation or a reply; infinity if it does not wait."""
+    liveness, pending = connection.liveness, connection.queue.pending
+    if Pause.ENDING in connection.pauses and not pending:
+        return liveness.touched_at
+    since = liveness.unconfirmed_since if liveness.touched_at > liveness.covered_at else inf
+    return min(since, pending[0].received_at) if pending else since

@@ -1,0 +1,272 @@
+"""Attaches a new connection to its session, or to a new session, and answers the client's handshake.
+
+The log creates and attaches sessions, so a handshake waits until the server knows a leader. The exception is a client
+that accepts read-only mode (`coord.core.frontend.sessions.read_only`). `coord.core.frontend.sessions.deadlines` limits
+the wait.
+
+A status-only connection has no session, so its handshake is answered at once in every state of the server. Tools use it
+to diagnose an outage. No session limits its life, so it is closed like a connection that has sent no handshake.
+"""
+
+from functools import partial
+from hmac import compare_digest
+from math import inf
+
+from coord.core.config import ReplicaConfig
+from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.command_queue import CommandQueue
+from coord.core.frontend.connection import Connection, Pause, Phase
+from coord.core.frontend.connections import Arrival, Connections
+from coord.core.frontend.flow.backlog import Backlog
+from coord.core.frontend.flow.output import Output
+from coord.core.frontend.inputs import Opened
+from coord.core.frontend.read_index import ReadIndexWaiters
+from coord.core.frontend.request import Caller
+from coord.core.frontend.sessions.deadlines import Patience
+from coord.core.frontend.sessions.passwords import PASSWORD_BYTES, password_of_session
+from coord.core.state import commands
+from coord.core.state.acl import MAX_ID_LENGTH, SUPER, Identity
+from coord.core.state.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
+from coord.core.state.machine import Machine, Outcome
+from coord_protocol.errors import Code, MarshallingError
+from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION
+from coord_protocol.frames import LENGTH, frame
+from coord_protocol.requests import ConnectRequest, ConnectResponse
+
+READ_ONLY_SESSIONS = -(1 << 63)
+"""The session id of a read-only client is this number plus the id of its connection, which is never 0.
+
+The ids of coord's sessions are zxids, and therefore positive. ZooKeeper uses this number itself as the ephemeral owner
+of containers, and ids with the first byte 0xff for znodes with a TTL.
+"""
+
+
+class Handshakes:
+    """Leads each connection from `Phase.HANDSHAKE` to `Phase.OPEN` or `Phase.READ_ONLY`."""
+
+    def __init__(
+        self,
+        config: ReplicaConfig,
+        clock: TurnClock,
+        machine: Machine,
+        command_queue: CommandQueue,
+        read_index: ReadIndexWaiters,
+        connections: Connections,
+        output: Output,
+        backlog: Backlog,
+        patience: Patience,
+    ) -> None:
+        self._config = config
+        self._clock = clock
+        self._machine = machine
+        self._command_queue = command_queue
+        self._read_index = read_index
+        self._connections = connections
+        self._output = output
+        self._backlog = backlog
+        self._patience = patience
+
+    def open(self, opened: Opened) -> None:
+        """Add a new connection, and wait for its handshake."""
+        caller = Caller(opened.connection, opened.address, opened.subject, opened.is_operator)
+        connection = Connection(opened.connection, caller, self._clock.now)
+        self._connections.add(connection)
+        if len(opened.subject) > MAX_ID_LENGTH:
+            limit = f"the certificate's subject has more than {MAX_ID_LENGTH} characters"
+            self._connections.close_at_limit(connection, limit)
+
+    def next_deadline(self) -> float:
+        """Return the time at which the oldest connection without a handshake is closed."""
+        for oldest in self._connections.without_handshake.values():
+            return oldest.opened_at + self._config.handshake_deadline
+        return inf
+
+    def close_silent(self) -> None:
+        """Close the connections whose clients have not sent a handshake in time."""
+        waiting = self._connections.without_handshake
+        while waiting and self.next_deadline() <= self._clock.now:
+            self._connections.close(next(iter(waiting.values())))
+
+    def decode(self, connection: Connection, first_frame: bytes) -> ConnectRequest | None:
+        """Decode the handshake of a new client. Return None, and close the connection, if the handshake is invalid."""
+        assert connection.phase is Phase.HANDSHAKE, "a connection has one handshake"
+        try:
+            request = ConnectRequest.decode(first_frame)
+        except MarshallingError:
+            self._connections.close(connection)
+            return None
+        caller = connection.caller
+        caller.is_status_only = request.protocol_version == STATUS_ONLY_VERSION
+        caller.has_extensions = caller.is_status_only or request.protocol_version == EXTENSIONS_VERSION
+        if not caller.is_status_only:
+            del self._connections.without_handshake[connection.id]
+        connection.phase = Phase.ATTACHING
+        connection.pause(Pause.ATTACHING)
+        connection.knows_read_only = request.read_only is not None
+        low, high = self._config.timing.min_session, self._config.timing.max_session
+        connection.liveness.timeout_ms = round(min(max(request.timeout_ms / 1000, low), high) * 1000)
+        return request
+
+    def attach(self, connection: Connection, request: ConnectRequest) -> None:
+        """Attach the connection to the requested session, or to a new session, as soon as a leader is known."""
+        assert connection.phase is Phase.ATTACHING, "a connection gets a session only after its handshake is decoded"
+        if request.read_only:
+            self._connections.accepting_read_only[connection.id] = Arrival(connection, request)
+        if self._can_attach():
+            self._attach_with_leader(connection, request)
+        else:
+            self._connections.without_leader[connection.id] = Arrival(connection, request)
+
+    def _can_attach(self) -> bool:
+        """Return whether a leader is known, and the log has a configuration. The first client of a new cluster must
+        find /zookeeper/config complete."""
+        return self._connections.has_leader and self._machine.members.membership.index > 0
+
+    def continue_waiting(self) -> None:
+        """Continue the handshakes that have waited for a leader or for the first configuration, if both are known."""
+        if not self._can_attach():
+            return
+        arrivals = list(self._connections.without_leader.values())
+        self._connections.without_leader.clear()
+        for connection, request in arrivals:
+            self._attach_with_leader(connection, request)
+
+    def needs_new_session(self, request: ConnectRequest) -> bool:
+        """Return whether the client has no session, or only a placeholder session from a read-only server."""
+        session = request.session_id
+        if session in self._machine.leases.imported:  # its id may be negative too
+            return False
+        return not session or (session < 0 and self._knows_password(request))
+
+    def accept_read_only(self, connection: Connection) -> None:
+        """Answer a handshake with a placeholder session. Such a session owns nothing, so no reply can make the client
+        believe in a lock that it has lost."""
+        assert connection.phase is Phase.ATTACHING, "a connection gets a session only after its handshake is decoded"
+        caller = connection.caller
+        assert caller.is_status_only or not self._connections.has_leader, "with a leader, clients get real sessions"
+        connection.phase = Phase.READ_ONLY
+        caller.session = READ_ONLY_SESSIONS + connection.id
+        caller.identities = (("ip", caller.address),)
+        if (identity := _identity_of_socket(caller)) is not None:
+            caller.identities += (identity,)
+        connection.liveness.touched_at = self._clock.now
+        self._connections.without_leader.pop(connection.id, None)
+        self._accept(connection)
+
+    def _attach_with_leader(self, connection: Connection, request: ConnectRequest) -> None:
+        if self.needs_new_session(request) and request.last_zxid_seen <= self._machine.applied_index:
+            self._create_session(connection)
+        else:  # a returning client must not see older data than before, so it waits for all committed entries
+            self._read_index.add(partial(self._attach_when_current, connection, request))
+
+    def _attach_when_current(self, connection: Connection, request: ConnectRequest, read_index: int) -> None:
+        if connection.phase is not Phase.ATTACHING:
+            return
+        if request.last_zxid_seen > read_index:
+            # Data was lost, or restored from a backup, so the client needs a new session (python-zk/kazoo#42).
+            self._refuse(connection)
+        elif self.needs_new_session(request):
+            self._create_session(connection)
+        elif not self._knows_password(request):
+            session = request.session_id
+            if session in self._machine.leases.table:  # otherwise it may be an imported session that has ended
+                self._connections.report_failed_login(connection, "session", f"wrong password for {session:#x}")
+            self._refuse(connection)
+        else:
+            leases = self._machine.leases
+            if request.session_id in leases.imported:
+                # A shorter timeout would not be safe: a client that misses the reply relies on ZooKeeper's timeout.
+                shortest_ms = round(self._config.timing.min_session * 1000)
+                connection.liveness.timeout_ms = max(leases.table[request.session_id].ttl_ms, shortest_ms)
+            timeout_ms, address = connection.liveness.timeout_ms, connection.caller.address
+            self._propose(connection, commands.attach_session(request.session_id, timeout_ms, address))
+
+    def _knows_password(self, request: ConnectRequest) -> bool:
+        if self._machine.cluster is None:
+            return False
+        return compare_digest(request.password or b"", password_of_session(self._machine, request.session_id))
+
+    def _create_session(self, connection: Connection) -> None:
+        self._propose(connection, commands.create_session(connection.liveness.timeout_ms, connection.caller.address))
+
+    def _propose(self, connection: Connection, command: bytes) -> None:
+        self._command_queue.add(command, partial(self._on_attached, connection, self._clock.now))
+
+    def _on_attached(self, connection: Connection, proposed_at: float, zxid: int, outcome: Outcome) -> None:
+        if connection.phase is not Phase.ATTACHING:
+            return  # the client has disconnected, or is read-only by now; the session expires if no client attaches
+        if outcome is Code.QUOTA_EXCEEDED:
+            self._connections.close_at_limit(connection, f"MAX_SESSIONS_BYTES = {MAX_SESSIONS_BYTES}")
+        elif not isinstance(outcome, Lease):
+            self._refuse(connection)
+        elif (identity := _identity_of_socket(connection.caller)) is not None:
+            # The client's first request may have arrived already, and must have this identity. So the log adds it
+            # before the handshake is answered. The session's next connection starts without it.
+            command = commands.add_auth(outcome.id, outcome.epoch, *identity)
+            self._command_queue.add(command, partial(self._on_identified, connection, outcome, proposed_at))
+        else:
+            self._accept_with_session(connection, outcome, proposed_at)
+
+    def _on_identified(
+        self, connection: Connection, session: Lease, proposed_at: float, zxid: int, outcome: Outcome
+    ) -> None:
+        if connection.phase is not Phase.ATTACHING:
+            return
+        if outcome is None:
+            self._accept_with_session(connection, session, proposed_at)
+        else:
+            self._connections.close(connection)  # the session has ended since, or has another connection
+
+    def _accept_with_session(self, connection: Connection, session: Lease, proposed_at: float) -> None:
+        """Answer a handshake. `proposed_at`: time of the command that has created or attached the session."""
+        assert connection.phase is Phase.ATTACHING, "a connection is attached once"
+        assert session.is_session, "a plain lease has no connection"
+        caller, liveness, by_session = connection.caller, connection.liveness, self._connections.by_session
+        connection.phase = Phase.OPEN
+        caller.session, caller.epoch, caller.identities = session.id, session.epoch, session.identities
+        liveness.reply_window = (session.ttl_ms / 3 + grace_ms(session.ttl_ms)) / 1000
+        liveness.covered_at = proposed_at
+        former = by_session.get(session.id)
+        if former is not None:
+            assert former.caller.epoch <= session.epoch, "the newest connection keeps the session"
+            self._connections.close(former)
+        by_session[session.id] = connection
+        self._patience.on_attached(connection)
+        self._accept(connection)
+
+    def _accept(self, connection: Connection) -> None:
+        session = connection.caller.session
+        # A server that has applied no entry yet has no secret for passwords.
+        is_status_only = connection.caller.is_status_only
+        password = bytes(PASSWORD_BYTES) if is_status_only else password_of_session(self._machine, session)
+        self._connections.attaching.pop(connection.id, None)
+        self._connections.accepting_read_only.pop(connection.id, None)
+        self._backlog.resume(connection, Pause.ATTACHING)
+        self._answer(connection, connection.liveness.timeout_ms, session, password)
+
+    def _refuse(self, connection: Connection) -> None:
+        """Answer a handshake without a session, because the session has ended or the password is wrong. The client
+        then creates a new session."""
+        self._answer(connection, timeout_ms=0, session=0, password=bytes(PASSWORD_BYTES))
+        self._connections.close(connection)
+
+    def _answer(self, connection: Connection, timeout_ms: int, session: int, password: bytes) -> None:
+        has_extensions = connection.caller.has_extensions
+        response = ConnectResponse(
+            protocol_version=EXTENSIONS_VERSION if has_extensions else 0,
+            timeout_ms=timeout_ms,
+            session_id=session,
+            password=password,
+            read_only=connection.phase is Phase.READ_ONLY if connection.knows_read_only else None,
+        )
+        limit = (
+            LENGTH.pack(self._config.limits.max_frame_bytes) if has_extensions and connection.knows_read_only else b""
+        )
+        self._output.enqueue(connection, frame(response.encode() + limit))
+
+
+def _identity_of_socket(caller: Caller) -> Identity | None:
+    """Return the identity that a client gets from the operator socket or from its certificate, or None."""
+    if caller.is_operator:
+        return SUPER
+    return ("x509", caller.subject) if caller.subject else None

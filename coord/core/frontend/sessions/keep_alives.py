@@ -1,0 +1,122 @@
+"""Tells the log which clients are alive.
+
+ZooKeeper's clients take any reply as proof that their session is alive, and give up by themselves only two thirds of
+the timeout later. So the server sends a reply only if the log has recorded a message that the client sent within the
+last third of the timeout, plus the grace period of every deadline: see `Connection.is_covered`.
+
+`coord.core.frontend.sessions.deadlines` disconnects the clients whose messages the log does not record in time.
+"""
+
+from functools import partial
+from math import inf
+from typing import Annotated, Final, NamedTuple
+
+from coord.core.frontend import reply_encoding
+from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.command_queue import CommandQueue
+from coord.core.frontend.connection import OPEN, Connection
+from coord.core.frontend.connections import Connections
+from coord.core.frontend.flow.output import Output
+from coord.core.limits import Limit
+from coord.core.state import commands
+from coord.core.state.machine import Machine, Outcome
+from coord_protocol.frames import PING_XID
+
+MAX_PINGS: Final[Annotated[int, Limit(smallest=2)]] = 100
+"""Maximum number of pings of one client that are answered in one tick. Clients send a few pings per minute, and do not
+count the replies."""
+
+
+class _SignOfLife(NamedTuple):
+    """One connection's part of a keep-alive command: the messages that the command confirms."""
+
+    connection: Connection
+    touched_at: float
+    pings: int
+    """Number of pings that are answered when the command is applied."""
+
+
+class KeepAlives:
+    """Collects the signs of life of all clients into one command per tick."""
+
+    def __init__(
+        self,
+        tick: float,
+        clock: TurnClock,
+        machine: Machine,
+        command_queue: CommandQueue,
+        connections: Connections,
+        output: Output,
+    ) -> None:
+        """`tick`: seconds between two keep-alive commands."""
+        self._tick = tick
+        self._clock = clock
+        self._machine = machine
+        self._command_queue = command_queue
+        self._connections = connections
+        self._output = output
+        self.touched: list[Connection] = []
+        """Connections whose clients have sent a message since the last keep-alive command."""
+        self._propose_at = 0.0
+        """Time of the next keep-alive command, unless a reply waits for it."""
+
+    def next_deadline(self) -> float:
+        """Return the time at which `propose` needs a turn."""
+        if not self.touched or not self._connections.has_leader:
+            return inf
+        return self._clock.now if self._output.needs_keep_alive else self._propose_at
+
+    def touch(self, connection: Connection) -> None:
+        """Record that a message of the client has arrived in this turn."""
+        liveness, now = connection.liveness, self._clock.now
+        if liveness.touched_at <= liveness.covered_at:
+            liveness.unconfirmed_since = now
+        liveness.touched_at = now
+        if not liveness.is_touched and connection.phase is OPEN:  # the log does not know a read-only session
+            liveness.is_touched = True
+            self.touched.append(connection)
+            if connection.id in self._output.held and not connection.is_covered(now):
+                self._output.needs_keep_alive = True
+
+    def propose(self) -> None:
+        """Propose one keep-alive command for all touched connections, once per tick, or at once if a reply waits.
+
+        Without a leader the connections stay on the list, which has at most one item for each connection.
+        """
+        now, is_urgent = self._clock.now, self._output.needs_keep_alive
+        assert self.touched, "a keep-alive command confirms at least one connection"
+        if not self._connections.has_leader or not (is_urgent or now >= self._propose_at):
+            return
+        self._propose_at = now + self._tick
+        self._output.needs_keep_alive = False
+        signs = []
+        for connection in self.touched:
+            liveness = connection.liveness
+            signs.append(_SignOfLife(connection, liveness.touched_at, min(liveness.pings, MAX_PINGS)))
+            liveness.is_touched, liveness.pings = False, 0
+        alive = [(one.caller.session, one.caller.epoch) for one in self.touched if one.caller.session]
+        self.touched = []
+        self._command_queue.add(commands.keep_alive(alive), partial(self._on_applied, signs))
+
+    def _on_applied(self, signs: list[_SignOfLife], zxid: int, outcome: Outcome) -> None:
+        if outcome is not None:  # the command was refused, and has extended no session
+            return
+        for connection, touched_at, pings in signs:
+            if connection.phase is OPEN:
+                connection.liveness.covered_at = max(connection.liveness.covered_at, touched_at)
+                self._output.release(connection)
+                if pings:
+                    self.answer_pings(connection, pings)
+                if connection.pauses:
+                    self._connections.close_if_finished(connection)
+
+    def answer_pings(self, connection: Connection, count: int) -> None:
+        """Reply to pings. The replies pass closed gates, so that a client whose output waits stays connected."""
+        output = self._output
+        if connection not in output.gates.closed:
+            output.enqueue(connection, reply_encoding.ok(PING_XID, self._machine.applied_index) * count)
+            return
+        # The zxid is 0: after a higher zxid, a client that reconnects would not ask for the events behind the gates.
+        output.enqueue(connection, reply_encoding.ok(PING_XID, 0) * count)
+        output.gates.pass_last_output(connection)
+        output.release(connection)

@@ -1,0 +1,242 @@
+"""Passes the commands of this member's clients to the leader, and sends them again whenever they may have been lost.
+
+If this member is the leader, it gives the commands to its own `Proposer`, together with the commands that the other
+members forward. `coord.core.frontend.command_queue` explains why a command that is sent twice is applied once.
+"""
+
+from collections import deque
+from collections.abc import Iterator
+from math import inf
+from typing import Annotated, Final, NamedTuple
+
+from coord.core.config import ReplicaConfig
+from coord.core.frontend.budget import Budget
+from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.command_queue import CommandQueue
+from coord.core.frontend.sessions.passwords import SECRET_BYTES
+from coord.core.limits import Limit
+from coord.core.raft import EntryBatch, MalformedMessage, MemberId, Raft
+from coord.core.replica.environment import Surroundings
+from coord.core.replica.events import ContentRefused, PeerRefused
+from coord.core.replica.leadership.proposer import Proposer
+from coord.core.replica.messages import Forward
+from coord.core.replica.restart import AddedAgain
+from coord.core.replica.snapshots.writer import SnapshotWriter
+from coord.core.replica.subsystem import Schedule
+from coord.core.state import commands
+from coord.core.state.admission import Inadmissible, admit
+from coord.core.state.machine import Machine
+from coord.core.state.origins import CLUSTER_SENDER
+
+MAX_EARLY_BLOCKS: Final[Annotated[int, Limit(smallest=1)]] = 1000
+"""Number of blocks from other members that a new leader keeps until it can propose. Further blocks are dropped, and
+their members send them again later."""
+
+MAX_UNCHECKED_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 64 * 1024 * 1024
+"""Length of the forwarded blocks that may wait behind a long block until the leader has checked it. Further blocks are
+dropped, and their members send them again later."""
+
+
+class _Unchecked(NamedTuple):
+    """A forwarded block whose check is not complete."""
+
+    sender: MemberId
+    size: int
+    steps: Iterator[None]
+
+
+class CommandSender:
+    """Takes the blocks of this member's command queue to the leader's proposer."""
+
+    def __init__(
+        self,
+        config: ReplicaConfig,
+        clock: TurnClock,
+        raft: Raft,
+        machine: Machine,
+        queue: CommandQueue,
+        snapshots: SnapshotWriter,
+        schedule: Schedule,
+        budget: Budget,
+        surroundings: Surroundings,
+    ) -> None:
+        self._config = config
+        self._clock = clock
+        self._raft = raft
+        self._machine = machine
+        self._queue = queue
+        self._snapshots = snapshots
+        self._schedule = schedule
+        self._budget = budget
+        """Time for the checks of forwarded blocks."""
+        self._surroundings = surroundings
+        self.proposer: Proposer | None = None
+        """The proposer while this member is the leader and can propose; otherwise None."""
+        self._early_blocks: list[bytes] = []
+        """Blocks from other members that wait until this leader can propose."""
+        self._unchecked: deque[_Unchecked] = deque()
+        self._unchecked_bytes = 0
+        self._must_resend = True
+        self._progress_at = clock.now
+        """Time at which a command of the queue was last applied, or at which all its commands were last sent."""
+
+    def _can_send(self) -> bool:
+        """Return whether a leader takes commands: another member, or this member as soon as it can propose."""
+        return self.proposer is not None or (self._raft.leader is not None and not self._raft.is_leader)
+
+    def next_deadline(self) -> float:
+        """Return the time at which `send` has work."""
+        if self._unchecked:
+            return self._clock.now
+        held_until = inf if self.proposer is None else self.proposer.held_until(self._clock.now)
+        if not self._queue.receivers and not self._must_resend:  # no command of this member is under way
+            return held_until
+        if self._queue.can_seal:
+            return self._clock.now
+        if not self._can_send():
+            return inf
+        if self._must_resend:
+            return self._clock.now
+        resend_at = self._progress_at + self._config.resend_after if self._queue.outstanding_bytes else inf
+        return min(resend_at, held_until)
+
+    def send(self) -> list[Forward]:
+        """Pass on the new commands. Return the messages for the leader, if the leader is another member."""
+        now, queue, proposer = self._clock.now, self._queue, self.proposer
+        if self._unchecked:
+            self._continue_checks()
+        if not queue.receivers and not self._must_resend:  # no command of this member is under way
+            if proposer is not None:
+                proposer.propose(now, self._clock.wall_ms)
+            return []
+        blocks = queue.seal(now)
+        if not self._can_send():
+            self._must_resend = True
+            return []
+        if self._must_resend or (queue.outstanding_bytes and self._progress_at + self._config.resend_after <= now):
+            blocks = queue.unapplied()
+            self._must_resend = False
+            self._progress_at = now
+        if proposer is None:
+            return list(map(Forward, blocks))
+        for block in blocks:
+            proposer.accept(block)
+        proposer.propose(now, self._clock.wall_ms)
+        return []
+
+    def on_forward(self, sender: MemberId, message: Forward) -> None:
+        """Take a block that another member has forwarded. Raises `MalformedMessage`.
+
+        The check of a long block takes several turns, and later blocks wait behind it.
+        """
+        if not self._raft.is_leader:
+            return
+        steps, size = self._check_and_accept(sender, message.block), len(message.block)
+        if not self._unchecked:  # checked here if possible, so that an error also discards the sender's later messages
+            self._budget.begin()
+            if self._take_steps(steps):
+                return
+        elif self._unchecked_bytes + size > MAX_UNCHECKED_BYTES:
+            return
+        self._unchecked.append(_Unchecked(sender, size, steps))
+        self._unchecked_bytes += size
+
+    def _continue_checks(self) -> None:
+        """Check the waiting blocks in their order, until the time budget is spent."""
+        self._budget.begin()
+        while self._unchecked:
+            sender, size, steps = self._unchecked[0]
+            try:
+                if not self._take_steps(steps):
+                    return
+            except MalformedMessage as error:
+                self._surroundings.on_event(PeerRefused(sender, str(error)))
+            self._unchecked.popleft()
+            self._unchecked_bytes -= size
+            if self._budget.is_spent:
+                return
+
+    def _take_steps(self, steps: Iterator[None]) -> bool:
+        """Take steps until the time budget is spent. Return whether they are complete."""
+        return not any(self._budget.is_spent for _ in steps)
+
+    def _check_and_accept(self, sender: MemberId, forwarded: bytes) -> Iterator[None]:
+        try:
+            block, reason = yield from admit(forwarded, sender, self._machine.feature_levels.known)
+        except Inadmissible as error:
+            raise MalformedMessage(str(error)) from error
+        if reason:
+            self._surroundings.on_event(ContentRefused(sender, f"a command that this release does not know: {reason}"))
+        if self.proposer is not None:
+            self.proposer.accept(block)
+        elif len(self._early_blocks) < MAX_EARLY_BLOCKS:
+            self._early_blocks.append(block)
+
+    def on_peer_up(self, member: MemberId) -> None:
+        """React to a new link to a member. Messages on the previous link may have been lost."""
+        if member == self._raft.leader:
+            self._must_resend = True
+
+    def on_leader_changed(self) -> None:
+        """React to a new term or leader. The previous leader may have lost commands, also if this member was that
+        leader."""
+        self._must_resend = True
+        self.proposer = None
+        self._early_blocks = []
+        self._unchecked.clear()
+        self._unchecked_bytes = 0
+        if self._raft.leader is not None:
+            # Each new leader gets the announcement, because its state may come from a snapshot without it.
+            config = self._config
+            facts = config.client_address, config.peer_address, config.directory_id, config.feature_level
+            self._queue.add(commands.announce(self._raft.member, *facts, is_published=config.publishes_client_address))
+
+    def on_applied(self, batch: EntryBatch) -> None:
+        """React to an entry batch that is completely applied. Raises `AddedAgain`."""
+        raft, levels = self._raft, self._machine.feature_levels
+        if self._queue.trim():
+            self._progress_at = self._clock.now
+        if batch.is_configuration:
+            self._check_not_added_again()
+            if self.proposer is not None:
+                self.proposer.forget_removed_members(
+                    (CLUSTER_SENDER, *self._machine.members.membership.configuration.members)
+                )
+        elif not batch.data and raft.is_leader and batch.term == raft.term:
+            self._start_proposing()
+        if levels.in_force < levels.known and not levels.behind(raft.configuration.members):
+            self._schedule.wake_now()  # the leader raises the feature level at once, for the first clients
+
+    def on_installed(self) -> None:
+        """Drop the commands that a snapshot of another member contains. Raises `AddedAgain`."""
+        taken = self._machine.origins.get(self._raft.member)
+        if taken is not None and taken.incarnation == self._queue.incarnation:
+            self._queue.skip(taken.last_seq)
+        self._check_not_added_again()
+
+    def _start_proposing(self) -> None:
+        """Begin to propose. The empty entry of this leader's term is applied, and so are all entries before it."""
+        assert self.proposer is None, "leadership starts once in a term"
+        proposer = self.proposer = Proposer(
+            self._config, self._raft, self._machine, self._snapshots, self._surroundings, self._clock.now
+        )
+        if self._machine.cluster is None or not self._machine.cluster.secret:
+            cluster_id = int.from_bytes(self._surroundings.entropy(8), "big") >> 1 | 1  # a positive int64
+            secret = self._surroundings.entropy(SECRET_BYTES)
+            command = commands.init_cluster(cluster_id, secret, closed_root=self._config.closed_root)
+            # With the term as its incarnation, each leader that finds no cluster is a new sender.
+            proposer.accept(commands.block(CLUSTER_SENDER, self._raft.term, 1, [command]))
+        for block in self._early_blocks:
+            proposer.accept(block)
+        self._early_blocks = []
+        self._must_resend = True
+        self._schedule.wake_now()
+
+    def _check_not_added_again(self) -> None:
+        """Raise `AddedAgain` if the cluster has forgotten the numbers of this member's commands, because the cluster
+        would then ignore all new commands."""
+        machine, queue = self._machine, self._queue
+        taken = machine.origins.get(queue.member)
+        is_counted = taken is not None and (taken.incarnation, taken.last_seq) >= (queue.incarnation, queue.applied)
+        if queue.applied and not is_counted and machine.members.knows(queue.member):
+            raise AddedAgain(MemberId(queue.member))

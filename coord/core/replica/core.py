@@ -1,0 +1,68 @@
+"""The parts that every member has, whatever its features are. `coord.core.assembly` builds the features on top of
+them."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from coord.core.config import ReplicaConfig
+from coord.core.durations import Durations
+from coord.core.frontend.budget import Budget
+from coord.core.frontend.clock import TurnClock
+from coord.core.frontend.command_queue import CommandQueue
+from coord.core.frontend.read_index import ReadIndexWaiters
+from coord.core.raft import Raft, Stored
+from coord.core.raft.types import BEGINNING
+from coord.core.replica.command_sender import CommandSender
+from coord.core.replica.environment import Surroundings
+from coord.core.replica.reporter import Reporter
+from coord.core.replica.snapshots.installer import SnapshotInstaller
+from coord.core.replica.snapshots.writer import SnapshotWriter
+from coord.core.replica.subsystem import Outbox, Schedule
+from coord.core.state.machine import Machine
+from coord.core.state.snapshots import Loader
+from coord.core.state.watches import Watches
+
+
+class Core:
+    """Raft and the state machine of one member, as its disk has stored them, with the parts that connect the two."""
+
+    def __init__(
+        self,
+        config: ReplicaConfig,
+        stored: Stored,
+        now: float,
+        surroundings: Surroundings,
+        state: Iterable[bytes],
+    ) -> None:
+        """`state` has the pieces of the snapshot at `stored.snapshot`."""
+        on_event = surroundings.on_event
+        self.config = config
+        self.surroundings = surroundings
+        self.clock = clock = TurnClock(now)
+        self.started_at = now
+        self.budget = Budget(surroundings.stopwatch, config.turn_budget)
+        self.machine = machine = Machine(Watches(), config.feature_level, config.limits.watch_history_bytes)
+        if stored.snapshot != BEGINNING:
+            loader = Loader(config.feature_level)
+            for piece in state:
+                loader.add(piece)
+            machine.adopt(loader.finish())
+            assert machine.applied_index == stored.snapshot.index, "the pieces belong to the stored snapshot"
+            stored = replace(stored, membership=machine.members.membership)
+        self.raft = raft = Raft(config.raft, stored, now, surroundings.jitter)
+        self.command_queue = queue = CommandQueue(raft.member, config.raft.incarnation, config.max_outstanding_bytes)
+        self.read_index = ReadIndexWaiters()
+        self.snapshots = SnapshotWriter(config, raft, machine, stored.snapshot, on_event)
+        self.installation = SnapshotInstaller(config, raft, on_event)
+        self.outbox = Outbox()
+        self.schedule = Schedule(clock)
+        check_budget = Budget(surroundings.stopwatch, config.turn_budget)
+        self.sender = CommandSender(
+            config, clock, raft, machine, queue, self.snapshots, self.schedule, check_budget, surroundings
+        )
+        self.reporter = Reporter(clock, raft, machine, on_event, surroundings.on_ended)
+        self.write_latency = Durations()
+        """Seconds from the arrival of a write to the turn that answers it; about one sample for each entry batch."""
+        self.log_writes = Durations()
+        """Seconds that each write to the log on disk took, including its sync. The disk adds the values."""

@@ -1,0 +1,126 @@
+"""Operators' requests about members: change the members, and transfer the leadership.
+
+A change is requested with a command, which is checked when it is applied (`coord.core.state.members`). coord's own
+request is answered at that time. ZooKeeper's `reconfig` is answered later, when the change is done or given up. A
+transfer of the leadership must be requested from the leader.
+"""
+
+from collections.abc import Mapping
+from functools import partial
+
+from msgspec.structs import replace
+
+from coord.core.frontend.reply import Handler, Reply
+from coord.core.frontend.request import BODY, Caller, Request, RequestRefused
+from coord.core.raft import MemberId
+from coord.core.replica.core import Core
+from coord.core.replica.handlers.freshness import check_leader
+from coord.core.replica.handlers.reconfig import change_of
+from coord.core.replica.leadership.priorities import Priorities
+from coord.core.replica.subsystem import Subsystem
+from coord.core.state import commands
+from coord.core.state.configuration import requested_text
+from coord.core.state.members import Joining, MembersChange
+from coord.core.state.outcomes import Outcome, Refusal
+from coord.core.state.tree import CONFIG_PATH
+from coord_protocol.errors import Code
+from coord_protocol.extensions import ChangeMembersRequest, TransferLeadershipRequest
+from coord_protocol.requests import ANY_VERSION, GetDataResponse, OpCode, ReconfigRequest
+
+
+class MemberRequests(Subsystem):
+    """The handlers of the requests that change the members or the leader. The class is also a subsystem, so that it
+    learns when a change has ended."""
+
+    def __init__(self, core: Core, priorities: Priorities) -> None:
+        self._priorities = priorities
+        self._is_reconfig_on = core.config.reconfig
+        self._raft = core.raft
+        self._machine = core.machine
+        self._waiting: list[Reply] = []
+        """Replies to the `reconfig` requests whose change is in progress."""
+        self.handlers: Mapping[int, Handler] = {
+            OpCode.CHANGE_MEMBERS: self._change,
+            OpCode.TRANSFER_LEADERSHIP: self._transfer,
+            OpCode.RECONFIG: self._reconfig,
+        }
+
+    # coord's own requests
+
+    def _change(self, request: Request, reply: Reply) -> None:
+        def on_outcome(zxid: int, outcome: Outcome) -> None:
+            if isinstance(outcome, Refusal):
+                reply.fail(Code.CHANGE_REFUSED, outcome.text)
+            elif type(outcome) is Code:
+                reply.fail(outcome)
+            else:
+                reply.succeed()
+
+        asked = ChangeMembersRequest.decode(request.frame, BODY)
+        joining = [Joining(MemberId(one.member), one.address or "", one.is_learner) for one in asked.joining]
+        change = MembersChange(
+            tuple(joining), tuple(map(MemberId, asked.leaving)), asked.version, needs_hand_over=asked.needs_hand_over
+        )
+        reply.propose(_command_of(change, request.caller), on_outcome)
+
+    def _transfer(self, request: Request, reply: Reply) -> None:
+        """Start a transfer of the leadership, and reply at once. The server's status shows whether it succeeds."""
+        raft = self._raft
+        target = TransferLeadershipRequest.decode(request.frame, BODY).member  # 0 leaves the choice to the leader
+        leader = check_leader(raft, self._machine)
+        others = [voter for voter in raft.configuration.voters if voter != raft.member]
+        if target == raft.member:
+            raise RequestRefused(Code.CHANGE_REFUSED, f"member {target} is already the leader")
+        if not others:
+            raise RequestRefused(Code.CHANGE_REFUSED, f"member {raft.member} is the only voter; add another member")
+        if target and target not in others:
+            listed = ", ".join(map(str, others))
+            raise RequestRefused(
+                Code.CHANGE_REFUSED, f"member {target} is not a voter and cannot lead; the other voters are: {listed}"
+            )
+        successor = MemberId(target) or leader.best_successor(raft)
+        if successor is not None and raft.config.priority and not self._priorities.priority_of(successor):
+            raise RequestRefused(
+                Code.CHANGE_REFUSED,
+                f"member {successor} has priority 0 and leads only when no other member can;"
+                " choose another member, or restart it with a higher priority",
+            )
+        raft.transfer_leadership(raft.now, successor)
+        reply.succeed()
+
+    # ZooKeeper's request
+
+    def _reconfig(self, request: Request, reply: Reply) -> None:
+        if not self._is_reconfig_on:
+            raise RequestRefused(Code.RECONFIG_DISABLED)
+        change = replace(change_of(ReconfigRequest.decode(request.frame, BODY)), needs_hand_over=True)
+        if not request.caller.is_operator:
+            # ZooKeeper checks the version first, and one of kazoo's tests relies on that.
+            is_old = change.version not in (ANY_VERSION, self._machine.members.version)
+            raise RequestRefused(Code.BAD_VERSION if is_old else Code.NO_AUTH)
+        reply.propose(_command_of(change, request.caller), partial(self._on_reconfig, reply))
+
+    def _on_reconfig(self, reply: Reply, zxid: int, outcome: Outcome) -> None:
+        """Handle the outcome of the command that has requested a change."""
+        if outcome is None:
+            self._waiting.append(reply)
+            self.on_progress()
+        else:
+            assert isinstance(outcome, Code | Refusal), "the outcome of a membership change is None or an error"
+            reply.fail(outcome.code if isinstance(outcome, Refusal) else outcome)
+
+    def on_progress(self) -> None:
+        """Answer the `reconfig` requests whose change is done or given up."""
+        members = self._machine.members
+        if self._waiting and members.desired is None:
+            waiting, self._waiting = self._waiting, []
+            for reply in waiting:
+                if members.failure:
+                    reply.fail(Code.NEW_CONFIG_NO_QUORUM)
+                else:
+                    text = requested_text(members.shown, members.announced)
+                    reply.succeed(GetDataResponse(text, self._machine.znodes[CONFIG_PATH].stat()).encode())
+
+
+def _command_of(change: MembersChange, caller: Caller) -> bytes:
+    return commands.change_members(caller.session, caller.epoch, change)

@@ -1,0 +1,41 @@
+"""The request for the status of a server."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+from coord.core.frontend.reply import Handler, Reply
+from coord.core.frontend.request import Request
+from coord.core.frontend.visibility import Viewer
+from coord.core.state.machine import Machine
+from coord_protocol.extensions import StatusResponse
+from coord_protocol.requests import OpCode
+from coord_protocol.status import ServerStatus, encode_json
+
+
+class StatusRequests:
+    """The handler of the request for the status."""
+
+    def __init__(self, machine: Machine, status: Callable[[Viewer], ServerStatus]) -> None:
+        """`status` returns the status of the whole server, as a viewer may see it."""
+        self._machine = machine
+        self._status = status
+        self.handlers: Mapping[int, Handler] = {OpCode.STATUS: self._serve}
+
+    def _serve(self, request: Request, reply: Reply) -> None:
+        caller = request.caller
+        status = self._status(Viewer.of(caller, self._machine.znodes))
+        if caller.is_status_only and status.leader is None and not caller.is_operator:
+            status = _without_paths(status)  # the ACLs that this server knows may be outdated
+        reply.succeed(StatusResponse(encode_json(status)).encode())
+
+
+def _without_paths(status: ServerStatus) -> ServerStatus:
+    """Return the status without the subtrees, and without the events about sessions and leases."""
+    events = tuple(event for event in status.events if not event.lease)
+    return replace(
+        status,
+        events=events,
+        subtrees=(),
+        more_subtrees=status.more_subtrees + len(status.subtrees),
+        is_filtered=status.is_filtered or bool(status.subtrees) or events != status.events,
+    )

@@ -1,0 +1,73 @@
+"""Inputs and outputs of a replica: the messages between the driver, which does the I/O, and the replica, which does
+none. The inputs and outputs for clients are in `coord.core.frontend.inputs`."""
+
+from collections.abc import Sequence
+from typing import final
+
+import msgspec
+
+from coord.core.frontend.inputs import Closed, Drained, Opened, Received, TokenChecked
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import EntryBatch, MemberId
+from coord.core.replica.disk_requests import SnapshotAnswer
+from coord.core.replica.messages import (
+    PeerMessage,
+)
+
+
+@final
+class FromPeer(msgspec.Struct, frozen=True, gc=False):
+    """All messages of one frame from another member, in the order in which they were sent."""
+
+    sender: MemberId
+    messages: list[PeerMessage]
+
+
+class PeerUp(msgspec.Struct, frozen=True, gc=False):
+    """The link to a member was established, possibly again. Messages sent before may be lost."""
+
+    member: MemberId
+
+
+class PeerLost(msgspec.Struct, frozen=True, gc=False):
+    """The link to a member broke. The member may be down, but this is no proof."""
+
+    member: MemberId
+
+
+@final
+class Persisted(msgspec.Struct, frozen=True, gc=False):
+    """Everything that the disk was given, up to and including the write with this token, is durable."""
+
+    token: int
+
+
+class HandOver(msgspec.Struct, frozen=True, gc=False):
+    """This server is about to stop. If it is the leader, it transfers the leadership."""
+
+
+class DataLost(msgspec.Struct, frozen=True, gc=False):
+    """Another member says that this member has lost votes or entries that it had acknowledged."""
+
+
+class DiskRoom(msgspec.Struct, frozen=True, gc=False):
+    """The disk has no more space for new data, or has space again."""
+
+    has_room: bool
+
+
+RareInput = (
+    Opened | Drained | Closed | TokenChecked | PeerUp | PeerLost | HandOver | DataLost | DiskRoom | SnapshotAnswer
+)
+
+
+Input = Received | FromPeer | Persisted | RareInput
+
+
+class ReplicaReady(msgspec.Struct, gc=False):
+    """Work that follows from the inputs of a turn. `Replica.apply` takes `committed`."""
+
+    messages: list[tuple[MemberId, Sequence[PeerMessage]]]
+    """One item for each member that gets a frame."""
+    persist: Persist | None
+    committed: list[EntryBatch]

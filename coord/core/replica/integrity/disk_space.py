@@ -1,0 +1,98 @@
+"""The reaction of the cluster to full disks.
+
+A member whose disk has no room for new data reports that to the leader, once per second. If fewer than a majority of
+the voters have room, the leader refuses the commands that need space. All other commands continue in the space that is
+left: heartbeats of sessions, closing sessions, releasing locks, and deletions. The leader accepts all commands again
+when a majority has room.
+
+A backend with data of its own accepts writes without the leader. So while the leader refuses commands, it warns the
+other members once per second.
+"""
+
+from math import inf
+from typing import Final
+
+from coord.core.raft import MemberId
+from coord.core.raft.quorum import is_majority
+from coord.core.replica.core import Core
+from coord.core.replica.events import DiskFull
+from coord.core.replica.inputs import DiskRoom
+from coord.core.replica.leadership.proposer import Proposer
+from coord.core.replica.messages import NoRoom
+from coord.core.replica.subsystem import Subsystem
+
+REPORT_INTERVAL: Final = 1.0
+"""Seconds between two reports of a member, and between two warnings of the leader."""
+
+REPORT_LASTS: Final = 4.0
+"""Seconds for which a report is valid. This spans several reports, because some may be lost."""
+
+WARNING_LASTS: Final = 1.5
+"""Seconds for which a warning of the leader is valid."""
+
+
+class DiskSpace(Subsystem):
+    """Knows whether this member's disk is full, and whether most disks of the cluster are full."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._raft = core.raft
+        self.has_room = True
+        """Whether this member's disk has room for new data."""
+        self._report_at = inf
+        """Time of this member's next report."""
+        self._reports: dict[MemberId, float] = {}
+        """Time of the latest report of each member without room."""
+        self._warned_at = -inf
+        """Time of the latest warning of the leader, which may be this member."""
+        self.message_handlers = {NoRoom: self._on_no_room}
+        self.input_handlers = {DiskRoom: self._on_disk_room}
+
+    @property
+    def is_cluster_full(self) -> bool:
+        """Whether the leader refuses the commands that need space."""
+        return self._core.clock.now < self._warned_at + WARNING_LASTS
+
+    def next_deadline(self) -> float:
+        return self._report_at
+
+    def tick(self, now: float) -> None:
+        raft, proposer = self._raft, self._core.sender.proposer
+        if raft.leader is not None and now >= self._report_at:
+            self._report_at = now + REPORT_INTERVAL
+            if not raft.is_leader:
+                self._core.outbox.send(raft.leader, NoRoom())
+        if proposer is not None:
+            self._limit_commands(proposer, now)
+
+    def _on_disk_room(self, change: DiskRoom) -> None:
+        self.has_room = change.has_room
+        self._report_at = inf if change.has_room else self._core.clock.now
+        self._core.surroundings.on_event(change)
+
+    def _on_no_room(self, sender: MemberId, message: NoRoom) -> None:
+        if sender == self._raft.leader:
+            self._warned_at = self._core.clock.now
+        else:
+            self._reports[sender] = self._core.clock.now
+
+    def _limit_commands(self, proposer: Proposer, now: float) -> None:
+        """As the leader, refuse the commands that need space while most disks are full, and warn the other members."""
+        raft, full = self._raft, self._full_majority(now)
+        if bool(full) is not proposer.is_disk_full:
+            proposer.is_disk_full = bool(full)
+            self._core.surroundings.on_event(DiskFull(full))
+        if full and now >= self._warned_at + REPORT_INTERVAL:
+            self._warned_at = now
+            for member in raft.configuration.members:
+                if member != raft.member:
+                    self._core.outbox.send(member, NoRoom())
+
+    def _full_majority(self, now: float) -> list[MemberId]:
+        """Return the members whose disks are full, if the remaining voters are not a majority; otherwise an empty
+        list."""
+        self._reports = {member: at for member, at in self._reports.items() if now - at < REPORT_LASTS}
+        full = {*self._reports, *([] if self.has_room else [self._raft.member])}
+        if not full or all(is_majority(voters, set(voters) - full) for voters in self._raft.configuration.majorities):
+            return []
+        return sorted(full)

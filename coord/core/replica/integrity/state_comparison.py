@@ -1,0 +1,124 @@
+"""Compares the states of the members, to find a member whose memory or software has changed data.
+
+Every few minutes the leader names a log index that is not applied yet. Each member computes a digest of its state at
+that index, in steps of a millisecond, and sends the digest to the leader. The leader tells each member whose digest
+differs from the majority's digest. Such a member restarts without its data, and restores the state from the other
+members.
+"""
+
+from math import inf
+from typing import Annotated, Final
+
+from coord.core.limits import Limit
+from coord.core.raft import EntryBatch, Index, MemberId
+from coord.core.replica.core import Core
+from coord.core.replica.integrity.digests import report_outvoted
+from coord.core.replica.messages import CompareState, StateDiffers, StateDigested
+from coord.core.replica.restart import StateDiverged
+from coord.core.replica.subsystem import Subsystem
+from coord.core.state.snapshots import Frozen
+
+ROWS: Final[Annotated[int, Limit(smallest=2)]] = 500
+"""Number of leases and znodes that one step adds to the digest: a millisecond of work."""
+
+PAUSE: Final = 0.005
+"""Seconds between two steps of a digest."""
+
+
+class StateComparison(Subsystem):
+    """One member's part in the comparison. Its methods raise `StateDiverged` if this member's state differs."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._raft = core.raft
+        self._compare_at = core.clock.now + core.config.compare_interval
+        """Time at which this member starts the next comparison, if it is the leader."""
+        self._target = Index(0)
+        """Index at which the state is compared: the end of the first entry batch that reaches the requested index."""
+        self._is_waiting = False
+        """Whether the batch at `_target` is not applied yet."""
+        self._frozen: Frozen | None = None
+        """The state at `_target`, while its digest is computed."""
+        self.is_freezing = False
+        """Whether the state is being copied. No entry batch may be applied meanwhile."""
+        self._step_at = inf
+        """Time of the next step of the copy or of the digest."""
+        self._digested = Index(0)
+        """Index of the last digest that this member has sent."""
+        self._digests: dict[MemberId, bytes] = {}
+        """Digests of the state at `_target` that this member has received as the leader."""
+        self.message_handlers = {
+            CompareState: self._on_request,
+            StateDigested: self._on_digest,
+            StateDiffers: self._on_differs,
+        }
+
+    def next_deadline(self) -> float:
+        return min(self._step_at, self._compare_at if self._raft.is_leader else inf)
+
+    def tick(self, now: float) -> None:
+        if self._frozen is not None and now >= self._step_at:
+            self._step_at = now if self.is_freezing else now + PAUSE
+            self._take_step(self._frozen)
+            if self.is_freezing:
+                self._core.schedule.wake_now()  # all writes wait for the copy
+        elif self._raft.is_leader and now >= self._compare_at:
+            self._compare_at = now + self._core.config.compare_interval
+            self._begin()
+
+    def on_applied(self, batch: EntryBatch) -> None:
+        """Begin to copy the state if this batch has reached the index to compare."""
+        if self._is_waiting and batch.last >= self._target:
+            assert self._frozen is None, "one state is compared at a time"
+            self._target, self._is_waiting = batch.last, False
+            self._frozen, self.is_freezing = Frozen(self._core.machine), True
+            self._step_at = self._core.clock.now
+            self._core.schedule.wake_now()
+
+    def on_installed(self) -> None:
+        self._end()
+
+    def _begin(self) -> None:
+        """Ask all members to compare the state after the next entry batch."""
+        raft = self._raft
+        assert raft.is_leader, "only the leader begins a comparison"
+        request = CompareState(Index(raft.last_index + 1))
+        self._on_request(raft.member, request)
+        for member in raft.configuration.members:
+            if member != raft.member:
+                self._core.outbox.send(member, request)
+
+    def _on_request(self, sender: MemberId, request: CompareState) -> None:
+        if request.index > self._core.machine.applied_index and self._frozen is None:
+            self._target, self._is_waiting = request.index, True
+            self._digests = {}
+
+    def _take_step(self, frozen: Frozen) -> None:
+        if self.is_freezing:
+            frozen.copy_some()
+            self.is_freezing = not frozen.is_whole
+            return
+        digest = frozen.digest_some(ROWS)
+        if digest is None:
+            return
+        self._end()
+        self._digested = self._target
+        answer = StateDigested(self._target, digest)
+        if self._raft.is_leader:
+            self._on_digest(self._raft.member, answer)
+        elif self._raft.leader is not None:
+            self._core.outbox.send(self._raft.leader, answer)
+
+    def _on_digest(self, member: MemberId, answer: StateDigested) -> None:
+        """As the leader, compare a member's digest with the digests of the other members."""
+        if answer.index == self._target and self._raft.is_leader:
+            self._digests[member] = answer.digest
+            report_outvoted(self._raft, self._digests, answer.index, self._core.outbox)
+
+    def _on_differs(self, sender: MemberId, message: StateDiffers) -> None:
+        if sender == self._raft.leader and message.index == self._digested:
+            raise StateDiverged(message.index)
+
+    def _end(self) -> None:
+        """Forget the state that is being compared."""
+        self._frozen, self.is_freezing, self._is_waiting, self._step_at = None, False, False, inf

@@ -1,0 +1,312 @@
+"""Carry out requested membership changes (`coord.core.state.members`) on the leader.
+
+  1  New members join as learners: they receive the log, but do not count for the quorum.
+  2  They catch up in rounds. Each round replicates what was committed when it began. A new member is ready when a round
+     took no longer than an election timeout, so that commits do not have to wait for it once it is a voter (Ongaro's
+     thesis, section 4.2.1).
+  3  One joint configuration change makes all requested members voters and takes the vote from all other members.
+     A leader that would lose its own vote transfers leadership first.
+
+A new member that makes no progress for `member_change_timeout` is given up, and the old members are restored. A wrong
+address therefore costs only that time. The requested change is in the log, so the next leader continues it.
+A `ChangeGuard` can delay the last step, or have the change given up, if a leaving member has data that the log lacks.
+
+ZooKeeper's `reconfig` may add a server that has not started yet, if a majority of the new voters is running. The change
+then completes without step 2, but the absent server stays a learner (`MemberInfo.awaits_vote`). It gets its vote when
+it has caught up. With a vote from the start, it would count for the quorum like a failed member.
+
+The leader also writes the data directory ids that members announce into the configuration. A member knows the
+configuration as soon as it has read its log, so it can detect a peer that comes back with another directory and has
+lost its data.
+"""
+
+from collections.abc import Iterable
+from typing import Protocol
+
+from msgspec.structs import replace
+
+from coord.core.config import ReplicaConfig
+from coord.core.raft import Configuration, MemberId, MemberInfo, Raft
+from coord.core.raft.leader import Leader
+from coord.core.raft.progress import Progress
+from coord.core.raft.quorum import is_majority
+from coord.core.replica.environment import Surroundings
+from coord.core.replica.snapshots.writer import SnapshotWriter
+from coord.core.state import commands
+from coord.core.state.configuration import NOTHING_ANNOUNCED
+from coord.core.state.machine import Machine
+from coord.core.state.members import Desired, Members
+
+CATCH_UP_TIMEOUT_FACTOR = 10
+"""Multiple of `member_change_timeout` after which the leader gives up a new member that does make progress, but more
+slowly than the log grows."""
+
+LEADERSHIP_TRANSFER_ATTEMPTS = 3
+"""Number of attempts to transfer leadership before the leader removes its own vote; the leader then steps down when
+that change is committed."""
+
+
+class ChangeGuard(Protocol):
+    """Protects data that only a leaving member may have. The leader asks it before the steps of a change."""
+
+    def why_impossible(self, desired: Desired, present: Configuration, now: float, *, has_newcomers: bool) -> str:
+        """Return the reason to give up a change that the operator has not forced, or "" to continue it."""
+
+    def may_complete(self, desired: Desired, present: Configuration, now: float) -> bool:
+        """Return whether the leaving members may be removed now. All other conditions for that step are met."""
+
+
+class _Newcomer:
+    """Progress of a new member towards becoming a voter."""
+
+    def __init__(self, now: float, goal: int) -> None:
+        self.since = now
+        """Time at which the leader began to wait for this member."""
+        self.moved_at = now
+        """Time at which the member's `match_index` last increased."""
+        self.match_index = 0
+        self.goal = goal
+        """Commit index at the start of the current round."""
+        self.round_since = now
+        self.is_ready = False
+        """Whether the member completed its latest round fast enough to become a voter."""
+
+    def tick(self, peer: Progress, committed: int, now: float, max_round_seconds: float) -> None:
+        if peer.match_index > self.match_index:
+            self.match_index = peer.match_index
+            self.moved_at = now
+        assert committed >= self.goal, "the commit index never decreases"
+        if peer.match_index >= self.goal:
+            self.is_ready = now - self.round_since <= max_round_seconds
+            self.goal, self.round_since = committed, now
+
+
+class MembershipChanges:
+    """Membership changes during one leadership."""
+
+    def __init__(
+        self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter, surroundings: Surroundings
+    ) -> None:
+        self._change_timeout = config.timing.member_change_timeout
+        self._link_problem = surroundings.link_problem
+        self._pause = config.raft.heartbeat_interval
+        self._raft = raft
+        self._machine = machine
+        self._snapshots = snapshots
+        # The first configuration of a new cluster waits for the announcements of the running members.
+        self._next_step_at = float("-inf") if raft.log.memberships[-1].index else raft.now + self._pause
+        self._newcomers: dict[MemberId, _Newcomer] = {}
+        self._change_index = 0
+        """Log index of the change that `_newcomers` belong to."""
+        self._change_since = 0.0
+        """Time at which this leader began to work on that change."""
+        self._given_up: Desired | None = None
+        """The newest change that this leader has given up."""
+        self._leadership_transfers = 0
+
+    def tick(self, now: float, guard: ChangeGuard) -> bytes | None:
+        """Take the next step, at most once per heartbeat interval. Return the command that gives up a change, if the
+        leader has decided that."""
+        raft, members = self._raft, self._machine.members
+        newest = raft.log.memberships[-1]
+        # A new cluster writes its first configuration without the pause, so that its first clients find the
+        # configuration complete.
+        is_bootstrap_complete = not newest.index and members.announced.keys() >= set(newest.configuration.members)
+        if now < self._next_step_at and not is_bootstrap_complete:
+            return None
+        self._next_step_at = now + self._pause
+        if newest.index != members.membership.index or newest.configuration.is_joint or not raft.can_propose:
+            return None  # the last step is not committed yet
+        if not newest.configuration.has_vote(raft.member):
+            return None  # this leader steps down with its next heartbeat
+        desired = members.desired
+        if desired is not None:
+            return self._advance(desired, newest.configuration, now, guard)
+        present = newest.configuration
+        kept = replace(present, infos=_infos((), present, present.members, members))
+        if kept != present or (not newest.index and members.announced):
+            raft.change_members(kept, now)
+        else:
+            self._give_awaited_vote(present, now)
+        return None
+
+    def _give_awaited_vote(self, present: Configuration, now: float) -> None:
+        """Make a learner a voter if a `reconfig` has asked for that, and the learner has caught up."""
+        awaiting = [info.member for info in present.infos if info.awaits_vote]
+        self._newcomers = {member: one for member, one in self._newcomers.items() if member in awaiting}
+        for member in awaiting:
+            voters = tuple(sorted({*present.voters, member}))
+            if self._are_ready([member], now) and self.is_running(member) and self._has_quorum(voters):
+                learners = tuple(learner for learner in present.learners if learner != member)
+                infos = [replace(info, awaits_vote=False) if info.member == member else info for info in present.infos]
+                self._raft.change_members(Configuration(voters, learners=learners, infos=tuple(infos)), now)
+                return
+
+    def is_running(self, member: MemberId) -> bool:
+        """Return whether the member is this leader, or has answered it within the last election timeout."""
+        raft = self._raft
+        assert isinstance(raft.role, Leader)
+        if member == raft.member:
+            return True
+        peer = raft.role.progress[member]
+        return bool(peer.acked_round) and peer.is_reachable and raft.now - peer.contact < raft.config.election_timeout
+
+    def _has_quorum(self, voters: tuple[MemberId, ...]) -> bool:
+        """Return whether these voters could commit an entry now."""
+        role = self._raft.role
+        assert isinstance(role, Leader)
+        return is_majority(voters, set(filter(self.is_running, voters))) and role.can_decide(voters)
+
+    def _advance(self, desired: Desired, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
+        """Take the next step towards the requested members. Return the command that gives up the change, or None."""
+        assert not present.is_joint, "a step begins only after the previous step is committed"
+        assert desired.index >= self._change_index, "changes are made one after another"
+        if desired == self._given_up:
+            return None  # the command that reverts the change is not applied yet
+        if desired.index != self._change_index:
+            self._change_index, self._change_since = desired.index, now
+            self._newcomers = {}
+            self._leadership_transfers = 0
+        if desired.needs_hand_over and (
+            reason := guard.why_impossible(desired, present, now, has_newcomers=bool(self._newcomers))
+        ):
+            return self._give_up(reason)
+        raft, members = self._raft, self._machine.members
+        newcomers = desired.newcomers(present)
+        if newcomers:
+            # Nothing else changes yet, so that giving up has no other effect.
+            learners = tuple(sorted({*present.learners, *newcomers}))
+            wanted = [info for info in desired.infos if info.member in newcomers]
+            infos = _infos(wanted, present, (*present.voters, *learners), members)
+            prepared = Configuration(present.voters, learners=learners, infos=infos)
+            if prepared != present:
+                raft.change_members(prepared, now)
+                return None
+            if not self._are_ready(newcomers, now):
+                absent = self._absent(desired, newcomers, now)
+                if not absent:
+                    return self._give_up_on_newcomers(now)
+                desired = desired.without_votes_for(absent)
+        return self._complete(desired, present, now, guard)
+
+    def _absent(self, desired: Desired, newcomers: list[MemberId], now: float) -> list[MemberId]:
+        """Return the new members that have not started, if a `reconfig` may complete without them now."""
+        if not desired.is_reconfig or not self._has_waited(now):
+            return []
+        running = list(filter(self.is_running, newcomers))
+        if not self._are_ready(running, now) or not self._has_quorum(desired.voters):
+            return []
+        return [member for member in newcomers if member not in running]
+
+    def _has_waited(self, now: float) -> bool:
+        """Return whether each running member has had the time to answer since the change began."""
+        return now - self._change_since >= self._raft.config.election_timeout
+
+    def _complete(self, desired: Desired, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
+        """Take the last step of a change. Return the command that gives up the change, or None."""
+        raft, members = self._raft, self._machine.members
+        infos = _infos(desired.infos, present, (*desired.voters, *desired.learners), members)
+        final = Configuration(desired.voters, learners=desired.learners, infos=infos)
+        if final == present and not desired.is_reconfig:
+            return None  # the change is marked as done when the configuration is applied
+        if desired.is_reconfig and not self._has_quorum(final.voters):
+            if not self._has_waited(now):
+                return None
+            return self._give_up("no majority of the new voters is running: start them first")
+        role = raft.role
+        assert isinstance(role, Leader)
+        if final.voters != present.voters and not role.can_decide(final.voters):
+            return None  # wait until the new voters have restored their lost data
+        if not guard.may_complete(desired, present, now):
+            return None
+        if (
+            raft.member in desired.voters
+            or self._leadership_transfers >= LEADERSHIP_TRANSFER_ATTEMPTS
+            or not self._transfer_leadership(desired, now)
+        ):
+            raft.change_members(final, now)
+        return None
+
+    def _are_ready(self, newcomers: list[MemberId], now: float) -> bool:
+        """Update the progress of the new members. Return whether all of them have caught up and support the cluster's
+        feature level."""
+        role = self._raft.role
+        assert isinstance(role, Leader)
+        committed = self._raft.commit_index
+        for member in newcomers:
+            newcomer = self._newcomers.get(member)
+            if newcomer is None:
+                newcomer = self._newcomers[member] = _Newcomer(now, committed)
+            newcomer.tick(role.progress[member], committed, now, self._raft.config.election_timeout)
+        levels = self._machine.feature_levels
+        return all(
+            self._newcomers[member].is_ready and levels.announced.get(member, 0) >= levels.in_force
+            for member in newcomers
+        )
+
+    def _give_up_on_newcomers(self, now: float) -> bytes | None:
+        """Return the command that gives up the change if a new member is stalled, too slow or of too old a release;
+        otherwise None."""
+        for member, newcomer in self._newcomers.items():
+            fetched_at = self._snapshots.fetched_at.get(member, float("-inf"))
+            shortcoming = self._machine.feature_levels.shortcoming(member)
+            is_stalled = now - max(newcomer.moved_at, fetched_at) >= self._change_timeout
+            if shortcoming or is_stalled or now - newcomer.since >= CATCH_UP_TIMEOUT_FACTOR * self._change_timeout:
+                return self._give_up(shortcoming or self._reason(member, newcomer, now))
+        return None
+
+    def _give_up(self, reason: str) -> bytes:
+        """Return the command that reverts the requested change. The leader takes no further step of that change."""
+        desired = self._given_up = self._machine.members.desired
+        assert desired is not None, "only a change in progress is given up"
+        return commands.give_up_change(desired.index, reason)
+
+    def _reason(self, member: MemberId, newcomer: _Newcomer, now: float) -> str:
+        """Return a message for the operator that says why a new member did not become ready."""
+        role = self._raft.role
+        assert isinstance(role, Leader)
+        peer = role.progress[member]
+        info = self._raft.configuration.info_of(member)
+        waited = f"within {now - newcomer.since:.0f} s"
+        address = info.address if info is not None and info.address else "an unknown address"
+        if problem := self._link_problem(member):
+            return f"no link to member {member} at {address} {waited}: {problem}"
+        if not peer.acked_round:
+            return (
+                f"member {member} did not answer at {address} {waited}: check the address, and that it runs there as"
+                f" `coord serve --id {member} --join …` with an empty data directory"
+            )
+        return (
+            f"member {member} did not catch up {waited}: it has {peer.match_index} of {self._raft.commit_index}"
+            " entries; see its log, and whether its disk and network keep up"
+        )
+
+    def _transfer_leadership(self, desired: Desired, now: float) -> bool:
+        """Transfer leadership to a voter that stays. Return False if no voter stays."""
+        role = self._raft.role
+        assert isinstance(role, Leader)
+        staying = [peer for peer in role.progress.values() if peer.member in desired.voters]
+        staying = [peer for peer in staying if self._raft.configuration.has_vote(peer.member)]
+        if not staying:
+            return False
+        assert self._raft.member not in desired.voters, "a leader that stays completes the change itself"
+        self._leadership_transfers += 1
+        best = max(staying, key=Progress.rank_as_successor)
+        self._raft.transfer_leadership(now, best.member)
+        return True
+
+
+def _infos(
+    wanted: Iterable[MemberInfo], present: Configuration, members: Iterable[MemberId], known: Members
+) -> tuple[MemberInfo, ...]:
+    """Return the `MemberInfo` of each of `members`. The address is the requested address, or else the present address,
+    or else the announced address. The directory id is the id that the member announced."""
+    requested = {info.member: info for info in wanted}
+    infos = []
+    for member in sorted(set(members)):
+        info = present.info_of(member) or MemberInfo(member, "")
+        target = requested.get(member, info)
+        announced = known.announced.get(member, NOTHING_ANNOUNCED)
+        address = target.address or info.address or announced.peer
+        infos.append(replace(target, address=address, directory=announced.directory or info.directory))
+    return tuple(infos)

@@ -1,0 +1,182 @@
+"""Collect blocks of commands into entry batches and put timestamps on them. Run the leader's periodic tasks.
+
+A proposer is created when the leader has applied the no-op entry of its term. From then on its state machine contains
+everything that earlier leaders committed, so it knows the lease clock and the last command of every member. The
+proposer is dropped, with all its state, when leadership ends.
+
+The lease clock advances with the local monotonic clock, but by at most `max_clock_step` between two calls of
+`advance_time`. A leader process that was stopped, or a leader that was partitioned, therefore never advances the clock
+by more than `max_clock_step` at once. So leases do not expire because of time in which clients could not renew them.
+
+Group commit: blocks are held while the leader's disk writes the previous entry batch, because they would wait for that
+disk anyway. All members then sync the same batches, one after another. The hold also ends when the followers commit
+that batch without the leader, so one slow disk does not slow the cluster.
+
+Clients that one commit has woken send their next writes at almost the same time: the next holder of a lock and the
+previous holder, for example. The second write would just miss the first write's sync. So if writes have recently
+overlapped, a single block waits briefly for a second block, as with PostgreSQL's `commit_delay`.
+"""
+
+from collections.abc import Collection
+from math import inf
+from typing import Final
+
+from coord.core.config import MAX_BATCH_BYTES, ReplicaConfig
+from coord.core.raft import Raft
+from coord.core.replica.environment import Surroundings
+from coord.core.replica.leadership.expiry import Expiry
+from coord.core.replica.leadership.membership_changes import ChangeGuard, MembershipChanges
+from coord.core.replica.leadership.state_limit import StateLimit
+from coord.core.replica.leadership.upgrades import Upgrades
+from coord.core.replica.snapshots.writer import SnapshotWriter
+from coord.core.state import commands
+from coord.core.state.machine import Machine
+
+MAX_HOLD: Final = 0.010
+"""Seconds after the previous proposal at which blocks stop waiting, although that proposal is neither on the leader's
+disk nor committed."""
+
+GROUP_WAIT: Final = 0.001
+"""Seconds for which a single block waits for a second block; less than the sync of a slow disk."""
+
+
+class Proposer:
+    """The leader's queue of commands, and its lease clock. A proposer exists for one term."""
+
+    def __init__(
+        self,
+        config: ReplicaConfig,
+        raft: Raft,
+        machine: Machine,
+        snapshots: SnapshotWriter,
+        surroundings: Surroundings,
+        now: float,
+    ) -> None:
+        self._max_step = config.max_clock_step
+        self._raft = raft
+        assert raft.is_leader, "only a leader proposes"
+        self._machine = machine
+        self._changes = MembershipChanges(config, raft, machine, snapshots, surroundings)
+        self._upgrades = Upgrades(raft, machine, self._changes.is_running)
+        self._state_limit = StateLimit(machine, config.limits.max_state_bytes)
+        self._expiry = Expiry(machine, now, config.timing.prune)
+        self._clock = machine.clock_ms / 1000
+        """Lease clock in seconds."""
+        self._advanced_at = now
+        """Time of the last call of `advance_time`, by the local clock."""
+        self._blocks: list[tuple[bytes, int]] = []
+        """Accepted blocks that are not proposed yet, each with its number of commands."""
+        self._proposed_at = -inf
+        self._expects_group = False
+        """Set when a block has to wait for the disk, and cleared when a wait for a second block was in vain."""
+        self._has_waited_for_disk = False
+        """Whether the held blocks have waited for the disk. They then do not wait for a second block too."""
+        self._held_until = inf
+        """Latest time at which the held blocks are proposed; infinity if none are held."""
+        self.is_disk_full = False
+        """Whether to refuse commands that need space (`coord.core.replica.integrity.disk_space`)."""
+        self._last_taken = {member: (origin.incarnation, origin.last_seq) for member, origin in machine.origins.items()}
+        """Incarnation and sequence number of the last accepted command, by member."""
+        self._is_lease_due = False
+        """Whether a lease has expired by the lease clock, so that an entry must be proposed even without commands."""
+        self._clock_in_flight = machine.clock_ms
+        """Lease clock of the newest proposal, in milliseconds. A lease that expires before that time needs no further
+        entry."""
+
+    def advance_time(self, now: float) -> None:
+        """Advance the lease clock by the time since the last call, but by at most `max_clock_step`."""
+        if now > self._advanced_at:
+            self._clock += min(now - self._advanced_at, self._max_step)
+        self._advanced_at = now
+
+    def commands_due(self, now: float, guard: ChangeGuard) -> list[bytes]:
+        """Run the periodic tasks, and return the commands that they need."""
+        self._is_lease_due = self._lease_deadline(now) <= now
+        found = (
+            self._changes.tick(now, guard),
+            self._upgrades.tick(now),
+            self._state_limit.tick(),
+            self._expiry.tick(now, int(self._clock * 1000)),
+        )
+        return [command for command in found if command is not None]
+
+    def next_deadline(self, now: float) -> float:
+        """Return the time of the next turn in which this leader has something to propose without any input."""
+        return min(self._lease_deadline(now), self._expiry.next_deadline())
+
+    def held_until(self, now: float) -> float:
+        """Return the time of the turn that must propose the held blocks; infinity if none are held."""
+        # Raft commits at the end of a turn, after `propose`. The blocks then need one more turn.
+        return now if self._has_waited_for_disk and not self._is_writing() else self._held_until
+
+    def _lease_deadline(self, now: float) -> float:
+        """Return the time at which an entry is needed so that a lease ends on time."""
+        ends_ms = self._machine.leases.next_deadline_ms
+        if ends_ms is None or self._machine.clock_ms <= ends_ms < self._clock_in_flight:
+            return inf  # nothing can expire, or an entry that is already proposed will end it
+        return now + max(0.0, (ends_ms + 1) / 1000 - self._clock)
+
+    def forget_removed_members(self, members: Collection[int]) -> None:
+        """Forget all members that are not in `members`. If a removed member returns with an empty directory, its
+        sequence numbers start at 1 again."""
+        self._last_taken = {member: last for member, last in self._last_taken.items() if member in members}
+
+    def accept(self, block: bytes) -> None:
+        """Accept a block if it continues the sequence of its member. Drop repeated blocks and blocks after a gap."""
+        member, incarnation, first, count = commands.block_head(block)
+        assert count, "a block has at least one command"
+        known_incarnation, last = self._last_taken.get(member, (0, 0))
+        if incarnation > known_incarnation:
+            last = 0
+        if incarnation < known_incarnation or first != last + 1:
+            return
+        self._last_taken[member] = (incarnation, first + count - 1)
+        if self.is_disk_full:
+            block = commands.without_growth(block)
+        self._blocks.append((block, count))
+
+    def propose(self, now: float, wall_ms: int) -> None:
+        """Propose all accepted blocks, in entry batches of bounded size. Without blocks, propose an empty batch if a
+        lease is due. The blocks wait during a leadership transfer, and for group commit."""
+        if not (self._blocks or self._is_lease_due) or not self._raft.can_propose:
+            self._held_until, self._has_waited_for_disk = inf, False
+            return
+        if not self._is_lease_due and self._hold_blocks(now):
+            return
+        self._proposed_at, self._held_until, self._has_waited_for_disk = now, inf, False
+        self._is_lease_due = False
+        self._clock_in_flight = clock_ms = int(self._clock * 1000)
+        if not self._blocks:
+            self._raft.propose(commands.batch_data(clock_ms, wall_ms, []), 1, now)
+            return
+        batch: list[bytes] = []
+        size = count = 0
+        for block, commands_in_it in self._blocks:
+            if batch and size + len(block) > MAX_BATCH_BYTES:
+                self._raft.propose(commands.batch_data(clock_ms, wall_ms, batch), count, now)
+                batch, size, count = [], 0, 0
+            batch.append(block)
+            size += len(block)
+            count += commands_in_it
+        assert count >= len(batch), "an entry batch has an index for each command"
+        self._raft.propose(commands.batch_data(clock_ms, wall_ms, batch), count, now)
+        self._blocks = []
+
+    def _hold_blocks(self, now: float) -> bool:
+        """Start or continue a wait for group commit, until `_held_until`. Return False if the blocks must not wait."""
+        if self._raft.log.unsaved:
+            return False  # this turn writes to the disk anyway
+        if self._is_writing():
+            self._expects_group = self._has_waited_for_disk = True
+            self._held_until = self._proposed_at + MAX_HOLD
+        elif self._expects_group and len(self._blocks) == 1 and not self._has_waited_for_disk:
+            self._held_until = min(self._held_until, now + GROUP_WAIT)
+            self._expects_group = now < self._held_until  # after a wait in vain, the next single block does not wait
+        else:
+            return False
+        return now < self._held_until
+
+    def _is_writing(self) -> bool:
+        """Return whether the newest entries are neither on the leader's disk nor committed."""
+        log = self._raft.log
+        return max(log.durable_index, self._raft.commit_index) < log.last_index

@@ -1,0 +1,172 @@
+"""Messages between members that are not for Raft.
+
+Their tags begin at 64, which leaves room for more messages of Raft. `coord.server.peers.codec` encodes and checks them.
+"""
+
+from typing import Annotated, Final, TypeAlias, get_args
+
+from msgspec import Meta
+
+from coord.core.crdt.delta import DeltaId, Part
+from coord.core.limits import Limit
+from coord.core.raft.membership import MAX_MEMBER_ID
+from coord.core.raft.messages import Append, Message
+from coord.core.raft.types import MAX_BATCH_BYTES, Index, LogId, MemberId, Number, WireStruct
+from coord.core.state.members import MAX_MEMBERS
+
+MAX_CHUNK_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1 << 20
+"""Four times the requested length; limits the memory that another member can make us use."""
+
+MAX_DELTAS = 1 << 20
+"""Maximum number of deltas in each list of `Deltas`. Each process that has ended leaves only a few unmerged deltas."""
+
+_Digest: TypeAlias = Annotated[bytes, Meta(min_length=16, max_length=16)]
+_Member: TypeAlias = Annotated[MemberId, Meta(ge=0, le=MAX_MEMBER_ID)]
+_Writer: TypeAlias = Annotated[str, Meta(max_length=64)]  # `DeltaId.writer` has at most 27 characters
+_Positions: TypeAlias = Annotated[list[tuple[DeltaId, Number]], Meta(max_length=MAX_DELTAS)]
+
+
+class Forward(WireStruct, frozen=True, tag=64):
+    """A block of commands sent to the leader. A server that is not the leader forwards its clients' writes (Ongaro's
+    thesis, section 6.2)."""
+
+    block: Annotated[bytes, Meta(max_length=MAX_BATCH_BYTES)]
+
+
+class FetchSnapshot(WireStruct, frozen=True, tag=65):
+    """Request for `length` bytes of the snapshot at `log_id`. The sender already has the bytes of the file `id` up to
+    `offset`."""
+
+    log_id: LogId
+    id: Number
+    """0 if the sender has nothing yet and accepts any file."""
+    offset: Number
+    length: Annotated[int, Meta(ge=1, le=MAX_CHUNK_BYTES)]
+
+
+class SnapshotChunk(WireStruct, frozen=True, tag=66):
+    """Bytes of the snapshot file `id`, which is `size` bytes long. A size of 0 means that the file no longer exists."""
+
+    log_id: LogId
+    id: Number
+    size: Number
+    offset: Number
+    data: Annotated[bytes, Meta(max_length=MAX_CHUNK_BYTES)]
+
+
+class NoRoom(WireStruct, frozen=True, tag=67):
+    """Tells the leader that the sender's disk has no room for new data. If the leader sends this message, most disks
+    are full (`coord.core.replica.integrity.disk_space`)."""
+
+
+class PriorityReport(WireStruct, frozen=True, tag=68):
+    """The sender's priority, and whether the sender is able to lead (`coord.core.replica.leadership.priorities`)."""
+
+    priority: Annotated[int, Meta(ge=0, lt=1 << 16)]
+    links: Annotated[int, Meta(ge=0, le=MAX_MEMBER_ID)]
+    """Number of voters to which the sender has a link."""
+    ready_ms: Number
+    """Milliseconds for which the sender has been able to lead without a break; 0 if it is not able."""
+    wants_answer: bool
+    """Whether the receiver must answer with its own report."""
+
+
+class CompareState(WireStruct, frozen=True, tag=69):
+    """Asks for a digest of the state at a future `index` (`coord.core.replica.integrity.state_comparison`)."""
+
+    index: Index
+
+
+class StateDigested(WireStruct, frozen=True, tag=70):
+    """Answer to `CompareState`."""
+
+    index: Index
+    digest: _Digest
+
+
+class CompareLog(WireStruct, frozen=True, tag=71):
+    """Asks for the hash of the log up to `log_id` (`coord.core.replica.integrity.log_comparison`)."""
+
+    log_id: LogId
+
+
+class LogHashed(WireStruct, frozen=True, tag=72):
+    """Answer to `CompareLog`."""
+
+    index: Index
+    hash: _Digest
+
+
+class StateDiffers(WireStruct, frozen=True, tag=73):
+    """Tells a member that its state at `index`, or its log up to there, differs from the majority's data."""
+
+    index: Index
+
+
+class Ping(WireStruct, frozen=True, tag=74):
+    """Asks for a `Pong`, to measure the round trip (`coord.core.replica.round_trips`)."""
+
+    sent_us: Number
+    """The sender's monotonic clock in microseconds, modulo 2⁶³."""
+
+
+class Pong(WireStruct, frozen=True, tag=75):
+    """Answer to `Ping`."""
+
+    sent_us: Number
+    """Copy of `Ping.sent_us`."""
+
+
+class Deltas(WireStruct, frozen=True, gc=True, tag=76):
+    """Changes of CRDT deltas that the receiver lacks (`coord.core.backends.crdt.exchange`)."""
+
+    writer: _Writer
+    """Name of the sender's process."""
+    parts: Annotated[list[Part], Meta(max_length=MAX_DELTAS)]
+    positions: _Positions
+    """Position of the latest change in each copy that the sender passes on."""
+    receiver: _Writer
+    """Name of the process whose changes are acknowledged; "" if the sender has not heard from that member."""
+    acknowledged: _Positions
+    """Position up to which the sender has read each copy of that process."""
+
+
+class ChainReport(WireStruct, frozen=True, tag=77):
+    """Tells the other members how far the sender has applied and stored the log
+    (`coord.core.backends.chain.member`)."""
+
+    index: Number
+    """Index up to which the sender has applied and stored the log."""
+    stable: Number
+    """Highest index that the sender knows to be stable."""
+
+
+class RelayedAppend(WireStruct, frozen=True, tag=78):
+    """An Append of the leader that travels down the chain (`coord.core.backends.chain.relay`)."""
+
+    append: Append
+    route: Annotated[tuple[_Member, ...], Meta(max_length=MAX_MEMBERS)]
+    """Members that receive it after the receiver, in this order."""
+
+
+ReplicaMessage = (
+    Forward
+    | FetchSnapshot
+    | SnapshotChunk
+    | NoRoom
+    | PriorityReport
+    | CompareState
+    | StateDigested
+    | CompareLog
+    | LogHashed
+    | StateDiffers
+    | Ping
+    | Pong
+    | Deltas
+    | ChainReport
+    | RelayedAppend
+)
+
+REPLICA_MESSAGES: Final[tuple[type, ...]] = get_args(ReplicaMessage)
+
+PeerMessage = Message | ReplicaMessage

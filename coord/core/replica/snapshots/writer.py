@@ -1,0 +1,292 @@
+"""Write snapshots of this server's state, and send them to lagging members.
+
+A snapshot is the state at the end of an entry batch. The writer first makes a frozen view of the state
+(`coord.core.state.snapshots`). That takes several turns, in which no entry is applied. The writer then encodes the
+view, at most one piece per turn, after the clients of that turn were answered and with a pause between pieces. This
+costs about a millisecond per turn, however large the state is. When the snapshot is durable under its final name, the
+log on disk is deleted up to the older of the two kept snapshots, and the log in memory is shortened.
+
+A snapshot begins when `snapshots.log_bytes` of the log were applied since the previous snapshot. If the previous
+snapshot is larger than that, its size is the limit. So snapshots never cost more than the log itself. `request` begins
+a snapshot at once.
+
+While a member fetches the newest snapshot, no new snapshot begins, because the log after the fetched snapshot must
+still exist when the transfer is complete. The exception: the log has grown to four times the usual limit.
+"""
+
+from collections.abc import Callable
+from math import inf
+from typing import Annotated, Final, NamedTuple
+
+from coord.core.config import ReplicaConfig
+from coord.core.durations import Durations
+from coord.core.limits import Limit
+from coord.core.raft import Raft
+from coord.core.raft.log import COMMITTED
+from coord.core.raft.types import BEGINNING, Index, LogId, MemberId
+from coord.core.replica.disk_requests import (
+    BeginSnapshot,
+    ChunkRead,
+    CutLog,
+    EndSnapshot,
+    OnChunk,
+    ReadChunk,
+    SnapshotSaved,
+    SnapshotWork,
+    WritePiece,
+)
+from coord.core.replica.events import Event, SnapshotTaken
+from coord.core.replica.messages import FetchSnapshot, SnapshotChunk
+from coord.core.replica.snapshots.compaction import LogCompaction
+from coord.core.state.machine import Machine
+from coord.core.state.snapshots import Frozen
+
+PIECES_UNDER_WAY: Final[Annotated[int, Limit(smallest=1)]] = 8
+"""Pieces that the disk has not written yet; limits the memory that a snapshot needs."""
+
+TRANSFER_TIMEOUT = 2.0  # seconds after a member's last request for a chunk until the transfer counts as aborted
+MAX_LOG_GROWTH_FACTOR: Final[Annotated[int, Limit(smallest=1)]] = 4
+"""Multiple of the usual log size at which a snapshot begins even while a member fetches the newest snapshot."""
+RETRY_AFTER = 5.0  # seconds until the next attempt, after a snapshot did not fit on the disk
+
+_SECTOR = 512  # bytes that the shortest write takes in the files of the log
+
+CLIENTS = MemberId(0)
+"""Key for clients in `fetched_at`; no member has this id."""
+
+Waiter = Callable[[LogId], None]
+"""Callback for a durable snapshot that contains everything applied before it was requested."""
+
+
+class _Current(NamedTuple):
+    """The snapshot that is being written, or else the snapshot that was written or installed last."""
+
+    log_id: LogId
+    begun_at: float = 0.0
+    log_bytes: int = 0
+    """The part of `SnapshotWriter._log_bytes` that the snapshot contains."""
+    waiters: tuple[Waiter, ...] = ()
+    """Waiters that the snapshot will serve."""
+
+
+class SnapshotWriter:
+    """Decides when this member takes a snapshot, encodes it piece by piece, and reads snapshot files for other members
+    and for backups."""
+
+    def __init__(
+        self, config: ReplicaConfig, raft: Raft, machine: Machine, newest: LogId, on_event: Callable[[Event], None]
+    ) -> None:
+        self._config = config
+        self._raft = raft
+        self._machine = machine
+        self._on_event = on_event
+        self.newest = newest
+        """Log position of the newest snapshot; BEGINNING if this member has no snapshot."""
+        self.size = 0
+        """Size of the newest snapshot in bytes; 0 if this process did not write it."""
+        self.durations = Durations()
+        """Times from the beginning of a snapshot until it was durable."""
+        self._log_bytes = 0
+        """Bytes of the entry batches applied, and of the values stored, since the newest snapshot."""
+        self._current = _Current(newest)
+        self._frozen: Frozen | None = None
+        """View of the state that is being encoded; None if no snapshot is being encoded."""
+        self.is_freezing = False
+        """Whether the state is being copied into the frozen view. No entry batch may be applied meanwhile."""
+        self._pieces_under_way = 0
+        self._next_piece_at = -inf
+        self._is_ending = False
+        """Whether all pieces are encoded, and the writer waits for `SnapshotSaved`."""
+        self._retry_at = -inf
+        """Time before which no snapshot begins, because the disk was full."""
+        self._compaction = LogCompaction(raft, newest.index, config.retained_log_bytes)
+        """There is a compaction at the start, because the log that was loaded from the disk begins before the newest
+        snapshot."""
+        self._waiting: list[Waiter] = []
+        """Waiters that need a snapshot which has not begun yet."""
+        self.fetched_at: dict[MemberId, float] = {}
+        """Time when each member last requested a chunk of a snapshot. All clients share the key `CLIENTS`."""
+        self._work: list[SnapshotWork] = []
+        self.chunks: list[tuple[MemberId, SnapshotChunk]] = []
+        """Chunks of snapshot files to send in this turn, each with its receiver."""
+        self._previous = newest
+        """Log position of the previous snapshot, which the disk also keeps. Equal to `newest` if no previous snapshot
+        is known."""
+        self.is_idle = False
+        """Whether `take_work` has nothing to do until the log grows further, or until a request arrives."""
+
+    def applied(self, size: int) -> None:
+        """Count an applied entry batch of `size` bytes."""
+        assert not self.is_freezing, "the state does not change while it is copied"
+        self._log_bytes += size
+        if self._log_bytes >= self._config.snapshots.log_bytes:
+            self.is_idle = False
+
+    def stored(self, values: dict[bytes, bytes]) -> None:
+        """Count local values (`Persist.values`) towards the next snapshot. They fill the log's files as entries do, and
+        these files can be deleted only after a snapshot."""
+        if size := sum(len(key) + len(value) for key, value in values.items() if key != COMMITTED):
+            self._log_bytes += max(size, _SECTOR)
+            self.is_idle = False
+
+    def request(self, waiter: Waiter) -> None:
+        """Call `waiter` when a durable snapshot contains everything that is applied now. If the newest snapshot lacks
+        applied entries, a new snapshot begins."""
+        if self._machine.applied_index <= self.newest.index:
+            waiter(self.newest)
+        else:
+            self._waiting.append(waiter)
+            self.is_idle = False
+
+    # Snapshot files for other members and for operators
+
+    def read_for_member(self, member: MemberId, fetch: FetchSnapshot, now: float) -> None:
+        """Send bytes of a snapshot file to a member as soon as the disk has read them."""
+        self.fetched_at[member] = now
+        self._work.append(ReadChunk(member, fetch.log_id, fetch.id, fetch.offset, fetch.length))
+        self.is_idle = False
+
+    def read(self, index: int, id_: int, offset: int, length: int, on_read: OnChunk, now: float) -> None:
+        """Read bytes of the newest or the previous snapshot file for a client. While clients read, the next snapshot is
+        delayed, as it is for `read_for_member`."""
+        self.fetched_at[CLIENTS] = now
+        log_id = next((log_id for log_id in (self.newest, self._previous) if log_id.index == index), BEGINNING)
+        self._work.append(ReadChunk(on_read, log_id, id_, offset, length))
+        self.is_idle = False
+
+    def on_read(self, read: ChunkRead) -> None:
+        """Pass bytes that the disk has read to the client or the member that requested them."""
+        if callable(read.requester):
+            read.requester(read)
+        else:
+            chunk = SnapshotChunk(read.log_id, read.id, read.size, read.offset, read.data)
+            self.chunks.append((read.requester, chunk))
+
+    def take_chunks(self) -> list[tuple[MemberId, SnapshotChunk]]:
+        chunks, self.chunks = self.chunks, []
+        return chunks
+
+    # One step per turn
+
+    def next_deadline(self, now: float) -> float:
+        """Return the time at which `take_work` has work even without input."""
+        if self._work or self._compaction.until or self.is_freezing:
+            return now
+        if self._frozen is not None:
+            return self._next_piece_at if self._pieces_under_way < PIECES_UNDER_WAY else inf
+        return now if self._is_due(now) else inf
+
+    def take_work(self, now: float) -> list[SnapshotWork]:
+        """Take the next step of the snapshot and of the log's compaction. Return the new requests for the disk."""
+        if self._frozen is None:
+            if self._is_due(now):
+                self._begin(now)
+        elif self.is_freezing:
+            self._continue_freezing(self._frozen)
+        elif now >= self._next_piece_at and self._pieces_under_way < PIECES_UNDER_WAY:
+            self._next_piece_at = now + self._config.snapshot_piece_pause
+            self._write_next_piece(self._frozen)
+        if self._compaction.until:
+            self._compaction.take_step()
+        is_busy = self._frozen is not None or self._is_ending or self._waiting or self._compaction.until
+        self.is_idle = not is_busy and self._log_bytes < self._config.snapshots.log_bytes
+        work, self._work = self._work, []
+        return work
+
+    def _is_due(self, now: float) -> bool:
+        """Return whether to begin a snapshot now."""
+        if not self._waiting and self._log_bytes < self._config.snapshots.log_bytes:
+            return False
+        if self._is_ending or now < self._retry_at:
+            return False
+        if self._waiting:
+            return True
+        due = max(self._config.snapshots.log_bytes, self.size)
+        if self._log_bytes < due or self._machine.applied_index == self.newest.index:
+            return False
+        fetched_at = max(self.fetched_at.values(), default=-inf)
+        return now >= fetched_at + TRANSFER_TIMEOUT or self._log_bytes >= MAX_LOG_GROWTH_FACTOR * due
+
+    def _begin(self, now: float) -> None:
+        assert not self._pieces_under_way, "only one snapshot is written at a time"
+        machine = self._machine
+        index = Index(machine.applied_index)
+        log_id = LogId(index, self._raft.log.term_at(index))
+        self._frozen = Frozen(machine)
+        self._continue_freezing(self._frozen)
+        self._current, self._waiting = _Current(log_id, now, self._log_bytes, tuple(self._waiting)), []
+        cluster = machine.cluster
+        self._work.append(BeginSnapshot(self._current.log_id, cluster.id if cluster is not None else 0))
+
+    def _continue_freezing(self, frozen: Frozen) -> None:
+        frozen.copy_some()
+        self.is_freezing = not frozen.is_whole
+
+    def _write_next_piece(self, frozen: Frozen) -> None:
+        piece = frozen.next_piece(self._config.snapshot_piece_znodes, self._config.snapshot_piece_bytes)
+        if piece is None:
+            self._frozen = None
+            self._is_ending = True
+            self._work.append(EndSnapshot(self._current.log_id))
+        else:
+            assert self._pieces_under_way < PIECES_UNDER_WAY, "a piece is encoded only if the disk's queue has room"
+            self._pieces_under_way += 1
+            self._work.append(WritePiece(piece))
+
+    # Answers of the disk
+
+    def on_written(self, log_id: LogId) -> None:
+        if log_id == self._current.log_id and self._pieces_under_way:
+            self._pieces_under_way -= 1
+
+    def on_saved(self, saved: SnapshotSaved, now: float) -> None:
+        if saved.log_id != self._current.log_id or not self._is_ending:
+            return  # this snapshot was abandoned, because another member's snapshot was installed meanwhile
+        assert self._frozen is None, "a snapshot is saved only after its last piece was encoded"
+        assert self._log_bytes >= self._current.log_bytes, "bytes of the log are counted once"
+        self._is_ending = False
+        self._log_bytes -= self._current.log_bytes
+        self._become_newest(saved)
+        self.durations.add(now - self._current.begun_at)
+        self._on_event(SnapshotTaken(saved.log_id.index, saved.size))
+        for waiter in self._take_waiters():
+            waiter(saved.log_id)
+
+    def on_abandoned(self, log_id: LogId, now: float) -> None:
+        """Abandon the snapshot, because the disk is full. The next attempt is after `RETRY_AFTER`."""
+        if log_id == self._current.log_id and (self._frozen is not None or self._is_ending):
+            self._drop()
+            self._retry_at = now + RETRY_AFTER
+
+    def _take_waiters(self) -> tuple[Waiter, ...]:
+        waiters, self._current = self._current.waiters, self._current._replace(waiters=())
+        return waiters
+
+    def _drop(self) -> None:
+        """Forget the snapshot that is being written. Its waiters wait for the next snapshot."""
+        self._frozen = None
+        self.is_freezing = self._is_ending = False
+        self._pieces_under_way = 0
+        self._waiting += self._take_waiters()
+
+    def installed(self, log_id: LogId) -> None:
+        """Handle the installation of another member's snapshot. The snapshot being written is dropped."""
+        assert log_id.index > self.newest.index, "only a newer snapshot is installed"
+        self._drop()
+        self._compaction.end()
+        self._log_bytes = 0
+        self.size = 0
+        self._previous = self.newest
+        self.newest, self._current = log_id, _Current(log_id)
+
+    def _become_newest(self, saved: SnapshotSaved) -> None:
+        assert saved.keeps_from.index <= saved.log_id.index, "the log after the newest snapshot is kept"
+        assert saved.log_id.index <= self._machine.applied_index, "a snapshot contains only what is applied"
+        assert saved.log_id.index >= self.newest.index, "snapshots are saved in the order of the log"
+        self._previous = self.newest
+        self.newest = saved.log_id
+        self.size = saved.size
+        self._raft.snapshot_saved(saved.log_id)
+        kept_bytes = self._config.retained_log_bytes + self._log_bytes
+        self._compaction = LogCompaction(self._raft, saved.log_id.index, kept_bytes)
+        self._work.append(CutLog(saved.keeps_from.index))

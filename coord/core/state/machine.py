@@ -1,0 +1,703 @@
+"""Apply committed log entries to the replicated state. The result is the same on every member.
+
+    for each entry batch:  advance the lease clock; end the sessions and leases whose deadline has passed
+      each block:          skip commands that are already applied, so a member may safely send commands again
+        each command:      check that its session is alive and that this is its current connection, then apply it
+
+Every command takes one log index, even if it fails. That index is the zxid of the command's changes. Changes caused by
+the batch itself (expired sessions and leases) get the zxid of the batch's first entry.
+
+*Exactly once, and in order.* A member numbers its commands 1, 2, 3 … during the lifetime of its process (its
+incarnation). The state holds the number of the last applied command of each member. If a block starts at an earlier
+number, only its new commands are applied. If a block leaves a gap, it is skipped entirely: the member sends the missing
+commands again, followed by this block. Blocks of an earlier incarnation are skipped too, because that process has ended
+and its clients are disconnected.
+
+*In steps.* Heartbeats must not wait for a long batch, for a session that ends with 100,000 ephemeral znodes, or for a
+multi with as many operations. Therefore `steps` pauses about every millisecond, also in the middle of such a command:
+its handler is a generator that yields at each pause and returns the outcome.
+
+This is the server's hot path, so the loop in `_apply_blocks` is flat: for each command it unpacks the head, looks up
+the session, and calls a handler from a table. Measured: 2.6 µs for a set_data, 5.3 µs for a create, and 3 µs for each
+batch.
+"""
+
+from collections.abc import Callable, Generator, Iterable, Iterator
+from itertools import islice
+from types import GeneratorType
+
+from msgspec.structs import replace
+
+from coord.core.crdt.delta import decode_delta
+from coord.core.raft.membership import Membership, decode_configuration
+from coord.core.raft.types import EntryBatch, MemberId
+from coord.core.state import command_bodies as bodies
+from coord.core.state.acl import SUPER
+from coord.core.state.chain import Chain, LeaseRequest
+from coord.core.state.change_history import WATCH_HISTORY_BYTES, ChangeHistory, RecordedChange
+from coord.core.state.commands import (
+    BATCH_HEAD,
+    BLOCK_HEAD,
+    FIRST_WITHOUT_SESSION,
+    HEAD,
+    LENGTH_OF_COMMAND,
+    VERSION,
+    CannotApply,
+    CommandKind,
+    UnreadableLog,
+    decode_create,
+    decode_numbers,
+    decode_pairs,
+    decode_path,
+    decode_set_acl,
+    decode_set_data,
+)
+from coord.core.state.configuration import Addresses, configuration_text
+from coord.core.state.digest import StateDigest
+from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels, may_activate
+from coord.core.state.leases import ZNODES_NAMED, End, EndedLease, Lease, Leases, Session
+from coord.core.state.members import ClusterIdentity, Members, MembersChange, encode_members
+from coord.core.state.merging import HandOver, Merging
+from coord.core.state.multi import Multi
+from coord.core.state.origins import LastApplied, Origin
+from coord.core.state.outcomes import (
+    MAX_EVENTS_PER_STEP,
+    READ_LEASE_REFUSED,
+    STEP,
+    STEP_BYTES,
+    Created,
+    MultiDone,
+    MultiFailed,
+    Outcome,
+    Steps,
+)
+from coord.core.state.replicated_state import ReplicatedState
+from coord.core.state.system import is_system_path
+from coord.core.state.tree import CONFIG_PATH, ROOT, Tree
+from coord.core.state.watches import Watches
+from coord.core.state.znode import Znode
+from coord.core.state.znode_operations import create, delete, set_acl, set_data
+from coord_protocol.errors import Code, CoordError
+from coord_protocol.extensions import LEASE_ENDED
+from coord_protocol.paths import parent_of
+from coord_protocol.records import EventType
+
+__all__ = [
+    "ClusterIdentity",
+    "Created",
+    "Machine",
+    "MultiDone",
+    "MultiFailed",
+    "OnOutcome",
+    "Origin",
+    "Outcome",
+]
+
+OnOutcome = Callable[[int, Outcome], None]
+"""Callback that gets the zxid and the outcome of a command, right after the command is applied."""
+
+Handler = Callable[[bytes, int, int, Session, int, int, int], Outcome | Steps]
+"""Applies a command of a session. Arguments: data of the entry batch, start and end of the command's body in that data,
+session, zxid, and the fields `number` and `path_length` of the command's head (`coord.core.state.commands`)."""
+
+HandlerWithoutSession = Callable[[bytes, int, int, int], Outcome | Steps]
+"""Applies a command without a session. Arguments: data of the entry batch, start and end of the command's body in that
+data, zxid."""
+
+_unpack_batch_head = BATCH_HEAD.unpack_from
+_BATCH_HEAD_BYTES = BATCH_HEAD.size
+_unpack_block_head = BLOCK_HEAD.unpack_from
+_BLOCK_HEAD_BYTES = BLOCK_HEAD.size
+_unpack_head = HEAD.unpack_from
+_unpack_length = LENGTH_OF_COMMAND.unpack_from
+_HEAD_BYTES = HEAD.size
+
+_FIRST_IN_STEPS = int(CommandKind.MULTI)
+"""Lowest `CommandKind` whose handler may return `Steps`. The apply loop checks the type of the outcome only from this
+kind on."""
+_KINDS = 256
+
+LEASES_SHARE = 1 / 4
+"""Fraction of the limit of the state (`Tree.max_bytes`) that plain leases may fill."""
+
+
+class Machine:
+    """The replicated state. `watches` and `history` learn of every change, and are not replicated."""
+
+    def __init__(
+        self, watches: Watches, level: int = LATEST_FEATURE_LEVEL, history_bytes: int = WATCH_HISTORY_BYTES
+    ) -> None:
+        """`level` is the highest feature level that this release knows."""
+        self.use_watches(watches)
+        self.history = ChangeHistory(history_bytes)
+        self.tree = Tree()
+        self.znodes = self.tree.znodes
+        self.leases = Leases()
+        self.cluster: ClusterIdentity | None = None
+        self.members = Members()
+        self.feature_levels = FeatureLevels(level)
+        self.merging = Merging()
+        self.chain = Chain()
+        self.origins: dict[int, LastApplied] = {}
+        """The last applied command of each member, by member id."""
+
+        self.applied_index = 0
+        """Index of the last applied entry. During a call of `on_outcome`, it is the index of that command, even in the
+        middle of an entry batch."""
+
+        self.chain_index = 0
+        """Index after which no command has named or changed a chain znode, or changed a chain policy. Not
+        replicated."""
+
+        self.acl_index = 0
+        """Index after which no chain znode got a new ACL. It is kept here because a setACL changes no zxid in the
+        znode. Not replicated."""
+
+        self.clock_ms = 0
+        """Lease clock in ms: time that leaders have measured while they led and were running. It never decreases."""
+
+        self.departed: list[tuple[int, int]] = []
+        """(session, epoch) of the connections that lost their session in the latest entry batch, because it ended or
+        moved to another connection. The caller of `steps` may clear this list and `ended` at each pause. Not
+        replicated."""
+
+        self.ended: list[EndedLease] = []
+        """Sessions and leases that ended in the latest entry batch. Not replicated."""
+
+        self._removed = 0
+        """Number of leases ended, and of znodes deleted with them, since the last pause."""
+
+        self.wall_ms = 0
+        """The leader's wall clock when it created the current entry batch. Used only for ctime and mtime."""
+
+        self._handlers: list[Handler] = [_refuse] * _KINDS
+        self._handlers_without_session: list[HandlerWithoutSession] = [_refuse] * _KINDS
+        """Handlers by `CommandKind`. A kind that the active feature level does not allow has the handler `_refuse`."""
+
+        self._enable_active_features()
+
+    def use_watches(self, watches: Watches) -> None:
+        """Fire these watches from now on."""
+        self.watches = watches
+        self._watching = watches.connections  # empty if there are no watches; most writes check only this
+
+    def apply(self, batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> None:
+        """Apply an entry batch without pauses; see `steps`."""
+        for _ in self.steps(batch, origin, on_outcome):
+            pass
+
+    def steps(self, batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
+        """Apply an entry batch, and yield at each pause. The batch is completely applied when the iterator ends.
+
+        During a pause a command may be partly applied, so the state must not be read for a client or for a snapshot.
+        `on_outcome` is called for each newly applied command of `origin`. Raises `CannotApply` if a command fails
+        unexpectedly, and `UnreadableLog` if the log needs a later release.
+        """
+        for _ in self._steps(batch, origin, on_outcome):
+            self.tree.sizes.propagate_if_many()
+            yield
+        self.tree.sizes.propagate_if_many()
+        self.history.on_batch(batch)
+
+    def _steps(self, batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
+        zxid: int = batch.first
+        assert zxid == self.applied_index + 1, "entry batches are applied once, in the order of the log"
+        self.departed = []
+        self.ended = []
+        data = batch.data
+        if batch.is_configuration:
+            self._configure(batch)
+            if self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                yield from self.watches.pause_and_deliver()
+        elif data:
+            version, clock_ms, self.wall_ms = _unpack_batch_head(data)
+            if version != VERSION:
+                raise UnreadableLog(f"entry {zxid} has log version {version}; this is version {VERSION}")
+            if clock_ms > self.clock_ms:
+                self.clock_ms = self.tree.clock_ms = clock_ms
+                if clock_ms > self.leases.bound_ms:
+                    for lease in (yield from self.leases.overdue(clock_ms)):
+                        yield from self._end(lease, End.EXPIRED, zxid)
+                    self.tree.update_stats()
+                    self._note_chain_access(zxid)
+            if len(data) > _BATCH_HEAD_BYTES:
+                zxid = yield from self._apply_blocks(data, zxid, origin, on_outcome)
+                assert zxid == batch.first + batch.count, "an entry batch has an index for each command"
+        self.applied_index = batch.first + batch.count - 1
+
+    def adopt(self, state: ReplicatedState) -> None:
+        """Replace the replicated state by `state`, which comes from a snapshot or an import. No watch fires."""
+        self.tree, self.znodes, self.leases = state.tree, state.tree.znodes, state.leases
+        self.cluster, self.members, self.origins = state.cluster, state.members, state.origins
+        self.applied_index, self.clock_ms, self.wall_ms = state.applied_index, state.clock_ms, state.wall_ms
+        self.tree.clock_ms = self.clock_ms
+        self.feature_levels = FeatureLevels(self.feature_levels.known)
+        self.feature_levels.put_in_force(state.level, f"the snapshot at index {state.applied_index}")
+        self._enable_active_features()
+        self.merging.restore(state.merging)
+        self.chain = state.chain
+        self._count_hand_overs()
+        self.tree.index_all()
+        # A snapshot does not contain these indexes. Without read leases, no reply has to wait for the chain.
+        self.chain_index = self.acl_index = state.applied_index if self.chain.leases else 0
+        self.departed, self.ended = [], []
+        self.history.restart(state.applied_index)
+
+    @property
+    def state_bytes(self) -> int:
+        """Memory that counts for the limit of the state (`Tree.max_bytes`): znodes and plain leases."""
+        return self.tree.memory + self.leases.plain_bytes
+
+    def digest(self) -> bytes:
+        """Return a digest (16 bytes) of the whole replicated state, which is equal on all members at the same
+        `applied_index`. This visits every znode without a pause."""
+        digest = self.begin_digest()
+        for lease in self.leases.table.values():
+            row = lease.id, lease.ttl_ms, lease.deadline_ms, lease.name, lease.meta, lease.epoch, lease.identities
+            digest.add_lease(row, lease.znodes_in_order())
+        for path, znode in self.znodes.items():
+            digest.add_znode(path, znode)
+        return digest.result()
+
+    def begin_digest(self) -> StateDigest:
+        """Return a digest of the replicated state without the leases and znodes, which the caller adds."""
+        cluster, level = self.cluster, self.feature_levels.in_force
+        return StateDigest(
+            (
+                self.applied_index,
+                self.clock_ms,
+                (cluster.id, cluster.secret) if cluster is not None else None,
+                encode_members(self.members),
+                level,
+                [(member, last.incarnation, last.last_seq) for member, last in sorted(self.origins.items())],
+                self.merging.encode(),
+                self.chain,
+                self.tree.max_bytes,
+                sorted(self.leases.imported),
+            )
+        )
+
+    def _take_block(self, member: int, incarnation: int, first_seq: int, count: int) -> int:
+        """Return how many commands to skip at the start of a block, and record the remaining commands as applied.
+
+        The result may exceed `count` if all commands of the block were applied before.
+        """
+        last = self.origins.get(member)
+        if last is None:
+            if not self.members.knows(member):
+                return count  # the sender was removed from the cluster, possibly after it sent these commands
+            last = self.origins[member] = LastApplied(incarnation, 0)
+        elif incarnation > last.incarnation:
+            last.incarnation = incarnation
+            last.last_seq = 0
+        elif incarnation < last.incarnation:
+            return count
+        seen = last.last_seq + 1 - first_seq
+        if seen < 0:
+            return count
+        if seen < count:
+            last.last_seq = first_seq + count - 1
+        return seen
+
+    def _apply_blocks(
+        self, data: bytes, zxid: int, origin: Origin, on_outcome: OnOutcome
+    ) -> Generator[None, None, int]:
+        """Apply the commands of an entry batch. The first command has the index `zxid`. Return the index after the last
+        command."""
+        handlers = self._handlers
+        session_of = self.leases.table.get
+        clock_ms = self.clock_ms
+        tree, watches = self.tree, self.watches
+        size = len(data)
+        offset = body = _BATCH_HEAD_BYTES
+        pause = offset + STEP_BYTES
+        try:
+            while offset < size:
+                member, incarnation, first_seq, count, length = _unpack_block_head(data, offset)
+                offset += _BLOCK_HEAD_BYTES
+                end = offset + length
+                seen = self._take_block(member, incarnation, first_seq, count)
+                if seen:
+                    seen = min(seen, count)
+                    zxid += seen
+                    for _ in range(seen):
+                        offset += _unpack_length(data, offset + 1)[0]
+                is_own = origin == (member, incarnation)
+                while offset < end:
+                    body = offset + _HEAD_BYTES
+                    kind, length, session_id, epoch, number, path_length = _unpack_head(data, offset)
+                    offset += length
+                    outcome: Outcome | Steps
+                    session = session_of(session_id)
+                    if session is not None and session.epoch == epoch:
+                        session.deadline_ms = clock_ms + session.span_ms
+                        outcome = handlers[kind](data, body, offset, session, zxid, number, path_length)
+                    elif kind >= FIRST_WITHOUT_SESSION:
+                        outcome = self._handlers_without_session[kind](data, body, offset, zxid)
+                    elif session is None or not session.epoch:
+                        outcome = Code.SESSION_EXPIRED
+                    else:
+                        outcome = Code.SESSION_MOVED
+                    if kind >= _FIRST_IN_STEPS and isinstance(outcome, GeneratorType):
+                        outcome = yield from outcome
+                    if tree.quotas is not None:
+                        tree.update_stats()
+                    if is_own:
+                        if watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                            # a client must get an event before a reply that reveals the change
+                            yield from watches.pause_and_deliver()
+                        self.applied_index = zxid  # reads from within `on_outcome` see the state at this index
+                        on_outcome(zxid, outcome)  # type: ignore[arg-type]  # the Steps have run
+                    if tree.touches_chain:
+                        self._note_chain_access(zxid)
+                    zxid += 1
+                    if offset > pause:
+                        pause = offset + STEP_BYTES
+                        yield from watches.pause_and_deliver()
+            if watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                yield from watches.pause_and_deliver()
+        except CoordError:
+            raise
+        except Exception as error:
+            if self.applied_index == zxid:
+                raise  # the command was applied, and `on_outcome` failed
+            raise CannotApply(zxid, data[body - _HEAD_BYTES : offset], error) from error
+        return zxid
+
+    def _note_chain_access(self, zxid: int) -> None:
+        """Update `chain_index` if the entry `zxid` has touched a chain subtree, and start or stop the chain."""
+        if not self.tree.touches_chain:
+            return
+        assert zxid >= self.chain_index, "commands are applied in order"
+        self.chain_index, self.tree.touches_chain = zxid, False
+        has_subtrees = self.tree.policies is not None and bool(self.tree.policies.chains)
+        if has_subtrees and not self.chain.is_started:
+            self.chain.start(self.members.membership.configuration.members, self.clock_ms)
+        self.chain.is_started = has_subtrees
+
+    # Operations on znodes
+
+    def _create(
+        self, data: bytes, body: int, end: int, session: Session, zxid: int, number: int, path_length: int
+    ) -> Outcome:
+        path, content, acl, mode, lease_id, ttl_ms = decode_create(data, body, end, number, path_length)
+        outcome = create(
+            self.tree, self.leases, session, path, content, acl, mode, lease_id, ttl_ms, zxid, self.wall_ms
+        )
+        if not isinstance(outcome, Created):
+            if outcome == Code.NO_NODE and is_system_path(path):
+                # The missing parents of a system znode are created with it, which needs the undo of a multi.
+                multi = Multi(self.tree, self.leases, self.watches, self.history, session, zxid, self.wall_ms)
+                return multi.create_with_parents(data, body, end, number, path_length)
+            return outcome
+        path = outcome.path
+        self.history.changes.append(RecordedChange(zxid, EventType.CREATED, path, outcome.znode))
+        if self._watching:
+            parent = parent_of(path)
+            self.watches.fire_created(path, parent, zxid, outcome.znode.acl, self.znodes[parent].acl)
+        return outcome
+
+    def _delete(
+        self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
+    ) -> Outcome:
+        path = decode_path(data, body, path_length)
+        outcome = delete(self.tree, self.leases, session, path, version, zxid)
+        if not isinstance(outcome, Znode):
+            return outcome
+        self.history.record_without_data(EventType.DELETED, path, zxid, outcome)
+        if self._watching:
+            parent = parent_of(path)
+            self.watches.fire_deleted(path, parent, zxid, outcome.acl, self.znodes[parent].acl)
+        return None
+
+    def _set_data(
+        self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
+    ) -> Outcome:
+        if path_length < 0:
+            path, content = decode_set_data(data, body, end, path_length)
+        else:  # `decode_set_data` would do the same, but would make a pipelined write 2.4 % slower
+            middle = body + path_length
+            path, content = data[body:middle].decode(), data[middle:end]
+        outcome = set_data(self.tree, self.leases, session, path, content, version, zxid, self.wall_ms)
+        if type(outcome) is Znode:
+            self.history.changes.append(RecordedChange(zxid, EventType.DATA_CHANGED, path, outcome))
+            if self._watching:
+                self.watches.fire_data_changed(path, zxid, outcome.acl)
+        return outcome
+
+    def _set_acl(
+        self, data: bytes, body: int, end: int, session: Session, zxid: int, version: int, path_length: int
+    ) -> Outcome:
+        path, acl = decode_set_acl(data, body, end, path_length)
+        old = self.znodes.get(path)
+        outcome = set_acl(self.tree, self.leases, session, path, acl, version)
+        if self.tree.touches_chain:
+            self.acl_index = zxid
+        if old is not None and isinstance(outcome, Znode):
+            self.history.record_without_data(EventType.NONE, path, zxid, old)
+        return outcome
+
+    def _multi(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
+        multi = Multi(self.tree, self.leases, self.watches, self.history, session, zxid, self.wall_ms)
+        return multi.apply(data, body, end)
+
+    # Sessions
+
+    def _create_session(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        body = bodies.CreateSession.decode(data[offset:end])
+        session = Lease(zxid, body.timeout_ms)
+        session.epoch = zxid
+        session.identities = (("ip", body.address),)
+        session.name = body.name
+        return session if self.leases.add(session, self.clock_ms) else Code.QUOTA_EXCEEDED
+
+    def _attach_session(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        body = bodies.AttachSession.decode(data[offset:end])
+        session = self.leases.session(body.session)
+        if session is None:
+            return Code.SESSION_EXPIRED
+        assert session.epoch < zxid, "each connection of a session has a higher epoch"
+        self.departed.append((session.id, session.epoch))
+        session.epoch = zxid
+        self.leases.identify(session, (("ip", body.address),))
+        self.leases.renew(session, body.timeout_ms, self.clock_ms)
+        return session
+
+    def _keep_alive(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        sessions = self.leases.table
+        clock_ms = self.clock_ms
+        for session_id, epoch in decode_pairs(data, offset, end):
+            session = sessions.get(session_id)
+            if session is not None and session.epoch == epoch:
+                session.deadline_ms = clock_ms + session.span_ms
+        return None
+
+    def _add_auth(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
+        body = bodies.AddAuth.decode(data[offset:end])
+        identity = (body.scheme, body.name)
+        if identity in session.identities or self.leases.identify(session, (*session.identities, identity)):
+            return None
+        return Code.QUOTA_EXCEEDED
+
+    def _name_session(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
+        body = bodies.NameSession.decode(data[offset:end])
+        return None if self.leases.rename(session, body.name) else Code.QUOTA_EXCEEDED
+
+    def _close_session(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
+        return self._end(session, End.CLOSED, zxid)
+
+    # Leases
+
+    def _lease_grant(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
+        body = bodies.LeaseGrant.decode(data[offset:end])
+        lease = Lease(zxid, body.ttl_ms, name=body.name, meta=body.meta)
+        leases_bytes = self.leases.plain_bytes
+        # Any client may grant leases, whatever the ACLs are. So leases alone must not be able to fill the state.
+        if leases_bytes + lease.size > self.tree.max_bytes * LEASES_SHARE:
+            return Code.QUOTA_EXCEEDED
+        if self.tree.refuses(ROOT, leases_bytes, overhead_bytes=lease.size):
+            return Code.QUOTA_EXCEEDED
+        return lease if self.leases.add(lease, self.clock_ms) else Code.QUOTA_EXCEEDED
+
+    def _lease_keep_alive(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
+        remaining = []
+        for lease_id in decode_numbers(data, offset, end):
+            lease = self.leases.lease(lease_id)
+            if lease is not None:
+                lease.deadline_ms = self.clock_ms + lease.span_ms
+            remaining.append(LEASE_ENDED if lease is None else lease.ttl_ms)
+        return remaining
+
+    def _lease_revoke(
+        self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int
+    ) -> Outcome | Steps:
+        lease = self.leases.lease(bodies.EndLease.decode(data[offset:end]).lease)
+        return Code.NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)
+
+    def _end_lease(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome | Steps:
+        if SUPER not in session.identities:
+            return Code.NOT_OPERATOR
+        lease = self.leases.table.get(bodies.EndLease.decode(data[offset:end]).lease)
+        return Code.NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)
+
+    def _end(self, lease: Lease, how: End, zxid: int) -> Steps:
+        """End a session or lease, and delete its znodes in the order of their creation, as one change."""
+        self._removed += 1
+        if self._removed >= STEP:
+            yield
+            self._removed = 0
+        self.leases.remove(lease)
+        deleted, first_deleted = len(lease.znodes), tuple(islice(lease.znodes, ZNODES_NAMED))
+        yield from self._remove_all((yield from lease.take_znodes()), zxid)
+        assert not lease.znodes, "the znodes are deleted with the lease"
+        # Report the end only after the last pause: the report closes the session's connection, and the client still
+        # waits for the reply.
+        self.ended.append(EndedLease(lease, how, deleted, first_deleted))
+        if lease.is_session:
+            self.departed.append((lease.id, lease.epoch))
+        return None
+
+    def _prune(self, data: bytes, offset: int, end: int, zxid: int) -> Steps:
+        znodes, clock_ms = self.znodes, self.clock_ms
+        paths = bodies.Prune.decode(data[offset:end]).paths
+        return self._remove_all((path for path in paths if path in znodes and znodes[path].is_expired(clock_ms)), zxid)
+
+    def _remove_all(self, paths: Iterable[str], zxid: int) -> Steps:
+        for path in paths:
+            self._remove(path, zxid)
+            self._removed += 1
+            if self._removed >= STEP or self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
+                yield from self.watches.pause_and_deliver()
+                self._removed = 0
+        return None
+
+    def _remove(self, path: str, zxid: int) -> None:
+        """Delete a znode without checking its ACL."""
+        parent_path = parent_of(path)
+        znode, parent = self.znodes[path], self.znodes[parent_path]
+        assert parent.child_count, f"{parent_path} does not count its child {path}"
+        self.tree.note_access(path)
+        self.tree.remove(path, parent_path, parent, zxid)
+        self.history.record_without_data(EventType.DELETED, path, zxid, znode)
+        if self._watching:
+            self.watches.fire_deleted(path, parent_path, zxid, znode.acl, parent.acl)
+
+    def _merge(self, data: bytes, offset: int, end: int, zxid: int) -> Steps:
+        delta = decode_delta(data[offset:end])
+        return self.merging.merge(self.tree, self.watches, self.history, delta, zxid, self.wall_ms)
+
+    def _hand_over(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        body = bodies.WritesHandedOver.decode(data[offset:end])
+        self.merging.hand_overs[body.member] = HandOver(min(body.applied_index, zxid), body.leaves_at)
+        self._count_hand_overs()
+        return None
+
+    def _count_hand_overs(self) -> None:
+        self.tree.handed_over = self.merging.handed_over(self.members.membership.configuration.members)
+
+    def _renew_read_lease(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        return None if self.chain.renew(LeaseRequest.decode(data[offset:end]), self.clock_ms) else READ_LEASE_REFUSED
+
+    # The cluster
+
+    def _init_cluster(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        body = bodies.InitCluster.decode(data[offset:end])
+        if self.cluster is None:
+            self.cluster = ClusterIdentity(body.cluster_id, body.secret)
+            if body.closed_root:
+                self.tree.close_root()
+        elif not self.cluster.secret:
+            self.cluster = ClusterIdentity(self.cluster.id, body.secret)
+        return None
+
+    def _announce(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        body = bodies.Announce.decode(data[offset:end])
+        member = MemberId(body.member)
+        self.feature_levels.announced[member] = body.level
+        self.members.announced[member] = Addresses(body.client, body.peer, body.directory, body.is_published)
+        self._show_configuration(zxid)
+        return None
+
+    def _limit_state(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        self.tree.max_bytes = bodies.LimitState.decode(data[offset:end]).max_bytes
+        return None
+
+    def _configure(self, batch: EntryBatch) -> None:
+        """Apply a configuration entry, and forget the state of the members that it removes."""
+        assert batch.count == 1, "a configuration has an index of its own"
+        self.members.configured(Membership(batch.first, decode_configuration(batch.data)))
+        for member in [member for member in self.origins if not self.members.knows(member)]:
+            del self.origins[member]  # if the member returns with an empty directory, it counts from 1 again
+        for member in [member for member in self.feature_levels.announced if not self.members.knows(member)]:
+            del self.feature_levels.announced[member]
+        self._count_hand_overs()
+        self._show_configuration(batch.first)
+
+    def _show_configuration(self, zxid: int) -> None:
+        """Write the members and their addresses into /zookeeper/config, and fire its watches if that changes it."""
+        old = self.znodes[CONFIG_PATH]
+        text = configuration_text(self.members.shown, self.members.announced)
+        if text == old.data:
+            return
+        # Always version -1: ZooKeeper writes the configuration with the version that means "any".
+        znode = self.znodes[CONFIG_PATH] = replace(
+            old,
+            data=text,
+            mzxid=zxid,
+            mtime_ms=self.wall_ms,
+            version=-1,
+            body=None,
+        )
+        self.tree.changed(CONFIG_PATH, old, znode)
+        self.history.record(EventType.DATA_CHANGED, CONFIG_PATH, zxid, znode)
+        if self._watching:
+            self.watches.fire_data_changed(CONFIG_PATH, zxid, old.acl)
+
+    def _change_members(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
+        return self.members.request_change(MembersChange.decode(data[offset:end]), zxid)
+
+    def _give_up_change(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        body = bodies.GiveUpChange.decode(data[offset:end])
+        self.members.give_up(body.index, body.reason)
+        return None
+
+    # Feature levels
+
+    def _raise_feature_level(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
+        # The leader lists the members that know the level: a member restored from a snapshot may have missed
+        # announcements.
+        body = bodies.RaiseFeatureLevel.decode(data[offset:end])
+        supporters = map(MemberId, body.members)
+        is_supported = may_activate(supporters, self.members.announced, self.members.membership.configuration)
+        if body.level > self.feature_levels.in_force and is_supported:
+            self.feature_levels.put_in_force(body.level, f"the log after entry {zxid}")
+            self._enable_active_features()
+        return None
+
+    def _enable_active_features(self) -> None:
+        """Allow the commands and create modes of the active feature level.
+
+        The handler tables are changed in place, because the apply loop holds a reference to them and may be in the
+        middle of a block.
+        """
+        with_session: dict[int, Handler] = {
+            CommandKind.CREATE: self._create,
+            CommandKind.DELETE: self._delete,
+            CommandKind.SET_DATA: self._set_data,
+            CommandKind.SET_ACL: self._set_acl,
+            CommandKind.MULTI: self._multi,
+            CommandKind.CLOSE_SESSION: self._close_session,
+            CommandKind.ADD_AUTH: self._add_auth,
+            CommandKind.NAME_SESSION: self._name_session,
+            CommandKind.LEASE_GRANT: self._lease_grant,
+            CommandKind.LEASE_KEEP_ALIVE: self._lease_keep_alive,
+            CommandKind.LEASE_REVOKE: self._lease_revoke,
+            CommandKind.END_LEASE: self._end_lease,
+            CommandKind.CHANGE_MEMBERS: self._change_members,
+        }
+        without_session: dict[int, HandlerWithoutSession] = {
+            CommandKind.CREATE_SESSION: self._create_session,
+            CommandKind.ATTACH_SESSION: self._attach_session,
+            CommandKind.KEEP_ALIVE: self._keep_alive,
+            CommandKind.INIT_CLUSTER: self._init_cluster,
+            CommandKind.ANNOUNCE: self._announce,
+            CommandKind.GIVE_UP_CHANGE: self._give_up_change,
+            CommandKind.RAISE_FEATURE_LEVEL: self._raise_feature_level,
+            CommandKind.PRUNE: self._prune,
+            CommandKind.MERGE: self._merge,
+            CommandKind.HAND_OVER: self._hand_over,
+            CommandKind.RENEW_READ_LEASE: self._renew_read_lease,
+            CommandKind.LIMIT_STATE: self._limit_state,
+        }
+        assert max(with_session) < FIRST_WITHOUT_SESSION, "a command with a session has a low kind"
+        assert min(without_session) >= FIRST_WITHOUT_SESSION, "a command without a session has a high kind"
+        kinds, self.tree.modes = self.feature_levels.kinds, self.feature_levels.modes
+        for kind, handler in with_session.items():
+            self._handlers[kind] = handler if kind in kinds else _refuse
+        for kind, handler_without in without_session.items():
+            self._handlers_without_session[kind] = handler_without if kind in kinds else _refuse
+
+
+def _refuse(*_: object) -> Outcome:
+    """Refuse a command that the active level does not allow, or that this release does not know."""
+    return Code.UNIMPLEMENTED

@@ -1,0 +1,75 @@
+"""Outcomes of commands: the values that `Machine.apply` reports.
+
+    Code          the command was refused with this error: nothing changed
+    None          success without a result: delete, close_session, keep_alive, add_auth …
+    Znode         set_data, set_acl: the new znode
+    Created       create
+    Lease         create_session, attach_session, lease_grant
+    list[int]     lease_keep_alive: remaining milliseconds of each requested lease, -1 if it does not exist
+    MultiDone     a multi that was applied
+    MultiFailed   a multi that was refused, and why
+    Refusal       a change_members that was refused, and why
+
+Test for an error with `type(outcome) is Code`.
+"""
+
+from collections.abc import Generator
+from typing import Annotated, Final
+
+import msgspec
+
+from coord.core.limits import Limit
+from coord.core.state.leases import Lease
+from coord.core.state.znode import Znode
+from coord_protocol.errors import Code
+
+READ_LEASE_REFUSED: Final = Code.STALE_STATE
+"""Outcome of a refused request for a read lease (`coord.core.state.chain`). No client receives it."""
+
+
+class Created(msgspec.Struct, frozen=True, gc=False):
+    """Result of a create. `path` includes the number of a sequential znode. `znode` is its state right after this
+    command."""
+
+    path: str
+    znode: Znode
+
+
+class MultiDone(msgspec.Struct, frozen=True, gc=False):
+    """Results of a multi: one (opcode, outcome) per operation, in order. A znode in an outcome has its state right
+    after that operation."""
+
+    results: "list[tuple[int, Outcome]]"
+
+
+class MultiFailed(msgspec.Struct, frozen=True, gc=False):
+    """Result of a refused multi with `count` operations: the operation at `position` (from 0) was refused with `code`.
+    No operation had an effect."""
+
+    position: int
+    code: Code
+    count: int
+
+
+class Refusal(msgspec.Struct, frozen=True, gc=False):
+    """Refusal of a change of members: ZooKeeper's error code, and a reason as text."""
+
+    code: Code
+    text: str
+
+
+Outcome = Code | None | Znode | Created | Lease | list[int] | MultiDone | MultiFailed | Refusal
+
+Steps = Generator[None, None, Outcome]
+"""A generator that applies a long command: it yields at each pause, and returns the outcome."""
+
+STEP: Final[Annotated[int, Limit(smallest=1)]] = 32
+"""Number of a multi's operations, or of deleted znodes, between two pauses: less than a millisecond of work."""
+
+STEP_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 16 * 1024
+"""Length in bytes of the commands between two pauses: at most 480 commands, which take one or two milliseconds. A
+typical turn of 64 clients has no pause, which saves 10 µs."""
+
+MAX_EVENTS_PER_STEP: Final[Annotated[int, Limit(smallest=1)]] = 1000
+"""Number of watch events between two pauses: also about a millisecond. One change may cause an event for each of 10,000
+clients."""

@@ -1,0 +1,29 @@
+"""The replicated state as one value, which a snapshot's loader or an import builds and `Machine.adopt` takes over."""
+
+from dataclasses import dataclass, field
+
+from coord.core.state.chain import Chain
+from coord.core.state.feature_levels import FIRST_FEATURE_LEVEL
+from coord.core.state.leases import Leases
+from coord.core.state.members import ClusterIdentity, Members
+from coord.core.state.merging import Merging
+from coord.core.state.origins import LastApplied
+from coord.core.state.tree import Tree
+
+
+@dataclass(slots=True)
+class ReplicatedState:
+    """The whole replicated state, as `Machine.adopt` takes it."""
+
+    level: int = FIRST_FEATURE_LEVEL
+    applied_index: int = 0
+    clock_ms: int = 0
+    wall_ms: int = 0
+    cluster: ClusterIdentity | None = None
+    members: Members = field(default_factory=Members)
+    merging: bytes = field(default_factory=lambda: Merging().encode())
+    """Result of `Merging.encode`."""
+    chain: Chain = field(default_factory=Chain)
+    origins: dict[int, LastApplied] = field(default_factory=dict)
+    leases: Leases = field(default_factory=Leases)
+    tree: Tree = field(default_factory=Tree)

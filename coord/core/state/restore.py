@@ -1,0 +1,159 @@
+"""Turn a saved state into the initial state of a new cluster, for restore, disaster recovery, and migration.
+
+The old cluster may have continued after its state was saved, and it is unknown how far. So the new cluster continues
+with much higher numbers. All numbers that clients may compare (zxids, and so lease ids, session ids and fencing tokens;
+sequence numbers and cversions of znodes) are higher than any that a client has seen before. Znodes that were created
+after the state was saved are an exception. They do not exist in the new cluster; if they are created again, they number
+their children from 0, as after a delete. Znodes whose names end with `GAPLESS` are the other exception: their sequence
+numbers are the positions of a replicated log, which must continue where the saved log ends.
+
+The new cluster has a new id and secret, so it refuses members and passwords of the old one.
+
+Sessions and leases end, and their znodes are deleted, because their clients have reconnected elsewhere or stopped. The
+end of the leases and the new configuration of members are the last two entries of the log; they are applied like any
+other. A migration is the exception: ZooKeeper's clients come to the new cluster, so the imported sessions continue.
+Each has its whole timeout again, by the lease clock, which stands still until the new cluster has a leader.
+
+All members of the new cluster must compute the same state. So everything derives from the saved state, the members and
+`bootstrap_ms`. A member with different input computes a different cluster id, and the other members refuse it.
+"""
+
+from dataclasses import dataclass
+from hashlib import sha256
+
+import msgspec
+from msgspec.structs import replace
+
+from coord.core.raft.membership import Configuration, encode_configuration
+from coord.core.raft.types import MAX_NUMBER, EntryBatch, Index, LogId, Term
+from coord.core.state import commands
+from coord.core.state.chain import Chain
+from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.members import ClusterIdentity, Members
+from coord.core.state.origins import CLUSTER_SENDER
+from coord.core.state.znode import MAX_INT32, NEAR_OVERFLOW
+from coord_protocol.paths import GAPLESS
+
+INDEX_JUMP = 1 << 40
+"""Minimum number of skipped log indexes: 127 days with 100,000 entries per second."""
+
+ENTRIES_PER_SECOND_BITS = 20
+"""No cluster writes 2^20 entries a second for long. So an index is always below the seconds since 1970 times 2^20. A
+log that starts at this value has higher indexes than the logs of all clusters bootstrapped before, whatever backup they
+were restored from."""
+
+SEQUENCE_JUMP = 1_000_000
+"""Minimum number of skipped sequence numbers for the children of each znode."""
+
+_NO_ORIGIN = Origin(CLUSTER_SENDER, 0)
+"""Origin for `Machine.apply`. The two entries of a restore contain no commands, so it matches none."""
+
+
+class NoCluster(Exception):
+    """The state was saved before the cluster's first entry, so there is nothing to restore."""
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredCluster:
+    """Result of `restore_cluster`: the identity of the new cluster, and the position at which its log starts."""
+
+    log_id: LogId
+    log_hash: bytes
+    """Value of the log's hash chain at `log_id`."""
+    cluster: ClusterIdentity
+    ended: int
+    """Number of sessions and leases that ended."""
+    near_overflow: list[str]
+    """Paths of znodes that will run out of sequence numbers."""
+
+
+def restore_cluster(
+    machine: Machine, end: LogId, log_hash: bytes, configuration: Configuration, bootstrap_ms: int, *, is_final: bool
+) -> RestoredCluster:
+    """Turn the state of `machine` into the initial state of a new cluster with the members in `configuration`.
+
+    The old log ends at `end`, with the hash `log_hash`. Raises `NoCluster` if the old cluster was never initialized.
+
+    `is_final` means that the old cluster has stopped permanently and has no entries after `end`, so sequence numbers
+    are not increased, and imported sessions continue.
+    """
+    assert machine.applied_index == end.index, "all that was saved is applied"
+    assert not configuration.is_joint, "a new cluster does not start with a joint configuration"
+    if machine.cluster is None:
+        raise NoCluster("the cluster has no data: nothing was ever written to it")
+    encoded = encode_configuration(configuration)
+    seed = msgspec.msgpack.encode((bootstrap_ms, end.index, end.term, log_hash, encoded, machine.cluster.secret))
+    machine.cluster = ClusterIdentity(
+        int.from_bytes(_derived("id", seed)[:8], "big") >> 1 | 1,
+        _derived("secret", seed)[: len(machine.cluster.secret)],
+    )
+    machine.members = Members()
+    machine.origins = {}
+    machine.chain = Chain()  # the holders of its leases belong to the old cluster
+    near_overflow = [] if is_final else _raise_sequences(machine)
+    leases = machine.leases
+    kept = set(leases.imported) if is_final else set()
+    ending = [lease for lease in leases.table.values() if lease.id not in kept]
+    clock_ms = max([machine.clock_ms, *(lease.deadline_ms + 1 for lease in ending)])
+    for session in sorted(kept):
+        leases.renew(leases.table[session], leases.table[session].ttl_ms, clock_ms)
+    first, term = first_index(end.index, bootstrap_ms), Term(end.term + 1)
+    machine.applied_index = first - 1
+    machine.apply(
+        EntryBatch(first, 1, term, commands.batch_data(clock_ms, bootstrap_ms, [])), _NO_ORIGIN, _ignore_outcome
+    )
+    assert machine.clock_ms == clock_ms, "the deadlines of the ending leases have passed"
+    last = Index(first + 1)
+    machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NO_ORIGIN, _ignore_outcome)
+    assert machine.applied_index == last, "both entries of the restore are applied"
+    assert machine.members.membership.index == last, "the cluster has its new members"
+    assert leases.table.keys() == kept, "all other leases of the old cluster have ended"
+    return RestoredCluster(
+        LogId(last, term), _derived("chain", seed)[: len(log_hash)], machine.cluster, len(ending), near_overflow
+    )
+
+
+def first_index(saved: int, bootstrap_ms: int) -> Index:
+    """Return the first log index of the new cluster.
+
+    >>> first_index(4711, 0) - 4711 == INDEX_JUMP
+    True
+    >>> first_index(4711, 1_800_000_000_000) == 1_800_000_000 << 20
+    True
+    """
+    index = max(saved + INDEX_JUMP, bootstrap_ms // 1000 << ENTRIES_PER_SECOND_BITS)
+    assert index > saved, "no zxid of the old cluster is used again"
+    assert index < MAX_NUMBER // 2, "the bootstrap time is not centuries in the future"
+    return Index(index)
+
+
+def raised_sequence(creates: int) -> int:
+    """Return the value that a znode's `creates` has in the new cluster.
+
+    The value is doubled, but it increases at most by half of the remaining numbers, and at least by `SEQUENCE_JUMP`. So
+    the result is above the old cluster's value, unless the old cluster's value has more than doubled since the state
+    was saved.
+
+    >>> raised_sequence(0), raised_sequence(30_000_000), raised_sequence(2_000_000_000)
+    (1000000, 60000000, 2073741823)
+    """
+    return creates + max(SEQUENCE_JUMP, min(creates, (MAX_INT32 - creates) // 2))
+
+
+def _raise_sequences(machine: Machine) -> list[str]:
+    """Raise the sequence numbers of the znodes. Return the paths of the znodes that are then near an overflow."""
+    znodes, near_overflow = machine.znodes, []
+    for path, znode in znodes.items():
+        creates = znode.creates if path.endswith(GAPLESS) else raised_sequence(znode.creates)
+        znodes[path] = replace(znode, creates=creates, body=None)
+        if creates > NEAR_OVERFLOW:
+            near_overflow.append(path)
+    return near_overflow
+
+
+def _derived(what: str, seed: bytes) -> bytes:
+    return sha256(what.encode() + b"\0" + seed).digest()
+
+
+def _ignore_outcome(zxid: int, outcome: Outcome) -> None:
+    """Ignore the outcome: no client requested these entries."""

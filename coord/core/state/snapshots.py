@@ -1,0 +1,482 @@
+"""Snapshots of the replicated state: a frozen view of a `Machine`, encoded in pieces, and a loader for these pieces.
+
+A `Frozen` holds references to the znodes, which are immutable values that are replaced on write, and so keeps the state
+at one index. Leases and counters change in place, so they are copied. A znode's `children` also change in place; they
+are not read. Copying is done in steps, 40 ms in total for a million znodes (measured), and the machine must not apply
+anything meanwhile. The view is then encoded piece by piece, while the machine continues.
+
+A piece is one msgpack array that starts with its kind. Znodes are stored as columns, which costs half as much as rows:
+
+    0  HEAD    level, applied_index, clock_ms, wall_ms, cluster or nil, members, origins, leases, znodes (how many),
+               the state of `coord.core.state.merging`, the chain, the limit of the state, the ids of the imported
+               sessions
+    1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, znodes in order, their numbers, znodes_made] …
+    2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, the siblings of CRDT registers by row,
+               then a column for each number of a znode
+
+The level in the head is the active feature level, and defines the format of the pieces. A member of the previous
+release may receive a snapshot of this release, and can read it as long as the previous release's level is active.
+
+Derived values are not stored: children, the lower bound of all deadlines, and each lease's znodes except for their
+order. The data of /zookeeper/ext always comes from the release that loads the snapshot.
+"""
+
+from collections.abc import Iterator, Sequence
+from ctypes import py_object, pythonapi
+from itertools import groupby, islice
+from types import GenericAlias
+from typing import Annotated, Any, Final
+
+import msgspec
+from msgspec.structs import force_setattr
+
+from coord.core.crdt.entries import Value, is_value_of
+from coord.core.limits import Limit
+from coord.core.state.acl import Acl, Identity, shared
+from coord.core.state.chain import Chain
+from coord.core.state.command_bodies import Int64
+from coord.core.state.feature_levels import FIRST_FEATURE_LEVEL, LATEST_FEATURE_LEVEL, NewerFeatureLevel
+from coord.core.state.leases import Lease
+from coord.core.state.machine import Machine
+from coord.core.state.members import ClusterIdentity, Members, decode_members, encode_members
+from coord.core.state.origins import LastApplied
+from coord.core.state.replicated_state import ReplicatedState
+from coord.core.state.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
+from coord.core.state.tree import ROOT, SYSTEM_PATHS
+from coord.core.state.znode import AUTOMATIC_EXPIRY, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
+from coord_protocol.errors import CoordError
+from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
+from coord_protocol.paths import parent_of
+from coord_protocol.policies import DataType
+from coord_protocol.records import ACL
+
+HEAD: Final = 0
+LEASES: Final = 1
+ZNODES: Final = 2
+
+MAX_LEASES: Final[Annotated[int, Limit(smallest=1)]] = 500
+"""Maximum number of leases in a piece. If each lease has a few znodes, such a piece takes about as long as a piece of
+znodes."""
+
+MAX_COPIED_LEASES: Final[Annotated[int, Limit(smallest=1)]] = 2000
+MAX_COPIED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 25_000
+"""Number of leases and znodes that one call of `Frozen.copy_some` copies: a millisecond or two of work."""
+
+ZNODES_LIKE_A_LEASE: Final = 50
+"""Number of znodes that take as long to copy as one lease."""
+
+MAX_PARENTS: Final[Annotated[int, Limit(smallest=1)]] = 2000
+"""Number of parents that one call of `Loader.finish_some` completes: a millisecond of work."""
+
+_LeaseRow = tuple[int, int, int, str, bytes, int, tuple[Identity, ...], Sequence[str], Sequence[int], int]
+
+_encode: Final = msgspec.msgpack.Encoder().encode
+
+# The decoders check types and ranges: a backup may be forged, and a number that fits in no reply would stop a server.
+_Int32 = Annotated[int, msgspec.Meta(ge=MIN_INT32, le=MAX_INT32)]
+_Count = Annotated[int, msgspec.Meta(ge=0, lt=2**61)]
+"""A number of items or of milliseconds, with room to grow."""
+_Expiry = Annotated[int, msgspec.Meta(ge=AUTOMATIC_EXPIRY, le=MAX_TTL_MS)]
+
+_NUMBERS: Final = {
+    "czxid": Int64,
+    "mzxid": Int64,
+    "pzxid": Int64,
+    "ctime_ms": Int64,
+    "mtime_ms": Int64,
+    "version": _Int32,
+    "aversion": _Int32,
+    "creates": _Count,
+    "owner": Int64,
+    "expiry": _Expiry,
+    "child_count": _Count,
+    "renewed_ms": _Count,
+}
+"""The columns of numbers in a piece of znodes, and their types."""
+
+
+class _Start(msgspec.Struct, array_like=True):
+    """The first two fields of a piece. They are decoded first, because the other fields of a later release's head may
+    have any format."""
+
+    kind: int
+    level: msgspec.Raw
+
+
+class _Head(msgspec.Struct, array_like=True, tag=HEAD, forbid_unknown_fields=True):
+    level: Annotated[int, msgspec.Meta(ge=FIRST_FEATURE_LEVEL)]
+    applied_index: Int64
+    clock_ms: _Count
+    wall_ms: Int64
+    cluster: tuple[int, bytes] | None
+    members: bytes
+    origins: list[tuple[int, int, int]]
+    lease_count: _Count
+    znode_count: _Count
+    merging: bytes
+    chain: Chain
+    max_bytes: Int64
+    imported: list[Int64]
+
+
+_decode_start: Final = msgspec.msgpack.Decoder(_Start).decode
+_decode_level: Final = msgspec.msgpack.Decoder(int).decode
+_decode_head: Final = msgspec.msgpack.Decoder(_Head).decode
+_decode_leases: Final = msgspec.msgpack.Decoder(
+    tuple[int, list[tuple[Int64, _Count, _Count, str, bytes, Int64, list[Identity], list[str], list[int], int]]]
+).decode
+_ZNODE_FIELDS: Final = (
+    int,
+    list[str],
+    list[bytes | None],
+    list[list[tuple[_Int32, str, str]]],
+    list[_Count],
+    dict[_Count, bytes],
+)
+_decode_znodes: Final = msgspec.msgpack.Decoder(
+    GenericAlias(tuple, (*_ZNODE_FIELDS, *(GenericAlias(list, number) for number in _NUMBERS.values())))
+).decode
+
+
+class DamagedState(CoordError):
+    """The pieces do not form a valid state. The file's checksums were correct, so this is a bug in the server that
+    wrote it."""
+
+
+class Frozen:
+    """State of a machine at one index, to be written to a snapshot."""
+
+    def __init__(self, machine: Machine) -> None:
+        """Prepare the copy, which `copy_some` makes. The machine must not apply anything until `is_whole`."""
+        self.index = machine.applied_index
+        self.is_whole = False
+        """Whether the whole state is copied."""
+        self._digest = machine.begin_digest()
+        self._copying = self._copy(machine)
+        self._head: list[Any] | None = None
+        self._leases: list[_LeaseRow] = []
+        self._paths: list[str] = _untracked_list()
+        self._znodes: list[Znode] = _untracked_list()
+        """The znodes, in the order of `_paths`. The lists are consumed from the end, so that a znode can be freed once
+        it is written."""
+        self._count = len(machine.znodes)
+
+    def copy_some(self) -> None:
+        """Copy the next part of the state: a millisecond or two of work."""
+        assert not self.is_whole, "the state is copied once"
+        self.is_whole = next(self._copying, True)
+
+    def _copy(self, machine: Machine) -> Iterator[bool]:
+        """Copy the state. Yield False at each pause."""
+        cluster = machine.cluster
+        self._head = [
+            HEAD,
+            machine.feature_levels.in_force,
+            machine.applied_index,
+            machine.clock_ms,
+            machine.wall_ms,
+            None if cluster is None else (cluster.id, cluster.secret),
+            encode_members(machine.members),
+            [(member, last.incarnation, last.last_seq) for member, last in machine.origins.items()],
+            len(machine.leases.table),
+            self._count,
+            machine.merging.encode(),
+            machine.chain.copy(),
+            machine.tree.max_bytes,
+            sorted(machine.leases.imported),
+        ]
+        copied = 0
+        for lease in machine.leases.table.values():
+            self._leases.append(_lease_row(lease))
+            copied += 1 + len(lease.znodes) // ZNODES_LIKE_A_LEASE
+            if copied >= MAX_COPIED_LEASES:
+                yield False
+                copied = 0
+        paths, znodes = iter(machine.znodes), iter(machine.znodes.values())
+        while len(self._paths) < self._count:
+            if self._paths:
+                yield False
+            self._paths += islice(paths, MAX_COPIED_ZNODES)
+            self._znodes += islice(znodes, MAX_COPIED_ZNODES)
+        assert machine.applied_index == self.index, "the machine applies nothing while its state is copied"
+        assert len(self._leases) == len(machine.leases.table), "the snapshot's head has the number of copied leases"
+        assert len(self._paths) == len(self._znodes) == self._count, (
+            "the snapshot's head has the number of copied znodes"
+        )
+
+    def digest_some(self, count: int) -> bytes | None:
+        """Add up to `count` leases and `count` znodes to the digest of the state. Return the digest when all are added,
+        and None before."""
+        assert self.is_whole, "the state is copied before its digest is computed"
+        for _ in range(min(count, len(self._leases))):
+            *row, paths, orders, _ = self._leases.pop()
+            self._digest.add_lease(row, [path for _, path in sorted(zip(orders, paths, strict=True))])
+        for _ in range(min(count, len(self._paths))):
+            self._digest.add_znode(self._paths.pop(), self._znodes.pop())
+        return None if self._leases or self._paths else self._digest.result()
+
+    def next_piece(self, max_znodes: int, max_bytes: int) -> bytes | None:
+        """Return the next piece, or None after the last piece. A piece has at most `max_znodes` znodes, and ends with
+        the znode at which paths, data and ACLs reach `max_bytes`. The same limits hold for leases."""
+        if self._head is not None:
+            head, self._head = self._head, None
+            return _encode(head)
+        assert self.is_whole, "the state is copied before the first piece is written"
+        assert max_znodes > 0, "a piece has room for a znode, or the pieces would never end"
+        assert max_bytes > 0, "a piece has room for data, or the pieces would never end"
+        size = 0
+        if self._leases:
+            leases: list[_LeaseRow] = []
+            while self._leases and len(leases) < min(MAX_LEASES, max_znodes) and size < max_bytes:
+                leases.append(self._leases.pop())
+                size += _size_of_row(leases[-1])
+            return _encode([LEASES, leases[::-1]])
+        assert len(self._paths) == len(self._znodes), "each path has a znode"
+        if not self._paths:
+            return None
+        paths: list[str] = []
+        znodes: list[Znode] = []
+        places: dict[Acl, int] = {}
+        positions: list[int] = []
+        while self._paths and len(paths) < max_znodes and size < max_bytes:
+            path, znode = self._paths.pop(), self._znodes.pop()
+            paths.append(path)
+            znodes.append(znode)
+            known = len(places)
+            positions.append(places.setdefault(znode.acl, known))
+            if len(places) > known:
+                size += _size_of_acl(znode.acl)
+            size += len(path) + len(znode.data or b"")
+        numbers = [[getattr(znode, name) for znode in znodes] for name in _NUMBERS]
+        siblings = {row: znode.siblings for row, znode in enumerate(znodes) if znode.siblings is not None}
+        return _encode([ZNODES, paths, [znode.data for znode in znodes], list(places), positions, siblings, *numbers])
+
+
+def freeze(machine: Machine) -> Frozen:
+    """Return the current state, copied without pauses. Call it only between two entry batches."""
+    frozen = Frozen(machine)
+    while not frozen.is_whole:
+        frozen.copy_some()
+    return frozen
+
+
+class Loader:
+    """Build a state from its pieces, which must be added in their order."""
+
+    def __init__(self, known: int = LATEST_FEATURE_LEVEL) -> None:
+        """`known` is the highest feature level that this release knows."""
+        self._known = known
+        self._state = ReplicatedState()
+        self._state.tree.sizes = Sizes()
+        self._znodes: dict[str, Znode] = {}
+        self._children: dict[str, dict[str, None]] = {}
+        self._owned: dict[str, str] = {}
+        """The string objects by which the leases refer to their znodes. The tree uses the same objects, so that each
+        path is in memory only once."""
+        self._expected: tuple[int, int] | None = None
+        """Number of leases and of znodes that the head announces; None until the head is added."""
+        self._child_count = 0
+        """Sum of the numbers of children that the znodes claim to have."""
+
+    @property
+    def members(self) -> Members:
+        """The members of the cluster, which are known after the first piece."""
+        return self._state.members
+
+    def add(self, piece: bytes) -> None:
+        """Add the next piece. Raises `DamagedState`, and `NewerFeatureLevel` if a later release wrote it."""
+        try:
+            start = _decode_start(piece)
+            if (self._expected is None) != (start.kind == HEAD):
+                raise DamagedState("a snapshot must begin with exactly one header")
+            if start.kind == HEAD:
+                if (level := _decode_level(start.level)) > self._known:
+                    raise NewerFeatureLevel("a snapshot", level, self._known)
+                self._take_head(_decode_head(piece))
+            elif start.kind == LEASES:
+                for row in _decode_leases(piece)[1]:
+                    self._take_lease(*row)
+            elif start.kind == ZNODES:
+                self._take_znodes(*_decode_znodes(piece)[1:])
+            else:
+                raise DamagedState(f"a piece of unknown kind {start.kind}")
+        # A RecursionError comes from the sizes of a path that is many times too deep.
+        except (msgspec.MsgspecError, ValueError, TypeError, IndexError, RecursionError) as error:
+            raise DamagedState(f"a piece of the snapshot is malformed: {error}") from error
+
+    def finish(self) -> ReplicatedState:
+        """Return the state after all pieces were added. Raises `DamagedState` if pieces are missing."""
+        while (state := self.finish_some()) is None:
+            pass
+        return state
+
+    def finish_some(self) -> ReplicatedState | None:
+        """Do a millisecond of the work of `finish`. Return None if there is more to do."""
+        state = self._state
+        found = (len(state.leases.table), len(self._znodes))
+        if self._expected is None:
+            raise DamagedState("a snapshot must begin with exactly one header")
+        if found != self._expected:
+            raise DamagedState(
+                f"{found[0]} leases and {found[1]} znodes, but the header announces {self._expected[0]} and "
+                f"{self._expected[1]}"
+            )
+        if not self._znodes.keys() >= SYSTEM_PATHS:
+            raise DamagedState(f"there is no {min(SYSTEM_PATHS - self._znodes.keys())}")
+        for _ in range(min(MAX_PARENTS, len(self._children))):
+            path, children = self._children.popitem()
+            parent = self._znodes.get(path)
+            if parent is None or parent.child_count != len(children):
+                raise DamagedState(f"{path} should have {len(children)} children")
+            force_setattr(parent, "children", children)
+        if self._children:
+            return None
+        if self._child_count != len(self._znodes) - 1:
+            raise DamagedState("a znode counts children that do not exist")
+        state.tree.znodes = self._znodes
+        return state
+
+    def _take_head(self, head: _Head) -> None:
+        state = self._state
+        state.level = head.level
+        state.applied_index, state.clock_ms, state.wall_ms = head.applied_index, head.clock_ms, head.wall_ms
+        state.cluster = None if head.cluster is None else ClusterIdentity(*head.cluster)
+        state.members = decode_members(head.members)
+        state.merging, state.chain = head.merging, head.chain
+        state.tree.max_bytes = head.max_bytes
+        state.leases.imported = set(head.imported)
+        state.origins = {member: LastApplied(incarnation, last_seq) for member, incarnation, last_seq in head.origins}
+        self._expected = head.lease_count, head.znode_count
+
+    def _take_lease(
+        self,
+        id_: int,
+        ttl_ms: int,
+        deadline_ms: int,
+        name: str,
+        meta: bytes,
+        epoch: int,
+        identities: list[Identity],
+        paths: list[str],
+        orders: list[int],
+        znodes_made: int,
+    ) -> None:
+        lease = Lease(id_, ttl_ms, name=name, meta=meta, epoch=epoch)
+        lease.identities = tuple(identities)
+        lease.znodes = dict(zip(paths, orders, strict=True))
+        self._owned.update(zip(paths, paths, strict=True))
+        lease.znodes_made = znodes_made
+        self._state.leases.restore(lease, deadline_ms)
+
+    def _take_znodes(
+        self,
+        paths: list[str],
+        datas: list[bytes | None],
+        acls: list[list[tuple[int, str, str]]],
+        places: list[int],
+        siblings: dict[int, bytes],
+        *columns: list[int],
+    ) -> None:
+        known: list[Acl] = [shared(tuple(ACL(*entry) for entry in acl)) for acl in acls]
+        if self._owned:
+            paths = [self._owned.pop(path, path) for path in paths]
+        if EXTENSIONS_PATH in paths:
+            datas[paths.index(EXTENSIONS_PATH)] = extensions_document()
+        none = [None] * len(paths)
+        czxids, mzxids, pzxids, ctimes, mtimes, versions, aversions, creates, owners, expiries, counts, renewals = (
+            columns
+        )
+        own_acls = [known[place] for place in places]
+        mine = map(
+            Znode,
+            datas,
+            own_acls,
+            czxids,
+            _same(mzxids, czxids),
+            _same(pzxids, czxids),
+            ctimes,
+            _same(mtimes, ctimes),
+            versions,
+            aversions,
+            creates,
+            owners,
+            expiries,
+            none,
+            counts,
+            renewals,
+        )
+        znodes = self._znodes
+        before = len(znodes)
+        znodes.update(zip(paths, mine, strict=True))
+        if len(znodes) != before + len(paths):
+            raise DamagedState("a znode appears twice")
+        for row, encoded in siblings.items():
+            if not is_value_of(DataType.REGISTER, Value(datas[row], encoded)):
+                raise DamagedState(f"the siblings of {paths[row]} do not match its data")
+            force_setattr(znodes[paths[row]], "siblings", encoded)
+        self._child_count += sum(counts)
+        # Few pieces have a znode that `Tree.index` records, and calling it for each of a million znodes takes 0.1 s.
+        if any(expiries) or max(*creates, *versions) >= NEAR_OVERFLOW:
+            for path in paths:
+                self._state.tree.index(path, znodes[path])
+        self._add_to_parents(paths, [len(data or b"") for data in datas], own_acls)
+
+    def _add_to_parents(self, paths: list[str], lengths: list[int], acls: list[Acl]) -> None:
+        """Add znodes to the children and sizes of their parents. `lengths` has the length of each znode's data."""
+        tree = self._state.tree
+        tree.longest_data = max(tree.longest_data, *lengths)
+        overheads = list(map(overhead_of, paths, acls))
+        end = 0
+        # Most znodes follow a sibling. The root, which is its own parent, is not a child.
+        for parent, siblings in groupby(paths, lambda path: None if path == ROOT else parent_of(path)):
+            children = dict.fromkeys(siblings)
+            start, end = end, end + len(children)
+            if parent is not None:
+                self._children.setdefault(parent, {}).update(children)
+                size = ZNODE * len(children) + DATA_BYTE * sum(lengths[start:end]) + sum(overheads[start:end])
+                tree.sizes.pending[parent] += size
+        tree.sizes.propagate()
+
+
+def _untracked_list() -> list[Any]:
+    """Return a list that the garbage collector does not scan, for items that cannot be part of a cycle.
+
+    A collection would take 0.4 s with the copy of 10⁷ znodes, nearly an election timeout. Before Python 3.14,
+    dictionaries of such items are not scanned either, but they take 60 % longer to fill, and writes wait meanwhile
+    (measured).
+    """
+    items: list[Any] = []
+    pythonapi.PyObject_GC_UnTrack(py_object(items))
+    return items
+
+
+def _same(numbers: list[int], others: list[int]) -> list[int]:
+    """Return `numbers`, but with the int objects of `others` where they are equal. This saves 32 bytes for each shared
+    int."""
+    if numbers == others:
+        return others
+    return [other if number == other else number for number, other in zip(numbers, others, strict=True)]
+
+
+def _lease_row(lease: Lease) -> _LeaseRow:
+    return (
+        lease.id,
+        lease.ttl_ms,
+        lease.deadline_ms,
+        lease.name,
+        lease.meta,
+        lease.epoch,
+        lease.identities,
+        list(lease.znodes) if lease.znodes else (),  # the garbage collector scans lists, but not empty tuples
+        list(lease.znodes.values()) if lease.znodes else (),
+        lease.znodes_made,
+    )
+
+
+def _size_of_row(row: _LeaseRow) -> int:
+    _, _, _, name, meta, _, identities, paths, _, _ = row
+    return len(name) + len(meta) + sum(len(user) for _, user in identities) + sum(map(len, paths))
+
+
+def _size_of_acl(acl: Acl) -> int:
+    return sum(len(entry.id) for entry in acl)

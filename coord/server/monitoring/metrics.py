@@ -1,0 +1,203 @@
+"""`/metrics` in the text format of Prometheus, version 0.0.4.
+
+Metrics without a prefix have the names, types and units of ZooKeeper's PrometheusMetricsProvider: durations are in
+milliseconds, and counters do not end in `_total`. Values that coord does not measure are left out. Names that begin
+with `coord_` or `process_` follow the conventions of Prometheus.
+
+No label contains text that a client has chosen, so the number of series is bounded. The package `prometheus_client`
+does not fit: it appends `_total` to ZooKeeper's counters.
+"""
+
+import time
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from coord.platform.process import resident_bytes
+from coord.server.monitoring.four_letter_words import monitored
+from coord.server.monitoring.statistics import Statistics
+from coord_protocol.status import Role
+
+CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+
+QUANTILES: Final = (0.5, 0.9, 0.99)
+
+
+class Metric(NamedTuple):
+    """The definition of a metric: its type in Prometheus, its help text, and the names of its labels."""
+
+    kind: str
+    text: str
+    labels: tuple[str, ...] = ()
+
+
+TOPICS: Final = {
+    "Health and role": {
+        "coord_info": Metric(
+            "gauge", "Always 1. The labels identify this server.", ("member", "version", "cluster_id")
+        ),
+        "coord_role": Metric("gauge", "1 for the current role of this server, and 0 for the other roles.", ("role",)),
+        "coord_has_leader": Metric("gauge", "1 if this server knows a leader."),
+        "coord_ready": Metric("gauge", "1 if /health/ready answers with 200."),
+        "coord_disk_full": Metric("gauge", "1 if the disk has no room for new data."),
+        "coord_feature_level": Metric("gauge", "Feature level that is active in the cluster."),
+        "uptime": Metric("gauge", "Time since the start of this server, in ms."),
+    },
+    "Elections and replication": {
+        "coord_term": Metric("gauge", "Current Raft term."),
+        "coord_commit_index": Metric("gauge", "Index of the last log entry that is known to be committed."),
+        "coord_applied_index": Metric("gauge", "Index of the last log entry that this server has applied."),
+        "quorum_size": Metric("gauge", "Number of members that vote."),
+        "looking_count": Metric("counter", "Number of searches for a leader."),
+        "election_time": Metric("summary", "Time without a known leader, in ms.", ("quantile",)),
+    },
+    "Metrics that only the leader has": {
+        "leader_uptime": Metric("gauge", "Time since this member became the leader, in ms."),
+        "learners": Metric("gauge", "Number of other members that the leader reaches."),
+        "synced_followers": Metric("gauge", "Number of other voters that keep up with the leader."),
+        "synced_observers": Metric("gauge", "Number of members without a vote that keep up with the leader."),
+        "synced_non_voting_followers": Metric("gauge", "Always 0."),
+        "pending_syncs": Metric("gauge", "Always 0."),
+        "coord_peer_lag_entries": Metric("gauge", "Number of committed entries that a member lacks.", ("peer",)),
+        "coord_peer_silence_seconds": Metric("gauge", "Time since a member last answered the leader.", ("peer",)),
+        "coord_peer_round_trip_seconds": Metric("gauge", "Round trip time from the leader to a member.", ("peer",)),
+    },
+    "Data": {
+        "znode_count": Metric("gauge", "Number of znodes."),
+        "ephemerals_count": Metric("gauge", "Number of znodes that belong to a session or a lease."),
+        "approximate_data_size": Metric("gauge", "Bytes of all paths and data, estimated from a sample."),
+        "coord_state_bytes": Metric("gauge", "Counted memory of all znodes and leases."),
+        "coord_state_limit_bytes": Metric("gauge", "Limit of coord_state_bytes."),
+        "coord_znodes_running_out_of_numbers": Metric(
+            "gauge", "Number of znodes that have used half of their versions or sequence numbers."
+        ),
+        "coord_unmerged_entries": Metric(
+            "gauge", "Number of entries of CRDT subtrees that the log does not contain yet."
+        ),
+        "coord_chain_serving": Metric("gauge", "1 if this member holds a read lease for chain subtrees."),
+        "coord_chain_dirty_updates": Metric("gauge", "Number of log entries that replies of chain subtrees wait for."),
+    },
+    "Clients, sessions and leases": {
+        "num_alive_connections": Metric("gauge", "Number of client connections."),
+        "connection_rejected": Metric("counter", "Number of connections that were refused at a limit."),
+        "connection_drop_count": Metric("counter", "Number of connections that broke or were too slow."),
+        "watch_count": Metric("gauge", "Number of watches of this server's clients."),
+        "global_sessions": Metric("gauge", "Number of sessions in the cluster."),
+        "local_sessions": Metric("gauge", "Always 0."),
+        "stale_sessions_expired": Metric("counter", "Number of sessions that have expired in the cluster."),
+        "coord_leases": Metric("gauge", "Number of leases, without sessions."),
+        "coord_leases_expired_total": Metric("counter", "Number of leases that have expired in the cluster."),
+    },
+    "Requests": {
+        "packets_received": Metric("gauge", "Number of requests since the start, or since the four-letter word srst."),
+        "packets_sent": Metric("gauge", "Number of replies and watch events since the start or srst."),
+        "outstanding_requests": Metric("gauge", "Number of writes that wait for the log."),
+        "min_latency": Metric("gauge", "Duration of the shortest write since the start or srst, in ms."),
+        "avg_latency": Metric("gauge", "Mean duration of writes since the start or srst, in ms."),
+        "max_latency": Metric("gauge", "Duration of the longest write since the start or srst, in ms."),
+        "updatelatency": Metric(
+            "summary", "Duration of writes in ms, with one sample for each entry batch.", ("quantile",)
+        ),
+        "coord_replies_too_long_total": Metric(
+            "counter", "Number of replies that were longer than ZooKeeper's default limit."
+        ),
+    },
+    "Disk and audit log": {
+        "fsynctime": Metric("summary", "Time spent waiting for a write to the log on disk, in ms.", ("quantile",)),
+        "snapshottime": Metric(
+            "summary", "Duration of snapshots in ms, with the pauses between their pieces.", ("quantile",)
+        ),
+        "coord_snapshot_index": Metric("gauge", "Index of the last log entry in the newest snapshot."),
+        "coord_audit_failing": Metric("gauge", "1 if the audit log cannot be written."),
+        "coord_audit_lost_total": Metric("counter", "Number of records that the audit log has dropped."),
+    },
+    "Certificates": {
+        "coord_certificate_expiry_timestamp_seconds": Metric(
+            "gauge", "Time at which the first certificate of a file expires, in seconds since 1970.", ("setting",)
+        ),
+        "coord_certificate_start_timestamp_seconds": Metric(
+            "gauge", "Time from which all certificates of a file are valid, in seconds since 1970.", ("setting",)
+        ),
+    },
+    "The process": {
+        "process_cpu_seconds_total": Metric("counter", "Processor time."),
+        "process_resident_memory_bytes": Metric("gauge", "Resident memory."),
+        "process_start_time_seconds": Metric("gauge", "Start of the server, in seconds since 1970."),
+        "process_open_fds": Metric("gauge", "Number of open files."),
+        "process_max_fds": Metric("gauge", "Limit of open files."),
+        "open_file_descriptor_count": Metric("gauge", "Number of open files, under ZooKeeper's name."),
+        "max_file_descriptor_count": Metric("gauge", "Limit of open files, under ZooKeeper's name."),
+    },
+}
+"""All metrics by topic and name. The reference in the documentation is generated from this table."""
+
+METRICS: Final = {name: metric for topic in TOPICS.values() for name, metric in topic.items()}
+
+Sample = tuple[str, object, *tuple[object, ...]]
+"""The name of a metric, a value, and the values of the metric's labels. A sample with the value None is left out."""
+
+
+def exposition(stats: Statistics) -> bytes:
+    """Return all metrics. Unlike `mntr`, they are also available without a leader."""
+    lines: dict[str, list[str]] = {name: [] for name in METRICS}
+    for part in _zookeeper, _own, _peers, _process:
+        for name, value, *labels in part(stats):
+            if value is not None:
+                pairs = ",".join(f'{key}="{text}"' for key, text in zip(METRICS[name].labels, labels, strict=True))
+                lines[name].append(f"{name}{{{pairs}}} {value}\n" if pairs else f"{name} {value}\n")
+    for name, durations in stats.totals.durations.items():
+        lines[name] += f"{name}_count {durations.count}\n", f"{name}_sum {round(durations.total * 1000, 3)}\n"
+    return "".join(
+        f"# HELP {name} {metric.text}\n# TYPE {name} {metric.kind}\n{''.join(lines[name])}"
+        for name, metric in METRICS.items()
+        if lines[name]
+    ).encode()
+
+
+def _zookeeper(stats: Statistics) -> Iterator[Sample]:
+    values = monitored(stats) | {"quorum_size": stats.voters}
+    yield from ((name, value) for name, value in values.items() if name in METRICS)
+    yield "looking_count", stats.totals.leader_searches
+    yield "stale_sessions_expired", stats.totals.expired_sessions
+    for name, durations in stats.totals.durations.items():
+        for fraction, seconds in zip(QUANTILES, durations.quantiles(*QUANTILES), strict=True):
+            yield name, "NaN" if seconds is None else round(seconds * 1000, 3), fraction
+
+
+def _own(stats: Statistics) -> Iterator[Sample]:
+    status = stats.status
+    yield "coord_info", 1, status.member, status.version, status.cluster_id or ""
+    for role in Role:
+        yield "coord_role", int(role is status.role), role
+    yield "coord_has_leader", int(status.leader is not None)
+    yield "coord_ready", int(not stats.health.why_not_ready)
+    yield "coord_disk_full", int(stats.health.is_disk_full)
+    yield "coord_state_bytes", status.state_bytes
+    yield "coord_state_limit_bytes", status.max_state_bytes
+    yield "coord_snapshot_index", status.snapshot.index
+    yield "coord_feature_level", status.feature_level.in_force
+    yield "coord_leases_expired_total", stats.totals.expired_leases
+    yield "coord_replies_too_long_total", stats.totals.long_replies
+    yield "coord_audit_failing", int(stats.health.is_audit_failing)
+    yield "coord_audit_lost_total", stats.totals.lost_audit_records
+    for certificate in status.certificates:
+        yield "coord_certificate_expiry_timestamp_seconds", certificate.not_after_s, certificate.setting
+        yield "coord_certificate_start_timestamp_seconds", certificate.not_before_s, certificate.setting
+
+
+def _peers(stats: Statistics) -> Iterator[Sample]:
+    """Yield what only a leader knows about the members."""
+    for peer, member in stats.status.members.items():
+        if member.match_index is not None:
+            yield "coord_peer_lag_entries", max(0, stats.status.commit_index - member.match_index), peer
+        if member.silent_ms is not None:
+            yield "coord_peer_silence_seconds", member.silent_ms / 1000, peer
+        if member.round_trip_ms is not None:
+            yield "coord_peer_round_trip_seconds", member.round_trip_ms / 1000, peer
+
+
+def _process(stats: Statistics) -> Iterator[Sample]:
+    yield "process_cpu_seconds_total", round(time.process_time(), 3)
+    yield "process_open_fds", stats.resources.open_file_descriptors()
+    yield "process_max_fds", stats.resources.max_file_descriptors
+    yield "process_start_time_seconds", stats.totals.started_ms / 1000
+    yield "process_resident_memory_bytes", resident_bytes()

@@ -1,0 +1,447 @@
+"""Handshake on a new link between two members: hellos, authentication, and a verdict of each side.
+
+    hello       b"CRDP" (4)  length (2)   of what follows:
+                lowest (2)  highest (2)  cluster (8)  sender (4)  receiver (4)  incarnation (8)  directory (8)
+                configuration (8)  incarnation before (8)  recovers (1)   methods (1)  nonce (32)
+                fields of newer versions
+    verdicts:
+    consent     b"CRDY" (4)  length (2)   0
+    refusal     b"CRDN" (4)  length (2)   text
+    loss        b"CRDL" (4)  length (2)   text: a refusal because the receiver has lost data without knowing it
+
+All numbers are big-endian. The steps are:
+
+1. The dialler sends its hello, and the acceptor replies with its own hello.
+2. The two sides authenticate each other, if they have a common method (`coord.server.peers.credentials`).
+3. The acceptor checks the dialler's hello (`check_dialler`), and sends its verdict.
+4. After a consent, the dialler checks the acceptor's hello (`check_acceptor`), and sends its verdict.
+
+After two consents the stream carries frames. Before step 3, the other side can be any program, so every failure is an
+`Unproven`. An acceptor that cannot reach step 3 sends a refusal as a hint for the dialler's log.
+
+`lowest` and `highest` are the supported versions of the protocol between members; a link uses the highest common one.
+Magic, length, these two fields, and the refusal have the same format in every version, so that members without a common
+version can report this. A version may add fields at the end of the hello, which older versions ignore. A version must
+not remove any field.
+
+A change of members seldom reaches two members at the same moment. So each member sends the index of the newest
+configuration in its log, and the side with the older configuration does not use it to decide who is a member. This is
+necessary because a voter that lags behind must be able to vote for a member that it does not know yet (Ongaro's thesis,
+section 4.2.2).
+
+A member that comes back with another data directory, or with an old copy of its own, has lost votes and entries that it
+acknowledged. The other members know its directory id from the configuration, and its latest incarnation from its
+commands. They refuse the member, and report the loss in their verdict, until the member knows of the loss
+(`coord.core.raft.recovery`).
+
+`methods` says how the sender can authenticate (`Methods`). A member without credentials omits `methods` and nonce.
+
+`accepting`, `dialling` and `verdict_steps` do no I/O. They are generators that yield the number of bytes that they need
+next, and the caller must send them exactly that many bytes. So they never consume bytes after their message.
+"""
+
+from collections.abc import Callable, Generator
+from dataclasses import dataclass, replace
+from enum import Enum, IntFlag
+from struct import Struct
+from typing import NamedTuple, TypeAlias
+
+from coord.core.raft.membership import NO_MEMBERS, Membership
+from coord.core.raft.types import BEFORE_FIRST, Index, MemberId
+
+MAGIC = b"CRDP"
+CONSENT_MAGIC = b"CRDY"
+REFUSAL_MAGIC = b"CRDN"
+LOSS_MAGIC = b"CRDL"
+MAX_HELLO_BYTES = 1024  # 20 times the current length: room for later fields, but little memory for strangers to use
+MAX_TEXT_BYTES = 1024  # maximum length of a refusal's text; a longer text is truncated
+
+_HEAD = Struct(">4sH")
+_VERSIONS = Struct(">HH")
+_BODY = Struct(">HHQIIQQQQ?")
+_METHODS = Struct(">B32s")
+_SENDER = Struct(">I")
+_SENDER_AT = _HEAD.size + _VERSIONS.size + 8
+
+UNKNOWN_CLUSTER = 0
+"""Cluster id of a member that has not yet learned it from the log."""
+
+ANY_MEMBER = MemberId(0)
+"""Receiver id in the hello of a server that joins a cluster. That server knows an address, but not which member listens
+there."""
+
+Steps: TypeAlias = Generator[int, bytes, "LinkHello"]
+
+
+class Refusal(Exception):
+    """The two members must not be linked. The text contains reason and remedy, and is meant for both sides."""
+
+
+class LostData(Refusal):
+    """The other member has lost data, and does not know it yet."""
+
+
+class WeLostData(Refusal):
+    """The other member reports that this member has lost data."""
+
+
+class Obstacle(Enum):
+    """Why the other side was not authenticated. The texts are fixed, because they enter the status and the Raft log."""
+
+    NO_MEMBER = "the process at this address is not a coord member; give the member's peer address"
+    VERSIONS = "no version of the protocol in common; upgrade the older member"
+    METHODS = "no method of authentication in common; give both members a secret, or both certificates"
+    REFUSED = "it refuses to authenticate; give both members the same credentials, and see the log for its reason"
+    SECRET = "no secret in common; give both members the same peer_secret_file or COORD_PEER_SECRET"
+    TLS = "TLS failed; each member needs a valid certificate of a CA in the other member's peer_tls.ca"
+    FORGED = "the handshake was changed in transit; check the network between the members"
+
+
+class Unproven(Refusal):
+    """The other side has not proved that it is a member. The message may contain bytes from the other side, so it is
+    only for the server's own log."""
+
+    def __init__(self, obstacle: Obstacle, text: str = "") -> None:
+        super().__init__(text or obstacle.value)
+        self.obstacle = obstacle
+
+
+class KnownData(NamedTuple):
+    """One member's knowledge about the data of another member."""
+
+    directory: int
+    """Id of the data directory that the other member has announced; 0 if it is not known."""
+
+    incarnation: int
+    """Latest incarnation of the other member; 0 if it is not known."""
+
+
+class Versions(NamedTuple):
+    """Range of supported protocol versions, both ends included."""
+
+    lowest: int
+    highest: int
+
+    def common(self, others: "Versions") -> int | None:
+        """Return the highest common version, or None.
+
+        >>> Versions(1, 3).common(Versions(2, 9)), Versions(1, 1).common(Versions(2, 2))
+        (3, None)
+        """
+        highest = min(self.highest, others.highest)
+        return highest if highest >= max(self.lowest, others.lowest) else None
+
+    def __str__(self) -> str:
+        return f"version {self.lowest}" if self.lowest == self.highest else f"versions {self.lowest} to {self.highest}"
+
+
+SUPPORTED_VERSIONS = Versions(3, 3)
+"""Versions that this release supports. A release that changes a frame must add a version and keep the older version, so
+that members of both releases can run together during an upgrade. No release has had versions 1 and 2."""
+
+
+class Methods(IntFlag):
+    """Methods to authenticate a link. The highest common method is used."""
+
+    NONE = 0
+    REQUIRED = 1
+    """Flag, not a method: the member accepts no link without one of the following methods."""
+    SECRET = 2
+    TLS = 4
+
+
+@dataclass(frozen=True, slots=True)
+class LinkHello:
+    """The first message of each side of a handshake."""
+
+    versions: Versions
+
+    cluster: int
+    """Cluster id, or `UNKNOWN_CLUSTER`."""
+
+    sender: MemberId
+    receiver: MemberId
+    """Member that the sender intends to reach, or `ANY_MEMBER`."""
+
+    incarnation: int
+    """Number that identifies the sender's current start. It increases with each start."""
+
+    directory: int
+    """Id of the sender's data directory."""
+
+    configuration: Index
+    """Index of the newest configuration in the sender's log; 0 if that log has no configuration."""
+
+    incarnation_before: int = 0
+    """Incarnation of the sender's previous start with the same data directory; 0 for the first start."""
+
+    is_recovering: bool = False
+    """Whether the sender knows that it has lost data."""
+
+    methods: Methods = Methods.NONE
+
+    nonce: bytes = b""
+    """32 random bytes, new for each hello; empty if there are no methods."""
+
+    def encode(self) -> bytes:
+        body = _BODY.pack(
+            *self.versions,
+            self.cluster,
+            self.sender,
+            self.receiver,
+            self.incarnation,
+            self.directory,
+            self.configuration,
+            self.incarnation_before,
+            self.is_recovering,
+        )
+        more = _METHODS.pack(self.methods, self.nonce) if self.methods else b""
+        return _HEAD.pack(MAGIC, len(body) + len(more)) + body + more
+
+
+@dataclass(frozen=True, slots=True)
+class HandshakeState:
+    """State of a member at the time of a handshake: the values that the member sends, and the values against which it
+    checks the other side's hello."""
+
+    member: MemberId
+    incarnation: int
+    directory: int
+    cluster: int
+    membership: Membership
+    """Newest configuration in the member's log."""
+
+    known_of: Callable[[MemberId], KnownData]
+    """Returns what this member knows about another member's data. A directory id in `membership` takes precedence."""
+
+    incarnation_before: int = 0
+    is_recovering: bool = False
+
+    versions: Versions = SUPPORTED_VERSIONS
+
+    def hello_to(self, receiver: MemberId) -> LinkHello:
+        return LinkHello(
+            self.versions,
+            self.cluster,
+            self.member,
+            receiver,
+            self.incarnation,
+            self.directory,
+            self.membership.index,
+            self.incarnation_before,
+            self.is_recovering,
+        )
+
+    def is_stranger(self, member: MemberId, configuration: Index) -> bool:
+        """Return whether `member` is missing from this member's configuration, and has no newer configuration itself.
+        `configuration` is the index of the newest configuration in the log of `member`."""
+        index, ours = self.membership.index, self.membership.configuration
+        return ours != NO_MEMBERS and member not in ours.members and configuration <= index
+
+
+def method_of(ours: LinkHello, theirs: LinkHello) -> Methods:
+    """Return the method to authenticate the link. Raises `Unproven` if the members have no common method, and one of
+    them requires authentication."""
+    for method in (Methods.TLS, Methods.SECRET):
+        if method & ours.methods & theirs.methods:
+            return method
+    if not Methods.REQUIRED & (ours.methods | theirs.methods):
+        return Methods.NONE
+    strict, other = (ours, theirs) if Methods.REQUIRED & ours.methods else (theirs, ours)
+    raise Unproven(
+        Obstacle.METHODS,
+        f"member {strict.sender} accepts authenticated links only; it has {_settings_of(strict.methods)}, and member"
+        f" {other.sender} has {_settings_of(other.methods)}: give both the same; to introduce it one member at a time,"
+        " keep what they had, or if they had nothing, set peer_auth_required = false until all have it",
+    )
+
+
+def _settings_of(methods: Methods) -> str:
+    names = {Methods.SECRET: "peer_secret_file or COORD_PEER_SECRET", Methods.TLS: "peer_tls.cert, key and ca"}
+    return ", and ".join(name for method, name in names.items() if method & methods) or "no credentials"
+
+
+def pair_of(one: LinkHello, other: LinkHello) -> str:
+    """Return the names of both members in a fixed order, so that messages are the same on both sides."""
+    return "members {} and {}".format(*sorted((one.sender, other.sender)))
+
+
+def encode_verdict(refusal: Refusal | None) -> bytes:
+    """Encode the refusal, or a consent if `refusal` is None."""
+    if refusal is None:
+        return _HEAD.pack(CONSENT_MAGIC, 0)
+    text = str(refusal).encode()[:MAX_TEXT_BYTES]
+    return _HEAD.pack(LOSS_MAGIC if isinstance(refusal, LostData) else REFUSAL_MAGIC, len(text)) + text
+
+
+def verdict_steps() -> Generator[int, bytes, Refusal | None]:
+    """Read a verdict. Return None for a consent. The caller must check the verdict's proof before it acts on it."""
+    magic, length = _HEAD.unpack((yield _HEAD.size))
+    if magic not in (CONSENT_MAGIC, REFUSAL_MAGIC, LOSS_MAGIC) or length > MAX_TEXT_BYTES:
+        raise Unproven(Obstacle.FORGED)
+    text = _printable((yield length))
+    return None if magic == CONSENT_MAGIC else WeLostData(text) if magic == LOSS_MAGIC else Refusal(text)
+
+
+def sender_of(beginning: bytes) -> MemberId | None:
+    """Return the sender of a hello from its first bytes, or None if more bytes are needed. Proxies between members use
+    this function."""
+    if len(beginning) < _SENDER_AT + _SENDER.size:
+        return None
+    (sender,) = _SENDER.unpack_from(beginning, _SENDER_AT)
+    return MemberId(sender)
+
+
+def accepting(me: HandshakeState) -> Steps:
+    """Read the dialler's hello. Raises `Unproven`."""
+    head = yield _HEAD.size
+    magic, length = _HEAD.unpack(head)
+    if magic != MAGIC or length > MAX_HELLO_BYTES:
+        raise Unproven(
+            Obstacle.NO_MEMBER,
+            f"something that is not a coord member connected to the peer port of member {me.member}: it began with "
+            f"{head!r}; clients must use the client port",
+        )
+    return _read((yield length), me)
+
+
+def dialling(me: HandshakeState, peer: MemberId) -> Steps:
+    """Read the acceptor's answer to the hello that this member has sent to `peer`. Raises `Unproven`."""
+    head = yield _HEAD.size
+    magic, length = _HEAD.unpack(head)
+    if magic == REFUSAL_MAGIC and length <= MAX_TEXT_BYTES:
+        raise Unproven(Obstacle.REFUSED, f"it says, without authentication: {_printable((yield length))}")
+    if magic != MAGIC or length > MAX_HELLO_BYTES:
+        raise Unproven(
+            Obstacle.NO_MEMBER,
+            f"the process at the address of {_name_of(peer)} is not a coord member: it answered {head!r}; give the "
+            f"peer address of {_name_of(peer)}, not its address for clients",
+        )
+    return _read((yield length), me)
+
+
+def check_dialler(hello: LinkHello, me: HandshakeState) -> None:
+    """Raise `Refusal` if the acceptor must not link to the authenticated sender of this hello."""
+    sender = hello.sender
+    if hello.receiver not in (me.member, ANY_MEMBER):
+        raise Refusal(
+            f"this is member {me.member}, but member {sender} wanted member {hello.receiver}: "
+            + _correct(hello.receiver)
+        )
+    if sender == me.member:
+        raise Refusal(
+            f"member {me.member} was dialled by a member {sender}: another server runs with this id, or has this "
+            "member's address configured for another member"
+        )
+    _check(hello, me)
+
+
+def check_acceptor(hello: LinkHello, me: HandshakeState, peer: MemberId) -> None:
+    """Raise `Refusal` if a member that has dialled `peer` must not link to the authenticated sender of this hello."""
+    if hello.receiver != me.member or hello.sender == me.member or peer not in (hello.sender, ANY_MEMBER):
+        raise Refusal(
+            f"the address of {_name_of(peer)} leads to member {hello.sender}, which answers member {hello.receiver}: "
+            + _correct(peer)
+        )
+    _check(hello, me)
+
+
+def _name_of(peer: MemberId) -> str:
+    return "a member" if peer == ANY_MEMBER else f"member {peer}"
+
+
+def _read(body: bytes, me: HandshakeState) -> LinkHello:
+    """Decode a hello. Raises `Unproven` if there is no common version, or if the hello is too short."""
+    if len(body) >= _VERSIONS.size:
+        theirs = Versions(*_VERSIONS.unpack_from(body))
+        if me.versions.common(theirs) is None:
+            raise Unproven(
+                Obstacle.VERSIONS,
+                f"member {me.member} speaks {me.versions} of the protocol between members and the other side "
+                f"{theirs}: they have no version in common; upgrade the older one first to a release that speaks both",
+            )
+    if len(body) < _BODY.size:
+        raise Unproven(
+            Obstacle.NO_MEMBER,
+            f"a hello to member {me.member} has {len(body)} bytes instead of {_BODY.size}: not a coord member",
+        )
+    lowest, highest, *fields = _BODY.unpack_from(body)
+    hello = LinkHello(Versions(lowest, highest), *fields)
+    if len(body) >= _BODY.size + _METHODS.size:
+        methods, nonce = _METHODS.unpack_from(body, _BODY.size)
+        hello = replace(hello, methods=Methods(methods), nonce=nonce)
+    return hello
+
+
+def _check(hello: LinkHello, me: HandshakeState) -> None:
+    """Raise `Refusal` unless the sender belongs to this cluster, is a member, and either still has its data or knows
+    that it has lost data."""
+    sender = hello.sender
+    if UNKNOWN_CLUSTER not in (hello.cluster, me.cluster) and hello.cluster != me.cluster:
+        raise Refusal(
+            f"member {sender} belongs to cluster {hello.cluster:016x} and member {me.member} to cluster "
+            f"{me.cluster:016x}: one of them has the data directory or the addresses of another cluster"
+        )
+    if sender <= 0:
+        raise Refusal(f"member {sender} dialled member {me.member}: ids must be positive")
+    if me.is_stranger(sender, hello.configuration):
+        raise Refusal(_no_member(hello, me.membership))
+    if hello.configuration > me.membership.index:
+        return  # the sender may have replaced a member with the same id in this member's older configuration
+    announced, incarnation = me.known_of(sender)
+    if hello.incarnation < incarnation:
+        raise Refusal(
+            f"member {sender} has data from before its incarnation {incarnation}, and its clock is behind: correct "
+            "the clock of that machine, then start the server again"
+        )
+    info = me.membership.configuration.info_of(sender)
+    directory = info.directory if info is not None and info.directory else announced
+    if hello.is_recovering:
+        return
+    if directory not in (0, hello.directory):
+        raise LostData(
+            f"member {sender} has another data directory than before (id {hello.directory:x}, not {directory:x}), and "
+            "restores its lost data from the other members"
+        )
+    if hello.incarnation_before < incarnation != hello.incarnation:
+        raise LostData(
+            f"member {sender} has an old copy of its data directory, from before its incarnation {incarnation}, and "
+            "restores its lost data from the other members"
+        )
+
+
+def _no_member(hello: LinkHello, ours: Membership) -> str:
+    """Return the text of the refusal for a sender that is not in the configuration `ours`."""
+    sender = hello.sender
+    if hello.configuration > BEFORE_FIRST:
+        return (
+            f"member {sender} was removed from the cluster (configuration {ours.index}): stop its server; its data "
+            f"directory is no longer needed; to add it again, run `coord member add {sender} HOST:PORT` and start it "
+            "with an empty one"
+        )
+    if ours.index > BEFORE_FIRST:
+        return (
+            f"member {sender} is not in the cluster's configuration: run `coord member add {sender} HOST:PORT` with "
+            f"its peer address, or `coord member replace OLD {sender} HOST:PORT` if it replaces a member"
+        )
+    listed = ", ".join(str(member) for member in ours.configuration.members)
+    return (
+        f"member {sender} is not in [members], which are {listed}: the list must be the same on all "
+        f"members that start a cluster; to join a running cluster, use `coord member add {sender} HOST:PORT`"
+    )
+
+
+def _correct(member: MemberId) -> str:
+    """Return the advice for a dial to `member` that has reached the wrong server."""
+    if member == ANY_MEMBER:
+        return "give --join the peer address of a member of the cluster"
+    return f"correct the address of member {member}, in [members] or with `coord member move {member} HOST:PORT`"
+
+
+def _printable(text: bytes) -> str:
+    """Return a text from the other side with control characters replaced, so that it can be logged safely.
+
+    >>> _printable(b"no\\n\\x1b[2Jway")
+    'no??[2Jway'
+    """
+    return "".join(c if c.isprintable() else "?" for c in text.decode(errors="replace"))

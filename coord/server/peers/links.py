@@ -1,0 +1,466 @@
+"""TCP links to all other members: dial, accept, check, hand over to the hub, and reconnect after a loss.
+
+The members and their addresses are looked up again for each attempt. The server must call `members_changed` when they
+change. Links to former members are closed after a delay, because the message about their removal may still be on its
+way.
+
+An attempt tries each known IP address of a name. It does not wait for a slow name server (`coord_protocol.dns`).
+
+If a member cannot be reached at its address in the configuration, its address from this server's settings is tried as
+well. All members may have moved while they were stopped, and only a majority can change the configuration.
+
+The member with the lower id dials. If there is no link after a while, the other member dials as well: it may have the
+newer address, or may be the only one that knows the other. So two links can be made at the same time. Then both sides
+keep the link that the lower id dialled, no matter which link was made first.
+
+The other side of a connection can affect the links only after it is `Authenticated` (`coord.server.peers.credentials`).
+After the handshake, the plain non-blocking socket is handed to the hub. This module handles no frames, and the hub
+handles no handshakes.
+"""
+
+import logging
+import socket
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from types import MappingProxyType
+from typing import NamedTuple, NoReturn, Protocol
+
+import trio
+
+from coord.core.raft.types import MemberId
+from coord.server.peers.authentication import LinkGuard, Seal
+from coord.server.peers.credentials import Authenticated, Credentials, meet_acceptor, meet_dialler
+from coord.server.peers.handshake import (
+    ANY_MEMBER,
+    HandshakeState,
+    LinkHello,
+    Refusal,
+    Unproven,
+    WeLostData,
+    check_acceptor,
+    check_dialler,
+    encode_verdict,
+)
+from coord.server.peers.streams import causes, detach, host_of, reason
+from coord_protocol.address import Address
+from coord_protocol.dns import look_up
+from coord_protocol.errors import LocalProtocolError
+from coord_protocol.printable import printable
+
+log = logging.getLogger("coord.transport")
+
+HANDSHAKE_SECONDS = 5.0  # far above a few round trips, and short enough to get rid of silent connections
+CONNECT_SECONDS = 2.0  # enough for one lost SYN, which is sent again after one second
+SHORTEST_CONNECT = 0.5  # seconds; the IP addresses of a name share CONNECT_SECONDS, but each gets at least this time
+REFUSAL_SECONDS = 1.0  # time for the other side to read a refusal; a member needs one round trip
+
+# Maximum number of accepted connections that are not authenticated yet. At the limit, the host with the most such
+# connections loses its oldest one, so no host can block other hosts. A member needs only a few round trips, so the
+# oldest connection is probably not a member's.
+MAX_PENDING = 64
+
+# Seconds between two attempts to dial a member. The pause doubles after each attempt.
+FIRST_PAUSE = 0.02
+MAX_PAUSE = 0.5
+# Longest pause while no process listens at the address. Such attempts are cheap, and with short pauses a starting
+# cluster elects a leader sooner.
+MAX_PAUSE_REFUSED = 0.1
+LASTING_SECONDS = 1.0  # after a link that lasted this long, the next dial starts with the first pause again
+
+# Seconds that the member with the higher id waits before each of its dials. This is far longer than the pauses of the
+# member with the lower id, so the two members seldom dial at the same time.
+HIGHER_ID_PAUSE = 1.0
+
+# Time for which a link to a former member stays open: many heartbeats, enough for the Append that contains its removal.
+FAREWELL_SECONDS = 1.0
+
+NO_DESCRIPTORS_PAUSE = 0.1  # seconds until the next attempt to accept, if no file descriptor was left
+
+MAX_PROBLEM_LENGTH = 400  # characters; the text may come from the other member
+
+
+class LinkHub(Protocol):
+    """The part of the hub that takes over a link after its handshake."""
+
+    def adopt_peer(self, member: MemberId, sock: socket.socket, guard: LinkGuard | None = None) -> trio.Event:
+        """Take over a link to `member`, and replace an older one. Return an event that is set when the link is lost.
+        `guard` protects the link's bytes."""
+        ...
+
+    def drop_peer(self, member: MemberId) -> None:
+        """Close the link to `member`, if there is one."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class _Link:
+    """An established link."""
+
+    hello: LinkHello
+    """The hello of the other side."""
+    is_dialled: bool
+    """Whether this member dialled."""
+    gone: trio.Event
+
+
+class _AlreadyLinked(Refusal):
+    """This member keeps the link that it dialled itself. This is normal, so no warning is logged."""
+
+
+class _Failure(NamedTuple):
+    """Reason why a look-up or a dial has failed."""
+
+    problem: str
+    level: int = logging.INFO
+    longest_pause: float = MAX_PAUSE
+    detail: str = ""
+    """Text for the log in place of `problem`. It may have details that are not shown to clients."""
+
+
+@dataclass(slots=True)
+class _Attempts:
+    """State of the attempts to dial one member, or the cluster to join."""
+
+    target: str
+    """Description of the dialled member for the log."""
+    pause: float = FIRST_PAUSE
+    """Seconds before the next attempt."""
+    problems: dict[str, str] = field(default_factory=dict)
+    """The last logged error for each address. It is not logged again until it changes."""
+    failures: int = 0
+    """Number of failed attempts in a row."""
+
+
+class LinkState:
+    """The state of a member's links. `Links` changes it, and the replica reads it."""
+
+    def __init__(self) -> None:
+        self.established: dict[MemberId, _Link] = {}
+        self.dialled: dict[MemberId, _Attempts] = {}
+        """Members that have a dialling task."""
+        self.addresses: dict[MemberId, str] = {}
+        """Addresses of the other members in the newest configuration."""
+
+    def is_linked(self, member: MemberId) -> bool:
+        """Return whether this member has a link to `member`."""
+        return member in self.established
+
+    def problem_with(self, member: MemberId) -> str:
+        """Return why the last attempt to dial `member` failed; "" if there is a link, or no attempt has failed."""
+        if member in self.established or member not in self.dialled:
+            return ""
+        problem = self.dialled[member].problems.get(self.addresses.get(member, ""), "")
+        return printable(problem)[:MAX_PROBLEM_LENGTH]
+
+
+class Links:
+    """All links of one member, while `run` is active."""
+
+    def __init__(
+        self,
+        handshake_state: Callable[[], HandshakeState],
+        hub: LinkHub,
+        state: LinkState,
+        join: str = "",
+        credentials: Callable[[], Credentials] = Credentials,
+        on_loss: Callable[[], None] = lambda: None,
+        initial_addresses: Mapping[MemberId, str] = MappingProxyType({}),
+    ) -> None:
+        """`handshake_state` and `credentials` return this member's current values.
+
+        `join` is HOST:PORT of a member of the cluster to join, or "". That address is dialled until the configuration
+        in this member's log contains this member.
+
+        `on_loss` is called when an authenticated member reports that this member has lost data.
+
+        `initial_addresses` has the members' addresses from this server's settings.
+        """
+        self._initial_addresses = initial_addresses
+        self._on_loss = on_loss
+        self._credentials = credentials
+        self._handshake_state = handshake_state
+        self._me = handshake_state().member
+        self._hub = hub
+        self._join = join
+        self._state = state
+        self._changed = trio.Event()
+        self._pending: dict[trio.CancelScope, str] = {}
+        """Handshakes of accepted connections, the oldest first, with the host that dialled."""
+
+    async def run(self, listener: trio.abc.Listener[trio.SocketStream]) -> None:
+        """Keep a link to every other member, until cancelled. `listener` accepts connections to this member's peer
+        address."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._keep_accepting, listener, nursery)
+            if self._join:
+                nursery.start_soon(self._keep_joining)
+            await self._follow_membership(nursery)
+
+    def members_changed(self) -> None:
+        """Update the links after a change of the newest configuration in the log."""
+        self._changed.set()
+
+    # -- changes of members
+
+    async def _follow_membership(self, nursery: trio.Nursery) -> NoReturn:
+        """After each change of members, start to dial new members, and schedule the end of links to former members."""
+        while True:
+            self._changed = trio.Event()
+            self._state.addresses = self._addresses()
+            for peer in sorted(self._state.addresses.keys() - self._state.dialled.keys()):
+                self._state.dialled[peer] = _Attempts(f"member {peer}")
+                nursery.start_soon(self._keep_dialling, peer)
+            if self._strangers():
+                nursery.start_soon(self._close_links_to_strangers)
+            await self._changed.wait()
+
+    def _addresses(self) -> dict[MemberId, str]:
+        """Return the members to dial, with their addresses. The result is empty if this member is not in the
+        configuration; then only the other members dial."""
+        configuration = self._handshake_state().membership.configuration
+        if self._me not in configuration.members:
+            return {}
+        infos = {info.member: info.address for info in configuration.infos}
+        return {member: infos.get(member, "") for member in configuration.members if member != self._me}
+
+    def _strangers(self) -> list[MemberId]:
+        """Return the linked servers that are not members."""
+        me = self._handshake_state()
+        return [
+            member
+            for member, link in self._state.established.items()
+            if me.is_stranger(member, link.hello.configuration)
+        ]
+
+    async def _close_links_to_strangers(self) -> None:
+        await trio.sleep(FAREWELL_SECONDS)
+        for member in self._strangers():
+            log.info("closing the link to member %d: it is no longer a member", member)
+            self._hub.drop_peer(member)
+
+    # -- accepting
+
+    async def _keep_accepting(self, listener: trio.abc.Listener[trio.SocketStream], nursery: trio.Nursery) -> NoReturn:
+        while True:
+            try:
+                stream = await listener.accept()
+            except OSError as error:
+                log.warning("cannot accept a member: %s; raise the limit of open files (ulimit -n)", error)
+                await trio.sleep(NO_DESCRIPTORS_PAUSE)
+                continue
+            if len(self._pending) == MAX_PENDING:
+                ((busiest, _),) = Counter(self._pending.values()).most_common(1)
+                oldest = next(scope for scope, host in self._pending.items() if host == busiest)
+                del self._pending[oldest]
+                oldest.cancel()
+            scope = trio.CancelScope(deadline=trio.current_time() + HANDSHAKE_SECONDS)
+            host = self._pending[scope] = host_of(stream)
+            nursery.start_soon(self._serve_accepted, stream, host, scope)
+
+    async def _serve_accepted(self, stream: trio.SocketStream, host: str, scope: trio.CancelScope) -> None:
+        """Handle one accepted connection until it is closed or, as a link, lost."""
+        peer = None
+        with stream.socket:
+            try:
+                with scope:
+                    peer = await self._answer(stream, host)
+            except (OSError, trio.BrokenResourceError) as error:
+                log.debug("%s connected to the peer port and disconnected: %s", host, reason(error))
+            finally:
+                self._pending.pop(scope, None)
+            if peer is not None:
+                if not self._keeps_own_link(peer.hello):  # our own link may have been made meanwhile
+                    await self._hand_over(stream, peer, is_dialled=False)
+            elif scope.cancelled_caught:
+                log.warning(
+                    "disconnected %s: it connected to the peer port of member %d and did not finish the handshake; "
+                    "clients must use the client port",
+                    host,
+                    self._me,
+                )
+
+    async def _answer(self, stream: trio.SocketStream, host: str) -> Authenticated | None:
+        """Run the acceptor's side of the handshake. Return None if one side refuses the link."""
+        me = self._handshake_state()
+
+        def check(hello: LinkHello) -> None:
+            check_dialler(hello, me)
+            if self._keeps_own_link(hello):
+                raise _AlreadyLinked(f"member {self._me} has a link to member {hello.sender}, which it dialled itself")
+
+        try:
+            peer = await meet_dialler(stream, me, self._credentials())
+            await self._send_verdict(peer, check)
+            await self._receive_consent(peer)
+            return peer
+        except Unproven as refusal:
+            # The log folds lines with the same format. A stranger's lines must not displace the lines about members.
+            log.warning("refused %s, which is not authenticated: %s", host, refusal)
+            await stream.send_all(encode_verdict(refusal))
+        except Refusal as refusal:
+            level = logging.DEBUG if isinstance(refusal, _AlreadyLinked) else logging.WARNING
+            log.log(level, "refused %s: %s", host, refusal)
+        await _linger(stream)
+        return None
+
+    def _keeps_own_link(self, hello: LinkHello) -> bool:
+        """Return whether this member refuses the sender's dial because it keeps the link that it has dialled itself.
+
+        This applies only to a sender with a higher id. The sender may not know about the existing link yet. If the
+        sender has lost that link instead, this member's end breaks at the next send or keep-alive probe. If the sender
+        has restarted (it has a new incarnation), the existing link is certainly lost, and the dial is accepted.
+        """
+        link = self._state.established.get(hello.sender)
+        if link is None or not link.is_dialled or hello.sender < self._me:
+            return False
+        return hello.incarnation == link.hello.incarnation
+
+    def _check_no_duplicate(self, hello: LinkHello) -> None:
+        """Refuse a server with an empty or old data directory as long as another server with the same id is linked.
+        Otherwise the two servers would keep replacing each other as that member."""
+        link = self._state.established.get(hello.sender)
+        if hello.is_recovering and link is not None and link.hello.incarnation != hello.incarnation:
+            raise Refusal(
+                f"another server runs as member {hello.sender}: stop one of them; if it has just failed, wait a few"
+                " seconds"
+            )
+
+    # -- dialling
+
+    async def _keep_dialling(self, peer: MemberId) -> None:
+        """Keep a link to `peer` for as long as it is a member."""
+        attempts = self._state.dialled[peer]
+        while (address := self._addresses().get(peer)) is not None:
+            if peer in self._state.established:
+                attempts.problems.clear()
+                await self._state.established[peer].gone.wait()
+                continue
+            if peer < self._me:
+                await trio.sleep(HIGHER_ID_PAUSE)
+            if peer not in self._state.established:
+                choices = [address, self._initial_addresses.get(peer, address)]
+                await self._attempt(peer, choices[attempts.failures % 2], attempts)
+        del self._state.dialled[peer]
+
+    async def _keep_joining(self) -> None:
+        """Dial the `join` address until this member's own log contains it as a member."""
+        attempts = _Attempts("the cluster to join")
+        while self._me not in self._handshake_state().membership.configuration.members:
+            if self._state.established:
+                await trio.sleep(MAX_PAUSE)
+            else:
+                await self._attempt(ANY_MEMBER, self._join, attempts)
+
+    async def _attempt(self, peer: MemberId, address: str, attempts: _Attempts) -> None:
+        """Make one link and wait until it is lost, or log why the link failed. Then pause."""
+        failures = await self._dial_each_ip(peer, address, attempts)
+        problem = " | ".join(f"{where}{failure.problem}" for where, failure in failures.items())
+        is_linked = bool(self._state.established) if peer == ANY_MEMBER else peer in self._state.established
+        if problem and problem != attempts.problems.get(address) and not is_linked:
+            level = max(failure.level for failure in failures.values())
+            text = " | ".join(f"{where}{failure.detail or failure.problem}" for where, failure in failures.items())
+            log.log(level, "no link to %s at %s: %s", attempts.target, address, text)
+        attempts.problems[address] = problem
+        attempts.failures = attempts.failures + 1 if problem else 0
+        attempts.pause = min(attempts.pause, MAX_PAUSE, *(failure.longest_pause for failure in failures.values()))
+        await trio.sleep(attempts.pause)
+        attempts.pause *= 2
+
+    async def _dial_each_ip(self, peer: MemberId, address: str, attempts: _Attempts) -> dict[str, _Failure]:
+        """Make a link at any IP address of `address`, and wait until it is lost. If no link is made, return the
+        failures, each with a prefix that names its IP address."""
+        try:
+            host, port = Address.parse(address)
+        except LocalProtocolError as error:
+            return {"": _Failure(f"{error}; correct it with `coord member move {peer} HOST:PORT`", logging.WARNING)}
+        ips, problem = await look_up(host).resolve(trio.sleep)
+        remedy = "using its last known address" if ips else "check DNS and /etc/hosts"
+        failures = {"": _Failure(f"{problem}; {remedy}")} if problem else {}
+        timeout = max(SHORTEST_CONNECT, CONNECT_SECONDS / max(1, len(ips)))
+        for ip in ips:
+            try:
+                if await self._dial_once(peer, Address(ip, port), timeout) >= LASTING_SECONDS:
+                    attempts.pause = FIRST_PAUSE
+                return {}
+            except (Refusal, trio.TooSlowError, OSError, trio.BrokenResourceError) as error:
+                failures["" if ip == host else f"{ip}: "] = _failure_of(error)
+        return failures
+
+    async def _dial_once(self, member: MemberId, target: Address, timeout: float) -> float:
+        """Make a link to `member` at an IP address, which has `timeout` seconds to accept the connection. Return when
+        the link is lost, with the number of seconds that it lasted."""
+        try:
+            with trio.fail_after(timeout):
+                stream = await trio.open_tcp_stream(*target)
+        except trio.TooSlowError:
+            raise TimeoutError("the connection timed out; check that its machine runs, and the firewalls") from None
+        with stream.socket:
+            me = self._handshake_state()
+            with trio.fail_after(HANDSHAKE_SECONDS):
+                peer = await meet_acceptor(stream, me, self._credentials(), member)
+                await self._receive_consent(peer)
+                await self._send_verdict(peer, lambda hello: check_acceptor(hello, me, member))
+            if peer.hello.sender < self._me and peer.hello.sender in self._state.established:
+                return 0.0  # the other member has dialled meanwhile, and its link is kept
+            since = trio.current_time()
+            await self._hand_over(stream, peer, is_dialled=True)
+            return trio.current_time() - since
+
+    # -- both sides
+
+    async def _send_verdict(self, peer: Authenticated, check: Callable[[LinkHello], None]) -> None:
+        """Check the peer's hello, and send the verdict. If the verdict is a `Refusal`, also raise it."""
+        try:
+            check(peer.hello)
+            self._check_no_duplicate(peer.hello)
+        except Refusal as refusal:
+            await peer.send_verdict(refusal)
+            raise
+        await peer.send_verdict(None)
+
+    async def _receive_consent(self, peer: Authenticated) -> None:
+        try:
+            await peer.receive_consent()
+        except WeLostData:
+            self._on_loss()
+            raise
+
+    async def _hand_over(self, stream: trio.SocketStream, peer: Authenticated, *, is_dialled: bool) -> None:
+        """Hand a link to the hub. Return when it is lost."""
+        hello, guard = peer.hello, peer.guard
+        member, version = hello.sender, self._handshake_state().versions.common(hello.versions)
+        gone = self._hub.adopt_peer(member, detach(stream), guard)
+        link = self._state.established[member] = _Link(hello, is_dialled, gone)
+        how = "not authenticated" if guard is None else "with a secret" if isinstance(guard, Seal) else "with TLS"
+        log.info("linked to member %d (its incarnation %d, protocol %d), %s", member, hello.incarnation, version, how)
+        if self._strangers():
+            self.members_changed()  # the configuration changed during the handshake
+        await gone.wait()
+        if self._state.established.get(member) is link:
+            del self._state.established[member]
+        log.info("lost the link to member %d (its incarnation %d)", member, hello.incarnation)
+
+
+def _failure_of(error: Exception) -> _Failure:
+    match error:
+        case Unproven():
+            return _Failure(error.obstacle.value, logging.WARNING, detail=str(error))
+        case Refusal():
+            return _Failure(str(error), logging.WARNING)
+        case trio.TooSlowError():
+            return _Failure("no answer in time to the handshake; check that it runs and that this is its peer address")
+        case _ if all(isinstance(cause, ConnectionRefusedError) for cause in causes(error)):
+            problem = "Connection refused; check that it runs and that this is its peer address"
+            return _Failure(problem, longest_pause=MAX_PAUSE_REFUSED)
+        case _:
+            return _Failure(reason(error))
+
+
+async def _linger(stream: trio.SocketStream) -> None:
+    """Wait until the other side has closed the connection. Closing with unread bytes would reset the connection, and
+    the other side might not receive the refusal."""
+    with trio.move_on_after(REFUSAL_SECONDS):
+        await stream.send_eof()
+        while await stream.receive_some():
+            pass

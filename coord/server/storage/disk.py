@@ -1,0 +1,290 @@
+"""Asynchronous disk access for the main loop: takes work in order, and reports when it is durable.
+
+A sync of a fast disk takes about as long as a hand-over to a thread and back (100 µs). Measured with 64 clients that
+send one request at a time: 13–20 k writes/s inline, 7–10 k through a thread. But a sync of a slow disk would delay
+heartbeats and reads. So the disk's latency is measured, and each write is done in one of two ways:
+
+    fast    `submit` starts the write; `flush`, at the end of the turn, waits for the sync and posts the answer
+    slow    `submit` queues the write; a worker thread writes the whole queue at once (group commit), and answers
+
+The order is kept, because inline writes are done only when the worker has finished all its work. Writes that need new
+space are always left to the worker, because they wait while the disk is full.
+
+A disk error ends the process. `fail` is called once, from the thread that got the error. After that, `submit` and
+`work` raise the error too, and that thread posts no more answers.
+"""
+
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from queue import Empty, SimpleQueue
+from threading import Lock, Thread
+from typing import NamedTuple, TypeVar
+
+from coord.core.durations import Durations
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import LogId
+from coord.core.replica.disk_requests import (
+    BeginSnapshot,
+    CutLog,
+    LogHashRead,
+    ProofRead,
+    ReadLogHash,
+    ReadProof,
+    SnapshotAnswer,
+    SnapshotWork,
+)
+from coord.core.replica.inputs import DiskRoom, Persisted
+from coord.server.storage.history import LogSummary
+from coord.server.storage.store import Store
+
+T = TypeVar("T")
+
+FAST_SECONDS = 1.5e-3  # a write that takes less may block the loop; a hand-over costs 0.1 ms and two wake-ups
+STALL_SECONDS = 25e-3  # half a heartbeat interval; after such a write the loop leaves the disk to the worker
+STALL_MEMORY_SECONDS = 1.0
+"""Seconds after a stalled write during which the disk counts as slow."""
+SAMPLES = 32  # number of recent writes that `Pace` considers: 30 ms at a thousand writes a second
+
+
+class Pace:
+    """Decides whether the disk is fast: at least half of its recent writes were fast, and none has stalled recently."""
+
+    def __init__(self) -> None:
+        # The disk counts as slow until enough writes were measured.
+        self._were_fast: deque[bool] = deque([False] * SAMPLES, maxlen=SAMPLES)
+        self._fast_count = 0
+        self._stalled_until = float("-inf")
+
+    def add(self, seconds: float, now: float) -> None:
+        """Record a write that took `seconds` and ended at `now`."""
+        is_fast = seconds < FAST_SECONDS
+        self._fast_count += is_fast - self._were_fast[0]
+        self._were_fast.append(is_fast)
+        if seconds >= STALL_SECONDS:
+            self._stalled_until = now + STALL_MEMORY_SECONDS
+
+    def is_fast(self, now: float) -> bool:
+        return self._fast_count * 2 >= SAMPLES and now >= self._stalled_until
+
+
+class _ClusterId(NamedTuple):
+    """Request to store the cluster id, in order with the log's writes."""
+
+    number: int
+
+
+class _SummaryRequest(NamedTuple):
+    """Request for the log's hashes at a log position, for a new snapshot. The log thread sends the answer to the
+    snapshot thread."""
+
+    log_id: LogId
+    answer: "SimpleQueue[LogSummary]"
+
+
+_OrderedWork = _ClusterId | _SummaryRequest | CutLog | ReadLogHash | ReadProof
+_LogWork = Persist | _OrderedWork | None
+
+
+class Disk:
+    """Disk of a server. All methods must be called from the loop's thread."""
+
+    def __init__(
+        self,
+        store: Store,
+        post: Callable[[Persisted | DiskRoom | SnapshotAnswer], None],
+        fail: Callable[[Exception], None],
+        durations: Durations,
+        pace: Pace | None = None,
+    ) -> None:
+        """`post` and `fail` are called from the loop's thread and from the workers, and must not block. `durations`:
+        receives the time for which each write has blocked its thread, mostly in the sync."""
+        self._store = store
+        self._post = post
+        self._fail = fail
+        self._pace = pace or Pace()
+        self.durations = durations
+        self._due: Persist | None = None
+        """Inline write that is started, and is finished at the end of this turn."""
+        self._start_seconds = 0.0
+        """Seconds that the start of the inline write took."""
+        self._queue: SimpleQueue[_LogWork] = SimpleQueue()
+        self._snapshot_queue: SimpleQueue[tuple[SnapshotWork, _SummaryRequest | None] | None] = SimpleQueue()
+        self._enqueued = 0
+        """Number of items handed to the worker. Written by the loop only."""
+        self._finished = 0
+        """Number of items that the worker has finished. Written by the worker only, so no lock is needed."""
+        self._had_room = True
+        """Whether the disk had room after the latest write. A write to a full disk may block until there is space."""
+        self._failure: Exception | None = None
+        self._has_failed = Lock()
+        """Locked permanently by the first thread that fails."""
+        self._is_closing = False
+        self._worker = Thread(target=self._work_on_log, name="disk", daemon=True)
+        self._worker.start()
+        self._snapshot_worker = Thread(target=self._work_on_snapshots, name="snapshots", daemon=True)
+        self._snapshot_worker.start()
+
+    def submit(self, persist: Persist | None) -> None:
+        """Start a write to the log; do nothing if `persist` is None. The answer is `Persisted` with this token or a
+        later token."""
+        if persist is None:
+            return
+        if self._failure is not None:
+            raise self._failure
+        start = time.perf_counter()
+        is_fast = self._finished == self._enqueued and self._pace.is_fast(start)
+        if is_fast and self._had_room and self._store.is_quick(persist):
+            self._call_or_fail(self._store.start_write, persist)
+            self._due = persist
+            self._start_seconds = time.perf_counter() - start
+        else:
+            self._enqueue(persist)
+
+    def flush(self) -> None:
+        """Finish the inline write, if there is one. Call this at the end of a turn; it blocks for as long as the disk
+        takes."""
+        due = self._due
+        if due is None:
+            return
+        self._due = None
+        start = time.perf_counter() - self._start_seconds
+        self._call_or_fail(Store.finish_write, self._store)
+        self._confirm(due, start)
+
+    def work(self, items: Sequence[SnapshotWork]) -> None:
+        """Start snapshot work (`coord.core.replica.disk_requests`). Raises an earlier disk error, like `submit`."""
+        if items and self._failure is not None:
+            raise self._failure
+        for item in items:
+            match item:
+                case CutLog() | ReadLogHash() | ReadProof():
+                    self._enqueue(item)
+                case BeginSnapshot(log_id):
+                    summary = _SummaryRequest(log_id, SimpleQueue())
+                    self._enqueue(summary)
+                    self._snapshot_queue.put((item, summary))
+                case _:
+                    self._snapshot_queue.put((item, None))
+
+    def _enqueue(self, item: _LogWork) -> None:
+        self.flush()  # two threads must not use the store at the same time
+        self._enqueued += 1
+        self._queue.put(item)
+
+    def adopt_cluster(self, cluster_id: int) -> None:
+        """Store the cluster id (`Store.adopt_cluster`), in order with submitted writes. There is no answer.
+
+        A directory of another cluster is treated like a disk error.
+        """
+        self._enqueue(_ClusterId(cluster_id))
+
+    def close(self) -> None:
+        """Wait until all submitted writes are durable, and close the store. An unfinished snapshot is abandoned."""
+        self.flush()
+        self._is_closing = True
+        self._queue.put(None)
+        self._worker.join()
+        self._snapshot_queue.put(None)
+        self._snapshot_worker.join()
+        self._store.close()
+
+    def _write(self, writes: list[Persist]) -> None:
+        start = time.perf_counter()
+        self._call_or_fail(self._store.write, writes)
+        self._confirm(writes[-1], start)
+
+    def _confirm(self, last: Persist, start: float) -> None:
+        """Record the duration of a write that has just ended, and post the answer."""
+        end = time.perf_counter()
+        self._pace.add(end - start, end)
+        self.durations.add(end - start)
+        self._post(Persisted(last.token))
+        if self._store.has_room is not self._had_room:
+            self._had_room = self._store.has_room
+            self._post(DiskRoom(self._had_room))
+
+    def _call_or_fail(self, function: Callable[[T], None], argument: T) -> None:
+        """Call a function. If it raises, report the error with `fail`, which ends the server."""
+        try:
+            function(argument)
+        except Exception as error:
+            if self._has_failed.acquire(blocking=False):
+                self._failure = error
+                self._fail(error)
+            raise
+
+    def _work_on_log(self) -> None:
+        """Main function of the log's worker thread."""
+        with suppress(Exception):  # `fail` has informed the loop
+            while True:
+                writes = self._take_all()
+                persists: list[Persist] = []
+                for item in writes:
+                    if isinstance(item, Persist):
+                        persists.append(item)
+                    elif item is not None:
+                        self._write_all(persists)
+                        self._call_or_fail(self._do_ordered_work, item)
+                self._write_all(persists)
+                if None in writes:
+                    return
+                self._finished += len(writes)
+
+    def _write_all(self, persists: list[Persist]) -> None:
+        """Write the collected Persists and empty the list. They must be written before the next item of other work, and
+        not together with later Persists: a later restart of the log would remove the log position that a
+        `_SummaryRequest` asks for."""
+        if persists:
+            self._write(persists)
+            persists.clear()
+
+    def _do_ordered_work(self, item: _OrderedWork) -> None:
+        """Do work that is ordered with the log's writes, but is not a write to the log."""
+        match item:
+            case _ClusterId(number):
+                self._store.adopt_cluster(number)
+            case _SummaryRequest(log_id, answer):
+                summary = self._store.summary_at(log_id)
+                assert summary is not None, f"the log has no boundary at {log_id}"
+                answer.put(summary)
+            case CutLog(before):
+                self._store.cut_log(before)
+            case ReadLogHash(log_id):
+                log_hash = self._store.comparable_hash_at(log_id)
+                if log_hash is not None:
+                    self._post(LogHashRead(log_id, log_hash))
+            case ReadProof():
+                self._post(ProofRead(item, self._store.prove(item)))
+
+    def _work_on_snapshots(self) -> None:
+        """Main function of the snapshot thread."""
+        with suppress(Exception):  # `fail` has informed the loop
+            while (given := self._snapshot_queue.get()) is not None:
+                if not self._is_closing:
+                    self._call_or_fail(self._do_snapshot_work, given)
+
+    def _do_snapshot_work(self, given: tuple[SnapshotWork, _SummaryRequest | None]) -> None:
+        """Do one item of snapshot work. For `BeginSnapshot`, first wait until the log thread has sent the log's
+        hashes."""
+        item, summary = given
+        value = None
+        while summary is not None and value is None:
+            try:
+                value = summary.answer.get(timeout=1.0)
+            except Empty:
+                if self._is_closing or self._failure is not None:
+                    return
+        answer = self._store.carry_out(item, value)
+        if answer is not None:
+            self._post(answer)
+
+    def _take_all(self) -> list[_LogWork]:
+        """Return all queued items; wait if the queue is empty. The item None means that the disk is being closed."""
+        writes = [self._queue.get()]
+        try:
+            while True:
+                writes.append(self._queue.get_nowait())
+        except Empty:
+            return writes

@@ -1,0 +1,135 @@
+"""Storage errors that stop a server. They are never sent to clients, and the operation is never retried.
+
+    StorageError
+    ├── DirectoryInUse      another process holds the lock
+    ├── ForeignDirectory    the directory belongs to another member or cluster
+    ├── DirectoryNotEmpty   a new directory was requested, but the path is not empty
+    ├── UnfinishedImport    an import has reserved the directory, and has not finished
+    ├── NewerFormat         written by a newer release
+    ├── DamagedDirectory    acknowledged data is damaged or missing; a member of a cluster repairs it (`repair`)
+    │   ├── CorruptIdentity the identity file
+    │   ├── CorruptLog      a part of the log; names file, offset and index
+    │   └── CorruptSnapshot the snapshots that the log depends on
+    ├── DamagedFile         a file that was read completely is not as it was written
+    └── DiskFailed          reading, writing or syncing failed; the content of the disk is unknown
+
+`DamagedDirectory` is raised only when a directory is opened. `DiskFailed` may be raised by any call. After it the store
+refuses all further calls, because a second fdatasync would report success for pages that the kernel has already dropped
+(fsyncgate).
+"""
+
+from coord.core.raft.types import Index, MemberId
+from coord_protocol.pickling import PicklableError
+
+
+class StorageError(PicklableError):
+    """Base class: the server cannot run on this directory."""
+
+
+class DirectoryInUse(StorageError):
+    """Another process holds the directory's lock. `pid` is that process, if the system reports it."""
+
+    def __init__(self, directory: str, pid: int | None) -> None:
+        holder = f"process {pid}" if pid else "another process"
+        super().__init__(f"{directory} is in use by {holder}: stop it, or choose another directory with --data")
+        self.pid = pid
+
+
+class ForeignDirectory(StorageError):
+    """The directory belongs to another member or cluster. With its log, this member would vote based on a wrong
+    history."""
+
+
+class DirectoryNotEmpty(StorageError):
+    """A new data directory was requested at a path that contains files."""
+
+    def __init__(self, directory: str) -> None:
+        super().__init__(
+            f"{directory} is not empty, and nothing in it is overwritten: name a new directory. Empty this directory"
+            " only if an interrupted run of the same command has filled it"
+        )
+
+
+class UnfinishedImport(StorageError):
+    """An import has reserved the directory. An empty server would grant the locks that the imported sessions hold."""
+
+    def __init__(self, directory: str) -> None:
+        super().__init__(
+            f"the import into {directory} has failed or still runs: wait for it, or delete the directory and run"
+            " `coord import` again"
+        )
+
+
+class NewerFormat(StorageError):
+    """A newer release wrote the data, in a format that this release cannot read."""
+
+    def __init__(self, directory: str, found: int, known: int) -> None:
+        super().__init__(f"{directory} has format {found}, this release knows up to {known}: use the newer release")
+
+
+class DamagedDirectory(StorageError):
+    """Acknowledged data is damaged or missing. The member must not vote with the remaining data."""
+
+    def __init__(self, directory: str, what: str) -> None:
+        super().__init__(
+            f"{what}. Restore a backup with `coord restore`, or continue without the damaged part: `coord repair "
+            f"{directory}`. A member of a larger cluster repairs itself instead, if it is started with --peer"
+        )
+        self.what = what
+
+
+class CorruptIdentity(DamagedDirectory):
+    """The identity file is damaged or missing. Without that file the member does not know its latest incarnation, and
+    could use an incarnation twice."""
+
+    def __init__(self, directory: str, name: str, what: str) -> None:
+        super().__init__(directory, f"{directory}/{name} {what}")
+
+
+class CorruptLog(DamagedDirectory):
+    """An acknowledged part of the log is damaged or missing, at `offset` of the file `name`."""
+
+    def __init__(self, directory: str, name: str, offset: int, index: Index, what: str) -> None:
+        super().__init__(directory, f"{directory}/{name}, offset {offset}, index {index}: {what}")
+        self.name = name
+        self.offset = offset
+        self.index = index
+
+
+class CorruptSnapshot(DamagedDirectory):
+    """The log begins after the newest intact snapshot, so entries between them are missing."""
+
+    def __init__(self, directory: str, index: Index, damaged: list[str], found: Index | None) -> None:
+        what = f"; damaged: {', '.join(damaged)}" if damaged else ""
+        has = "there is none" if found is None else f"the newest intact one is at index {found}"
+        super().__init__(
+            directory,
+            f"{directory}/snapshots: the log begins after index {index} and needs a snapshot from there on, but"
+            f" {has}{what}",
+        )
+
+
+class DamagedFile(StorageError):
+    """A file is damaged at `offset`. Everything before it is intact."""
+
+    def __init__(self, directory: str, name: str, offset: int, what: str) -> None:
+        super().__init__(f"{directory}/{name}, offset {offset}: {what}")
+        self.name = name
+        self.offset = offset
+
+
+class DiskFailed(StorageError):
+    """A disk operation failed. The process must end; recovery at the next start finds out what the disk contains."""
+
+    def __init__(self, directory: str, doing: str, cause: OSError) -> None:
+        super().__init__(
+            f"{doing} in {directory} failed: {cause.strerror or cause}. The content of the disk"
+            " is now unknown, so the server stops: check the disk and its free space, then start again"
+        )
+
+
+def foreign_member(directory: str, owner: MemberId, member: MemberId) -> ForeignDirectory:
+    return ForeignDirectory(
+        f"{directory} belongs to member {owner}, not to member {member}:"
+        f" start with --id {owner}, or give member {member} a directory of its own"
+    )

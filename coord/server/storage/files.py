@@ -1,0 +1,345 @@
+"""File system interface of the storage: one flat directory, and only the POSIX operations that a write-ahead log needs.
+
+There are three implementations: `RealFiles` in this module, `memory.MemoryFiles` for servers without durable data, and
+the simulator's disk, which loses and tears data within the limits below. `StoppedFiles` reads a directory that must not
+be changed. The interface defines what a crash (of the machine, not only of the process) may do:
+
+    contents   `read` returns written bytes at once. They are durable when the next `sync` of that file has returned.
+               Until then a crash may keep any part of the bytes written since the last `sync`: any subset of 512-byte
+               sectors, and possibly only some bytes of a sector. All other bytes keep the value they had at that
+               `sync`. Bytes that were not written never change.
+    sizes      `create` and `grow` add zeros. Length and zeros are durable with the next `sync`. Until then a crash may
+               restore the earlier length. `write` never makes a file longer.
+    names      `create`, `rename` and `remove` are durable when the next `sync_directory` has returned. Until then a
+               crash may undo any of them independently. `sync` of a file does not make its name durable.
+    rename     is atomic: `new` is either the old file or the new one; it always exists.
+    errors     are OSErrors. After an error from `write` or `sync`, the content of the bytes concerned is unknown.
+    full disk  `RealFiles` of a server waits until there is space again, instead of raising an error.
+
+All methods block. Two threads must not call them at the same time, but a subdirectory may have its own thread.
+"""
+
+import errno
+import fcntl
+import os
+import time
+from typing import NamedTuple, Protocol
+
+from coord.platform.files import (
+    birth_of,
+    ensure_symbolic_link,
+    lock_holder,
+    reserve,
+    start_sync,
+    sync_data,
+    sync_directory,
+)
+from coord.server.storage.errors import DirectoryInUse
+
+LOCK_NAME = "lock"
+
+BIRTHMARK_NAME = ".birthmark"
+"""A symbolic link in a subdirectory, for `RealFiles.birth_of`. `cp` writes into existing files and directories, which
+keep their births, but it has to replace a symbolic link."""
+
+VOLUME_ENTRIES = frozenset({
+    "lost+found", "aquota.user", "aquota.group",  # ext4
+    "~snapshot", "#snapshot", "#recycle", "@eaDir", "@Recycle", "@Recently-Snapshot",  # network storage
+    "System Volume Information", "$RECYCLE.BIN",  # Windows
+})  # fmt: skip
+"""Entries that a new volume can have, besides hidden entries such as `.snapshot` and `.zfs`."""
+
+FULL_PAUSE = 0.5  # seconds between attempts to write to a full disk
+
+
+class ReadableFiles(Protocol):
+    """A directory of files that can be read. File names contain no slashes."""
+
+    directory: str
+    """Path of the directory, for messages."""
+
+    def lock(self) -> None:
+        """Lock the directory for exclusive use until `close`. Must be the first call. Raises `DirectoryInUse`."""
+        ...
+
+    def names(self) -> list[str]:
+        """Return the names of all files in alphabetical order, including the lock file (`list_directory`)."""
+        ...
+
+    def size(self, name: str) -> int: ...
+
+    def read(self, name: str, offset: int, length: int) -> bytes:
+        """Return up to `length` bytes; fewer only at the end of the file."""
+        ...
+
+    def subdirectory(self, name: str) -> "ReadableFiles":
+        """Return a subdirectory. If it does not exist, it has no files."""
+        ...
+
+    def close(self) -> None:
+        """Release the lock, if this object holds it. Syncs nothing."""
+        ...
+
+
+class Files(ReadableFiles, Protocol):
+    """A directory of files that can be changed."""
+
+    def create(self, name: str, size: int) -> None:
+        """Create a file of `size` zeros with its space reserved. Replaces an existing file of that name."""
+        ...
+
+    def grow(self, name: str, size: int) -> None:
+        """Extend the file to `size` bytes with zeros. Does not necessarily reserve the space."""
+        ...
+
+    def subdirectory(self, name: str) -> "Files":
+        """Return a subdirectory. Creates it durably if it does not exist. It is protected by the lock of this
+        directory."""
+        ...
+
+    def write(self, name: str, offset: int, data: bytes) -> None:
+        """Write all of `data`, or raise an OSError. `offset + len(data)` must be within the file's size."""
+        ...
+
+    def start_sync(self, name: str) -> None:
+        """Let the disk start on the written bytes, so that `sync` waits less. Guarantees no durability."""
+        ...
+
+    def sync(self, name: str) -> None:
+        """Make the file's content and size durable."""
+        ...
+
+    def rename(self, old: str, new: str) -> None:
+        """Rename a file atomically. Replaces an existing file named `new`."""
+        ...
+
+    def remove(self, name: str) -> None: ...
+
+    def sync_directory(self) -> None:
+        """Make all earlier calls of `create`, `rename` and `remove` durable."""
+        ...
+
+    def free_bytes(self) -> int:
+        """Return the free space of the disk."""
+        ...
+
+    def birth_of(self, name: str) -> int:
+        """Return a number that a file or subdirectory keeps for its whole life, also when it is renamed or its metadata
+        changes. A copy has another number, and so has a subdirectory over which `cp` has written a copy."""
+        ...
+
+
+class _OpenFile(NamedTuple):
+    name: str
+    descriptor: int
+
+
+class RealFiles:
+    """A directory of the file system. `lock` creates it durably, with its parents, if it does not exist."""
+
+    def __init__(self, directory: str, *, waits_for_room: bool = False) -> None:
+        """`waits_for_room`: wait while the disk is full, instead of raising an error. Does not apply to subdirectories,
+        because the server can continue without new snapshots."""
+        self.directory = directory
+        self.waits_for_room = waits_for_room
+        self._lock: int | None = None
+        self._open: _OpenFile | None = None
+        """The file that was written last, usually the last segment of the log. Only this file is kept open."""
+
+    def lock(self) -> None:
+        _make_directory(os.path.abspath(self.directory))
+        # flock, not just the existence of a file: the kernel releases it when the process ends, for whatever reason.
+        lock = os.open(self._path(LOCK_NAME), os.O_RDWR | os.O_CREAT, 0o640)
+        _take_lock(lock, self.directory)
+        self._lock = lock
+
+    def names(self) -> list[str]:
+        return list_directory(self.directory)
+
+    def size(self, name: str) -> int:
+        return os.stat(self._path(name)).st_size
+
+    def read(self, name: str, offset: int, length: int) -> bytes:
+        file = os.open(self._path(name), os.O_RDONLY)
+        try:
+            return os.pread(file, length, offset)
+        finally:
+            os.close(file)
+
+    def create(self, name: str, size: int) -> None:
+        while True:
+            try:
+                descriptor = self._open_file(name, os.O_CREAT | os.O_TRUNC)
+                if size:
+                    reserve(descriptor, size)
+            except OSError as error:
+                self._wait_for_room(error)
+            else:
+                return
+
+    def grow(self, name: str, size: int) -> None:
+        os.ftruncate(self._descriptor(name), size)
+
+    def subdirectory(self, name: str) -> "RealFiles":
+        if not os.path.isdir(self._path(name)):
+            os.mkdir(self._path(name), 0o750)
+        # Even if the subdirectory exists: its creator may have been killed before the sync.
+        sync_directory(self.directory)
+        return RealFiles(self._path(name))
+
+    def write(self, name: str, offset: int, data: bytes) -> None:
+        file = self._descriptor(name)
+        written = 0
+        while written < len(data):  # a write may be partial after a signal, or if the disk is nearly full
+            try:
+                written += os.pwrite(file, memoryview(data)[written:] if written else data, offset + written)
+            except OSError as error:
+                self._wait_for_room(error)
+
+    def start_sync(self, name: str) -> None:
+        start_sync(self._descriptor(name))
+
+    def sync(self, name: str) -> None:
+        sync_data(self._descriptor(name))
+
+    def rename(self, old: str, new: str) -> None:
+        self._close_file()
+        os.rename(self._path(old), self._path(new))
+
+    def remove(self, name: str) -> None:
+        self._close_file()
+        os.unlink(self._path(name))
+
+    def sync_directory(self) -> None:
+        sync_directory(self.directory)
+
+    def free_bytes(self) -> int:
+        disk = os.statvfs(self.directory)
+        return disk.f_bavail * disk.f_frsize
+
+    def birth_of(self, name: str) -> int:
+        path = self._path(name)
+        if not os.path.isdir(path):
+            return birth_of(path)
+        # The target does not matter. It exists, because some tools delete or refuse broken links.
+        ensure_symbolic_link(mark := os.path.join(path, BIRTHMARK_NAME), f"../{LOCK_NAME}")
+        return birth_of(os.path.realpath(path)) + (birth_of(mark) if os.path.lexists(mark) else 0)
+
+    def _wait_for_room(self, error: OSError) -> None:
+        """If the disk is full and `waits_for_room` is set, pause so that the caller can try again. Otherwise raise
+        `error`."""
+        if error.errno != errno.ENOSPC or not self.waits_for_room:
+            raise error
+        time.sleep(FULL_PAUSE)
+
+    def close(self) -> None:
+        self._close_file()
+        if self._lock is not None:
+            os.close(self._lock)
+            self._lock = None
+
+    def _path(self, name: str) -> str:
+        return os.path.join(self.directory, name)
+
+    def _descriptor(self, name: str) -> int:
+        if self._open is not None and self._open.name == name:
+            return self._open.descriptor
+        return self._open_file(name)
+
+    def _open_file(self, name: str, flags: int = 0) -> int:
+        """Open a file for writing, close the previously open file, and return the new descriptor."""
+        descriptor = os.open(self._path(name), os.O_RDWR | flags, 0o640)
+        self._close_file()
+        self._open = _OpenFile(name, descriptor)
+        return descriptor
+
+    def _close_file(self) -> None:
+        if self._open is not None:
+            os.close(self._open.descriptor)
+            self._open = None
+
+
+class StoppedFiles:
+    """A directory that must not be changed: the data of a stopped member, or a backup."""
+
+    def __init__(self, directory: str) -> None:
+        self.directory = directory
+        self._lock: int | None = None
+
+    def lock(self) -> None:
+        try:
+            lock = os.open(self._path(LOCK_NAME), os.O_RDONLY)
+        except FileNotFoundError:
+            return  # a copy without the lock file
+        _take_lock(lock, self.directory)
+        self._lock = lock
+
+    def subdirectory(self, name: str) -> "StoppedFiles":
+        return StoppedFiles(self._path(name))
+
+    def names(self) -> list[str]:
+        """Return the names of all files; an empty list if the directory does not exist."""
+        return list_directory(self.directory) if os.path.isdir(self.directory) else []
+
+    def size(self, name: str) -> int:
+        return os.stat(self._path(name)).st_size
+
+    def read(self, name: str, offset: int, length: int) -> bytes:
+        with open(self._path(name), "rb", buffering=0) as file:
+            return os.pread(file.fileno(), length, offset)
+
+    def close(self) -> None:
+        if self._lock is not None:
+            os.close(self._lock)
+            self._lock = None
+
+    def _path(self, name: str) -> str:
+        return os.path.join(self.directory, name)
+
+
+def list_directory(path: str) -> list[str]:
+    """Return the names in a directory in alphabetical order, without hidden entries and `VOLUME_ENTRIES`.
+
+    So a new volume counts as empty. Those entries are never opened or changed: they may be unreadable, or mount points.
+    """
+    return sorted(name for name in os.listdir(path) if not name.startswith(".") and name not in VOLUME_ENTRIES)
+
+
+def replace_file(files: Files, name: str, data: bytes) -> None:
+    """Replace a small file atomically and durably: after a crash it has either the old or the new content."""
+    finish_draft(files, begin_draft(files, name, len(data)), name, data)
+
+
+def begin_draft(files: Files, name: str, size: int) -> str:
+    """Create the file that is to replace the file `name`, and return the new file's name."""
+    draft = f"{name}.tmp"
+    files.create(draft, size)
+    return draft
+
+
+def finish_draft(files: Files, draft: str, name: str, data: bytes) -> None:
+    """Fill the result of `begin_draft`, and rename it to `name` durably."""
+    files.write(draft, 0, data)
+    files.sync(draft)
+    files.rename(draft, name)
+    files.sync_directory()
+
+
+def _take_lock(lock: int, directory: str) -> None:
+    """Lock the directory. Raises `DirectoryInUse`, and then closes the descriptor."""
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        holder = lock_holder(lock)
+        os.close(lock)
+        raise DirectoryInUse(directory, holder) from None
+
+
+def _make_directory(path: str) -> None:
+    """Create a directory with its parents, like `mkdir -p`, but durably."""
+    if os.path.isdir(path):
+        return
+    parent = os.path.dirname(path)
+    _make_directory(parent)
+    os.mkdir(path, 0o750)
+    sync_directory(parent)

@@ -1,0 +1,95 @@
+"""Repair of a damaged data directory, so that the member can restore the lost data from the other members.
+
+The log is replaced by its intact beginning. The damaged files are kept, with `DAMAGED` in their names, until the member
+is intact again: they may contain entries that no other member has.
+
+A crash during the repair does no harm. The first step records in the identity that data is lost
+(`coord.core.raft.recovery`). The last step gives the identity the next incarnation. After a crash between these steps,
+the next start undoes the repair (`undo_repair`). The new log is one segment with a higher number than all damaged
+segments, so `undo_repair` can tell them apart.
+"""
+
+import re
+from dataclasses import replace
+from typing import Final
+
+from coord.core.raft.ready import NO_TOKEN, Persist
+from coord.core.raft.types import BEGINNING, Integrity, LogId, MemberId
+from coord.server.storage.errors import CorruptIdentity
+from coord.server.storage.files import Files
+from coord.server.storage.identity import Identity, read_identity, write_identity
+from coord.server.storage.records import EMPTY_LOG_HASH, SECTOR_BYTES, SEGMENT_NAME
+from coord.server.storage.recovery import Recovered, Recovery
+from coord.server.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, SnapshotFiles
+from coord.server.storage.wal import Wal
+
+DAMAGED: Final = ".damaged-"
+
+
+def repair(files: Files, new: Identity, *, keeps: bool = True) -> LogId:
+    """Replace the damaged log of a locked directory. Return the position up to which the log is kept.
+
+    `new`: identity to use if the directory's identity is damaged or missing. `keeps`: whether to keep the snapshots and
+    the log before the damage; the member's local values are always kept. Raises `ForeignDirectory` or `NewerFormat`.
+    """
+    try:
+        identity = read_identity(files) or new
+    except CorruptIdentity:
+        identity = new
+    identity = replace(identity, integrity=Integrity.LOST)
+    below = files.subdirectory(SNAPSHOTS_NAME)
+    write_identity(files, identity)
+    suffix = f"{DAMAGED}{identity.incarnation}"
+    last = max([int(name[:10]) for name in files.names() if SEGMENT_NAME.fullmatch(name)], default=0)
+    member = MemberId(identity.member)
+    found = Recovery(files, member).run_until_damage()
+    values = found.values
+    if not keeps:
+        found = Recovered()
+    if not keeps:
+        _rename(below, SNAPSHOT_NAME, suffix)
+    snapshots = SnapshotFiles(below, identity.cluster)
+    newest = snapshots.newest
+    start, log_hash = (BEGINNING, EMPTY_LOG_HASH) if newest is None else (newest.log_id, newest.summary.log_hash)
+    batches = []
+    if found.history.start.index <= start.index and found.history.hash_at(start) == log_hash:
+        batches = [batch for batch in found.batches if batch.first > start.index]
+    _rename(files, SEGMENT_NAME, suffix)
+    restart_at = start if start != BEGINNING else None
+    # The new segment is only as large as its one batch.
+    log = Wal(files, member, Recovered(sequence=last), SECTOR_BYTES, snapshots.summary_at)
+    log.write([Persist(NO_TOKEN, found.hard_state, None, batches, restart_at, values=values)])
+    snapshots.close()
+    write_identity(files, replace(identity, incarnation=identity.incarnation + 1))
+    return LogId(batches[-1].last, batches[-1].term) if batches else start
+
+
+def _rename(files: Files, pattern: re.Pattern[str], suffix: str) -> None:
+    """Add a suffix to the names of files, the newest first."""
+    for name in reversed([name for name in files.names() if pattern.fullmatch(name)]):
+        files.rename(name, name + suffix)
+        files.sync_directory()
+
+
+def undo_repair(files: Files, incarnation: int) -> None:
+    """If a repair was interrupted, remove its new log, and give the damaged files their names back. `incarnation`: the
+    incarnation in the directory's identity."""
+    suffix = f"{DAMAGED}{incarnation}"
+    for directory in (files, files.subdirectory(SNAPSHOTS_NAME)):
+        damaged = [name for name in directory.names() if name.endswith(suffix)]
+        if damaged:
+            for name in directory.names():
+                if SEGMENT_NAME.fullmatch(name) and name > damaged[-1]:
+                    directory.remove(name)
+            directory.sync_directory()
+        for name in damaged:
+            directory.rename(name, name.removesuffix(suffix))
+            directory.sync_directory()
+
+
+def remove_damaged(files: Files) -> None:
+    """Delete the damaged files of an earlier repair: the member has restored their data."""
+    for directory in (files, files.subdirectory(SNAPSHOTS_NAME)):
+        for name in directory.names():
+            if DAMAGED in name:
+                directory.remove(name)

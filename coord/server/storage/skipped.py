@@ -1,0 +1,54 @@
+"""Entries that a member does not apply: `skipped.json`, a list of their indexes, written by `coord skip`.
+
+If a command in the log cannot be applied, each member stops at that entry, and does so again after each restart. Then
+an operator can make all members treat that entry as a command without effect. The log itself is not changed. A lagging
+member that receives the entry from another member gets the entry without the command.
+"""
+
+import json
+from collections.abc import Collection, Sequence
+from typing import Final
+
+import msgspec
+
+from coord.core.raft.types import EntryBatch
+from coord.core.state.commands import BATCH_HEAD, command_at, without_command
+from coord.server.storage.errors import DamagedFile
+from coord.server.storage.files import Files, ReadableFiles, replace_file
+
+SKIPPED_NAME: Final = "skipped.json"
+MAX_BYTES: Final = 64 * 1024
+
+
+def read_skipped(files: ReadableFiles) -> list[int]:
+    """Return the indexes of the skipped entries, in no particular order. Raises `DamagedFile`."""
+    if SKIPPED_NAME not in files.names():
+        return []
+    try:
+        return msgspec.json.decode(files.read(SKIPPED_NAME, 0, MAX_BYTES), type=list[int])
+    except msgspec.DecodeError as error:
+        raise DamagedFile(files.directory, SKIPPED_NAME, 0, f"{error}; delete it and run `coord skip` again") from None
+
+
+def write_skipped(files: Files, indexes: Collection[int]) -> None:
+    """Write the indexes of the skipped entries. They are durable on return."""
+    replace_file(files, SKIPPED_NAME, json.dumps(sorted(indexes)).encode())
+
+
+def command_of(batches: Sequence[EntryBatch], index: int) -> bytes:
+    """Return the command at this index; b"" if `batches` does not contain the index, or if the entry has no command."""
+    for batch in batches:
+        if batch.first <= index <= batch.last and not batch.is_configuration and len(batch.data) > BATCH_HEAD.size:
+            return command_at(batch.data, index - batch.first)
+    return b""
+
+
+def without_skipped(batches: list[EntryBatch], skipped: Collection[int]) -> list[EntryBatch]:
+    """Return the entry batches, with skipped commands replaced by commands without effect."""
+    for index in skipped:
+        batches = [_without(batch, index) if command_of([batch], index) else batch for batch in batches]
+    return batches
+
+
+def _without(batch: EntryBatch, index: int) -> EntryBatch:
+    return EntryBatch(batch.first, batch.count, batch.term, without_command(batch.data, index - batch.first))

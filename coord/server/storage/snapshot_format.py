@@ -1,0 +1,172 @@
+"""Format of snapshot files. `snapshot_files.py` describes the directory.
+
+A file is a sequence of *pieces*:
+
+      0   4  magic "CSP1"
+      4   4  check    CRC-32 of the rest of the piece, seeded with the file's id and the piece's number
+      8   4  number   0, 1, 2, …
+     12   1  kind     then 3 bytes of zero
+     16   4  length   of the data in bytes
+     20      data
+
+    kind      data
+    1 HEAD    format u32; cluster, index, term, file id u64; `LogSummary` at that index: chain, entry batches u64, peaks
+    2 STATE   a piece of the state (`coord.core.state.snapshots`)
+    3 END     number of pieces before it u32; SHA-256 of all of them
+
+All numbers are big-endian. HEAD is the first piece, and END the last.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from hashlib import sha256
+from struct import Struct
+from typing import NamedTuple
+from zlib import crc32
+
+from coord.core.raft.types import Index, LogId, Term
+from coord.server.storage.errors import DamagedFile, NewerFormat
+from coord.server.storage.files import ReadableFiles
+from coord.server.storage.history import LogSummary
+from coord.server.storage.records import FORMAT
+from coord_protocol.history import HASH_BYTES
+
+MAGIC = b"CSP1"
+HEAD, STATE, END = 1, 2, 3
+PIECE_HEAD = Struct(">4sIIB3xI")  # magic, check, number, kind, length
+PIECE_FIELDS = Struct(">IB3xI")  # PIECE_HEAD after its check
+HEAD_DATA = Struct(">IQQQQ16sQ")  # format, cluster, index, term, file id, log hash, entry batches; the peaks follow
+END_DATA = Struct(">I32s")
+SEED_FIELDS = Struct(">QI")  # file id, number of the piece
+
+
+@dataclass(frozen=True, slots=True)
+class Head:
+    """Head of a snapshot: its log position, its cluster, and its file id."""
+
+    log_id: LogId
+    cluster: int
+    id: int
+    summary: LogSummary
+    """Hashes of the log up to `log_id`."""
+    size: int = 0
+    """Size of the whole file in bytes; 0 if not known yet."""
+    format: int = FORMAT
+
+
+class Piece(NamedTuple):
+    """A piece that was read from a snapshot file."""
+
+    kind: int
+    """HEAD, STATE or END."""
+    data: bytes
+    end: int
+    """Offset of the next piece."""
+
+
+def name_of(log_id: LogId, ending: str = "snap") -> str:
+    """Return the file name of the snapshot at `log_id`.
+
+    >>> name_of(LogId(Index(4711), Term(2)))
+    '00000000000000004711.snap'
+    """
+    return f"{log_id.index:020d}.{ending}"
+
+
+def encode_piece(id_: int, number: int, kind: int, data: bytes) -> bytes:
+    fields = PIECE_FIELDS.pack(number, kind, len(data))
+    check = crc32(data, crc32(fields, _seed(id_, number)))
+    return PIECE_HEAD.pack(MAGIC, check, number, kind, len(data)) + data
+
+
+def _seed(id_: int, number: int) -> int:
+    """Return the checksum seed that ties a piece to its file and position. The seed of the first piece does not depend
+    on the file id, because the reader learns the id from that piece."""
+    return crc32(SEED_FIELDS.pack(id_ if number else 0, number))
+
+
+def encode_head(head: Head) -> bytes:
+    log_id, summary = head.log_id, head.summary
+    fixed = HEAD_DATA.pack(
+        head.format, head.cluster, log_id.index, log_id.term, head.id, summary.log_hash, summary.batches
+    )
+    return fixed + summary.peaks
+
+
+def decode_head(data: bytes, size: int = 0) -> Head:
+    written_by, cluster, index, term, id_, log_hash, batches = HEAD_DATA.unpack_from(data)
+    summary = LogSummary(log_hash, batches, data[HEAD_DATA.size :])
+    return Head(LogId(Index(index), Term(term)), cluster, id_, summary, size, written_by)
+
+
+def _is_head(data: bytes) -> bool:
+    """Return whether `data` has the right length for the data of a HEAD piece."""
+    if len(data) < HEAD_DATA.size:
+        return False
+    batches: int = HEAD_DATA.unpack_from(data)[-1]
+    return len(data) == HEAD_DATA.size + HASH_BYTES * batches.bit_count()
+
+
+def intact_piece(
+    files: ReadableFiles, name: str, offset: int, limit: int, number: int, head: Head | None
+) -> Piece | None:
+    """Return the piece at `offset`. Returns None if the piece does not end before `limit`, is damaged, or is not piece
+    `number` of the file that `head` describes."""
+    raw = files.read(name, offset, PIECE_HEAD.size)
+    if len(raw) < PIECE_HEAD.size:
+        return None
+    magic, check, found, kind, length = PIECE_HEAD.unpack(raw)
+    end = offset + PIECE_HEAD.size + length
+    is_first = number == 0
+    if magic != MAGIC or found != number or end > limit or is_first != (kind == HEAD) or kind not in (HEAD, STATE, END):
+        return None
+    data = files.read(name, offset + PIECE_HEAD.size, length)
+    seed = _seed(0 if head is None else head.id, number)
+    if len(data) < length or crc32(data, crc32(raw[PIECE_HEAD.size - PIECE_FIELDS.size :], seed)) != check:
+        return None
+    if is_first and not _is_head(data):
+        return None
+    return Piece(kind, data, end)
+
+
+class SnapshotReader:
+    """Reads a snapshot file from start to end, and checks it."""
+
+    def __init__(self, files: ReadableFiles, name: str) -> None:
+        """Read the head. Raises `DamagedFile`; `NewerFormat` if a newer release wrote the file."""
+        self._files = files
+        self._name = name
+        self._size = files.size(name)
+        found = intact_piece(files, name, 0, self._size, 0, None)
+        if found is None:
+            raise self._damaged(0, "it does not have the header of a snapshot")
+        _, data, self.offset = found
+        """Offset of the next piece to read."""
+        self.head = decode_head(data, self._size)
+        if self.head.format > FORMAT:
+            raise NewerFormat(f"{files.directory}/{name}", self.head.format, FORMAT)
+
+    def pieces(self) -> Iterator[bytes]:
+        """Yield the pieces of the state. They are valid only if the iterator ends without an error: raises
+        `DamagedFile` if the file is not as it was written."""
+        digest = sha256(self._files.read(self._name, 0, self.offset))
+        number = 1
+        while True:
+            found = intact_piece(self._files, self._name, self.offset, self._size, number, self.head)
+            if found is None:
+                raise self._damaged(self.offset, f"piece {number} is damaged or missing")
+            kind, data, end = found
+            if kind == END:
+                break
+            digest.update(self._files.read(self._name, self.offset, end - self.offset))
+            number += 1
+            self.offset = end
+            yield data
+        if data != END_DATA.pack(number, digest.digest()):
+            raise self._damaged(self.offset, "the checksum at the end does not match")
+        if end != self._size:
+            raise self._damaged(end, f"{self._size - end} bytes follow the end")
+        self.offset = end
+
+    def _damaged(self, offset: int, what: str) -> DamagedFile:
+        return DamagedFile(self._files.directory, self._name, offset, what)

@@ -1,0 +1,362 @@
+"""Storage of a member: opens, checks and recovers its data directory, and then writes to it.
+
+    lock            prevents a second process from using the directory
+    identity.json   format, member, cluster, number of starts
+    0000000001.wal  the log, see `wal.py`
+    snapshots/      snapshots that replace the beginning of the log, see `snapshot_files.py`
+
+The first start writes the log with its first mark, then the identity. So after a crash at any point, the directory can
+still be opened. If there is an identity without a log, the log was lost. If there is a log without an identity, either
+nothing in the log was ever acknowledged, or the directory is damaged.
+"""
+
+import secrets
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import Final
+
+from coord.core.raft.ready import NO_TOKEN, Persist
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import BEGINNING, Index, Integrity, LogId, MemberId
+from coord.core.replica.disk_requests import BeginSnapshot, ReadProof, SnapshotAnswer, SnapshotWork
+from coord.server.storage.bootstrap import RESERVED_NAME
+from coord.server.storage.errors import (
+    CorruptIdentity,
+    CorruptLog,
+    CorruptSnapshot,
+    DamagedDirectory,
+    DiskFailed,
+    ForeignDirectory,
+    UnfinishedImport,
+    foreign_member,
+)
+from coord.server.storage.files import Files
+from coord.server.storage.history import HashChain, LogSummary
+from coord.server.storage.identity import IDENTITY_NAME, Identity, is_copy, read_identity, write_identity
+from coord.server.storage.records import segment_name
+from coord.server.storage.recovery import Recovered, Torn, recover
+from coord.server.storage.repair import remove_damaged, repair, undo_repair
+from coord.server.storage.skipped import read_skipped
+from coord.server.storage.snapshot_files import SNAPSHOTS_NAME, SnapshotFiles
+from coord.server.storage.snapshot_format import Head, name_of
+from coord.server.storage.wal import SEGMENT_BYTES, Wal
+from coord_protocol.extensions import HistoryProof
+
+EPOCH_MS: Final = 1_577_836_800_000
+"""Unix time at the start of 2020, from which incarnations are counted."""
+
+
+class Store:
+    """Storage of a member. Create it with `open`. Methods block, and must not be called by two threads at once."""
+
+    def __init__(
+        self, files: Files, identity: Identity, wal: Wal, found: Recovered, snapshots: SnapshotFiles, before: int
+    ) -> None:
+        """Used by `open`."""
+        self.incarnation_before = before
+        """Latest incarnation of this member whose acknowledged data is all in this directory. It is the incarnation of
+        the previous start, or 0 for a new directory. When the member has restored lost data, it is the current
+        incarnation."""
+        self._files = files
+        self._identity = identity
+        self._wal = wal
+        self._is_consistent = True
+        """False while a change of the disk is in progress, and after a change has failed."""
+        self._is_marked = True
+        """Whether the log ends with a MARK record."""
+        self._failure: DiskFailed | None = None
+        self.snapshots = snapshots
+        """Snapshot files. Their work is done by a separate thread."""
+        newest = snapshots.newest
+        log_id = BEGINNING if newest is None else newest.log_id
+        self.stored = Stored(
+            found.hard_state,
+            found.batches,
+            found.history.start,
+            log_id,
+            integrity=Integrity(identity.integrity),
+            values=dict(found.values),
+        )
+        """Content of the log when it was opened. The caller should set this to None after it has taken over the
+        data."""
+        self.torn: Torn | None = found.torn
+        """Torn batch that recovery has cut off, for the server's log."""
+        self.is_obsolete = False
+        """Whether `close` renames the log and the snapshots as damaged, because the state differs from the other
+        members' state."""
+        self.damage = ""
+        """Description of the damage that was repaired, for the server's log."""
+
+    @classmethod
+    def open(
+        cls,
+        files: Files,
+        member: MemberId,
+        segment_bytes: int = SEGMENT_BYTES,
+        draw_id: Callable[[], int] = lambda: secrets.randbits(63),
+        clock: Callable[[], int] = lambda: time.time_ns() // 1_000_000 - EPOCH_MS,
+        *,
+        repairs: bool = False,
+    ) -> "Store":
+        """Lock and open a data directory. Raises a `StorageError` that contains the remedy; then the directory is not
+        locked.
+
+        `draw_id` returns a random id for a new directory. `clock` returns the milliseconds since 2020, which become the
+        incarnation. `repairs`: repair a damaged directory. The member then restores the lost data from its peers, so
+        use this only in a cluster of several members.
+        """
+        try:
+            files.lock()
+            if RESERVED_NAME in files.names():
+                raise UnfinishedImport(files.directory)
+            try:
+                return cls._open_locked(files, member, segment_bytes, draw_id, clock)
+            except DamagedDirectory as damage:
+                if not repairs:
+                    raise
+                kept = repair(files, Identity(member, 0, clock(), draw_id()))
+                store = cls._open_locked(files, member, segment_bytes, draw_id, clock)
+                store.damage = f"{damage.what}; the earlier entries are kept, up to index {kept.index}"
+                return store
+        except OSError as error:
+            files.close()
+            raise DiskFailed(files.directory, "opening the store", error) from error
+        except BaseException:
+            files.close()
+            raise
+
+    @classmethod
+    def _open_locked(
+        cls,
+        files: Files,
+        member: MemberId,
+        segment_bytes: int,
+        draw_id: Callable[[], int],
+        clock: Callable[[], int],
+    ) -> "Store":
+        identity = read_identity(files)
+        if identity is not None and identity.member != member:
+            raise foreign_member(files.directory, identity.member, member)
+        if identity is not None:
+            undo_repair(files, identity.incarnation)
+        cluster = 0 if identity is None else identity.cluster
+        snapshots = SnapshotFiles(files.subdirectory(SNAPSHOTS_NAME), cluster, draw_id)
+        found = recover(files, member)
+        if identity is None:
+            if not found.is_empty:
+                raise CorruptIdentity(files.directory, IDENTITY_NAME, "is missing, though there is a log")
+            if snapshots.kept or snapshots.damaged:
+                raise CorruptIdentity(files.directory, IDENTITY_NAME, "is missing, though there are snapshots")
+            identity = Identity(member, cluster=0, incarnation=0, directory=draw_id())
+        elif found.sequence == 0:
+            raise CorruptLog(files.directory, segment_name(1), 0, found.history.next_index, "the log is missing")
+        wal = Wal(files, member, found, segment_bytes, snapshots.summary_at)
+        wal.start()
+        _align_log_with_snapshot(wal, snapshots, found, files.directory)
+        _number_batches(wal.history, snapshots.kept)
+        before = identity.incarnation
+        integrity = Integrity(identity.integrity)
+        if is_copy(files, identity):
+            integrity = max(integrity, Integrity.UNSURE)
+        identity = replace(identity, incarnation=max(before + 1, clock()), integrity=integrity)
+        write_identity(files, identity)
+        if integrity is Integrity.INTACT:
+            remove_damaged(files)
+        return cls(files, identity, wal, found, snapshots, before)
+
+    @property
+    def directory(self) -> str:
+        """Path of the directory, for messages."""
+        return self._files.directory
+
+    @property
+    def incarnation(self) -> int:
+        """Incarnation of the server: increases with each start, also on another directory, and never repeats."""
+        return self._identity.incarnation
+
+    @property
+    def directory_id(self) -> int:
+        """Random id of this directory. A replacement directory has another id."""
+        return self._identity.directory
+
+    @property
+    def cluster_id(self) -> int:
+        """Id of the cluster; 0 if not known yet."""
+        return self._identity.cluster
+
+    def write(self, persists: list[Persist]) -> None:
+        """Make all `persists` durable with one write and one sync. Raises `DiskFailed`, and then again at each later
+        call."""
+        self._begin_change()
+        try:
+            self._wal.write(persists)
+            for persist in persists:
+                if persist.integrity is not None:
+                    self._set_integrity(persist.integrity)
+        except OSError as error:
+            raise self._fail("writing the log", error) from error
+        self._is_marked = False
+        self._is_consistent = True
+
+    def start_write(self, persist: Persist) -> None:
+        """Start a write for which `is_quick` is true. The disk works until `finish_write`, which must be the next
+        change of the store. Raises `DiskFailed`."""
+        self._begin_change()
+        try:
+            self._wal.start_write(persist)
+        except OSError as error:
+            raise self._fail("writing the log", error) from error
+
+    def finish_write(self) -> None:
+        """Wait until the started write is durable. Raises `DiskFailed`."""
+        try:
+            self._wal.sync()
+        except OSError as error:
+            raise self._fail("writing the log", error) from error
+        self._is_marked = False
+        self._is_consistent = True
+
+    def _set_integrity(self, integrity: Integrity) -> None:
+        self._identity = replace(self._identity, integrity=integrity)
+        write_identity(self._files, self._identity)
+        if integrity is Integrity.INTACT:
+            self.incarnation_before = self.incarnation
+
+    def is_quick(self, persist: Persist) -> bool:
+        """Whether `write` only fills space that is reserved, and so cannot wait for a full disk."""
+        return persist.integrity is None and self._wal.fits(persist)
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the disk has at least a segment of free space (`coord.server.storage.wal`)."""
+        return self._wal.has_room
+
+    def read_state(self) -> Iterator[bytes]:
+        """Yield the pieces of the snapshot that `stored` refers to, if there is one."""
+        return self.snapshots.read_state()
+
+    def summary_at(self, log_id: LogId) -> LogSummary | None:
+        """Return the hashes of the log at a position that was written before, or None if no entry batch ends there."""
+        return self._wal.history.summary_at(log_id)
+
+    def prove(self, question: ReadProof) -> HistoryProof | Index:
+        """Return the proofs that a client has requested. If they need deleted entries, return the last deleted index
+        instead (`HashChain.prove`)."""
+        return self._wal.history.prove(question.committed, question.old_size, question.zxid)
+
+    def comparable_hash_at(self, log_id: LogId) -> bytes | None:
+        """Return the log hash at `log_id` for the comparison with other members; None if no entry batch ends there.
+
+        Also returns None if this member skips entries (`coord.server.storage.skipped`): a peer that received such
+        entries without their commands has other hashes.
+        """
+        return None if read_skipped(self._files) else self._wal.history.hash_at(log_id)
+
+    def cut_log(self, before: Index) -> None:
+        """Delete the log segments that contain only entries up to `before`, the index of the oldest kept snapshot.
+        Raises `DiskFailed`."""
+        kept = self.snapshots.kept
+        assert kept, "the log is cut only if a snapshot exists"
+        assert before <= kept[-1].log_id.index, "every kept snapshot contains the entries that are cut"
+        self._begin_change()
+        try:
+            self._wal.cut(before)
+        except OSError as error:
+            raise self._fail("truncating the log", error) from error
+        self._is_consistent = True
+
+    def carry_out(self, item: SnapshotWork, summary: LogSummary | None = None) -> SnapshotAnswer | None:
+        """Do snapshot work, except `CutLog`. For `BeginSnapshot`, `summary` has the hashes of the log at the snapshot's
+        position. Raises `DiskFailed`."""
+        try:
+            if isinstance(item, BeginSnapshot):
+                assert summary is not None
+                self.snapshots.begin(item.log_id, item.cluster_id, summary)
+                return None
+            return self.snapshots.carry_out(item)
+        except OSError as error:
+            raise DiskFailed(f"{self._files.directory}/{SNAPSHOTS_NAME}", "writing a snapshot", error) from error
+
+    def adopt_cluster(self, cluster_id: int) -> None:
+        """Store durably which cluster this member belongs to. Raises `ForeignDirectory` if it belongs to another
+        cluster."""
+        assert cluster_id != 0, "a cluster id is never 0"
+        if self._identity.cluster == cluster_id:
+            return
+        if self._identity.cluster:
+            raise ForeignDirectory(
+                f"{self._files.directory} belongs to cluster {self._identity.cluster:x}, but the other"
+                f" members are cluster {cluster_id:x}: check --members, or give it an empty directory"
+            )
+        self._begin_change()
+        identity = replace(self._identity, cluster=cluster_id)
+        try:
+            write_identity(self._files, identity)
+        except OSError as error:
+            raise self._fail("writing the identity", error) from error
+        self._identity = identity
+        self.snapshots.cluster = cluster_id
+        self._is_consistent = True
+
+    def close(self) -> None:
+        """Mark the log as complete and unlock the directory. After a failure, only unlock it."""
+        try:
+            if self.is_obsolete:
+                repair(self._files, self._identity, keeps=False)
+            elif self._is_consistent and not self._is_marked:
+                self._begin_change()
+                self._wal.mark()
+                # A new identity file exposes copies that were made during this run. A full disk must not fail the stop.
+                with suppress(OSError):
+                    write_identity(self._files, self._identity)
+        except OSError as error:
+            raise self._fail("marking the log", error) from error
+        finally:
+            self.snapshots.close()
+            self._files.close()
+
+    def _begin_change(self) -> None:
+        """Check that the store is usable. Call this before every change of the disk, and set `_is_consistent` after it;
+        a change that does not complete leaves the store unusable."""
+        if self._failure is not None:
+            raise self._failure
+        assert self._is_consistent, "the store was left in the middle of a change"
+        self._is_consistent = False
+
+    def _fail(self, doing: str, error: OSError) -> DiskFailed:
+        self._failure = DiskFailed(self._files.directory, doing, error)
+        return self._failure
+
+
+def _align_log_with_snapshot(wal: Wal, snapshots: SnapshotFiles, found: Recovered, directory: str) -> None:
+    """Check that snapshot and log fit together. Raises `CorruptSnapshot` or `CorruptLog` if they do not fit.
+
+    The snapshot may be newer than the log in two cases: it came from another member, and a crash happened before the
+    log was restarted; or it contains committed entries that were not yet durable on this member. In both cases the log
+    is restarted after the snapshot.
+    """
+    newest, start = snapshots.newest, found.history.start
+    if newest is None or newest.log_id.index < start.index:
+        if start.index or newest is not None:
+            found_at = None if newest is None else newest.log_id.index
+            raise CorruptSnapshot(directory, start.index, snapshots.damaged, found_at)
+        return
+    log_hash = wal.history.hash_at(newest.log_id)
+    if log_hash is None:
+        wal.write([Persist(NO_TOKEN, None, None, [], restart_at=newest.log_id)])
+        found.batches.clear()
+    elif log_hash != newest.summary.log_hash:
+        name = f"{SNAPSHOTS_NAME}/{name_of(newest.log_id)}"
+        raise CorruptLog(directory, name, 0, newest.log_id.index, "its log hash is not in the log's hash chain")
+
+
+def _number_batches(history: HashChain, kept: Sequence[Head]) -> None:
+    """Assign the Merkle tree's leaf numbers to the log's entry batches. If the beginning of the log is deleted, the
+    numbers come from the oldest snapshot whose position is in the log."""
+    if history.start == BEGINNING:
+        history.hash_batches()
+    else:
+        oldest = next(head for head in reversed(kept) if history.hash_at(head.log_id) == head.summary.log_hash)
+        history.anchor(oldest.log_id, oldest.summary)

@@ -1,0 +1,211 @@
+"""`coord.embedded()`: a cluster of one inside this process, for applications and tests.
+
+    async with coord.embedded() as server:              # on trio or asyncio
+        async with connect(server.address) as client:
+            ...
+
+    with coord.embedded("state") as server:             # in synchronous code; data is kept in the directory "state"
+        client = KazooClient(server.address)
+
+This is the same server as `coord serve` runs, in a thread with its own event loop. Leaving the scope stops it cleanly:
+no thread, socket or file descriptor remains.
+
+If the server ends by itself (for example because the disk is full), the body of an `async with` is cancelled, and
+`ServerEnded` is raised at its end. The body of a plain `with` cannot be cancelled: it can call `server.check()`, and
+the error is raised at its end. If the body has already failed, its own error is raised, with a note.
+
+Unlike `coord serve`, an embedded server does not change the process's signal handlers, garbage collector or limit of
+open files. It shares the interpreter with the application, so code that computes for long slows the server down.
+"""
+
+import sys
+from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import Future
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+)
+from os import PathLike
+from pathlib import Path
+from types import TracebackType
+from typing import Final
+
+import anyio
+import trio
+
+from coord.core.config import Limits, TimingSettings
+from coord.server.configuration.settings import Settings, check
+from coord.server.server import serve
+from coord.server.storage.memory import MemoryFiles
+from coord.testing.local.loop_thread import LoopThread
+from coord.testing.local.ports import LOOPBACK
+from coord_protocol.address import Address
+
+_TIMING: Final = TimingSettings()
+_LIMITS: Final = Limits()
+
+
+class ServerEnded(Exception):
+    """An embedded server has ended by itself. The exception's `__cause__` is the server's error."""
+
+
+class EmbeddedServer:
+    """An embedded server, as the scope of `coord.embedded()` yields it."""
+
+    def __init__(self, address: Address, data: Path | None, ended: "Future[None]") -> None:
+        self.address: Final = str(address)
+        """Address to connect to: `127.0.0.1:port`."""
+
+        self.data: Final = data
+        """The server's data directory; None if the server keeps everything in memory."""
+
+        self._ended = ended
+
+    def check(self) -> None:
+        """Raise `ServerEnded` if the server has ended by itself."""
+        if self._ended.done() and (failure := self._ended.exception()) is not None:
+            raise ServerEnded(f"the server on {self.address} has ended: {failure}") from failure
+
+
+def embedded(
+    data: str | PathLike[str] | None = None,
+    *,
+    port: int = 0,
+    min_session: float = _TIMING.min_session,
+    max_session: float = _TIMING.max_session,
+    tick: float = _TIMING.tick,
+    max_frame_bytes: int = _LIMITS.max_frame_bytes,
+    max_connections: int = _LIMITS.max_connections,
+    max_output_bytes: int = _LIMITS.max_output_bytes,
+    super_digest: str = "",
+) -> "Embedding":
+    """Create an embedded server, to be started with `with` or `async with`.
+
+    `data` is the server's data directory; any state in it is loaded. With None, the server keeps its state in memory,
+    and loses it at the end. With `port` 0, the kernel chooses a free port. The other arguments are the flags of `coord
+    serve` with the same names:
+
+    - `min_session`, `max_session`: range of the session timeouts that clients get, in seconds.
+    - `tick`: interval in seconds at which the server processes the keep-alives of sessions.
+    - `max_frame_bytes`: size limit of a request.
+    - `max_connections`: limit for the number of client connections.
+    - `max_output_bytes`: unread output above which a client is disconnected.
+    - `super_digest`: digest of the password of `super`, the identity that ACLs do not restrict.
+
+    Raises `ConfigError` for invalid settings. Entering the scope raises `CannotListen` or a `StorageError`.
+    """
+    settings = Settings(
+        data=Path("memory" if data is None else data),
+        client=Address(LOOPBACK, port),
+        super_digest=super_digest,
+        timing=TimingSettings(min_session=min_session, max_session=max_session, tick=tick),
+        limits=Limits(
+            max_frame_bytes=max_frame_bytes,
+            max_connections=max_connections,
+            max_connections_per_address=max_connections,  # all connections come from this machine
+            max_output_bytes=max_output_bytes,
+        ),
+    )
+    check(settings)
+    return Embedding(settings, in_memory=data is None)
+
+
+class Embedding(AbstractContextManager[EmbeddedServer], AbstractAsyncContextManager[EmbeddedServer]):
+    """The scope of an embedded server, which can be entered once.
+
+    Use `with` in synchronous code, and `async with` on trio and asyncio.
+    """
+
+    def __init__(self, settings: Settings, *, in_memory: bool) -> None:
+        self._settings = settings
+        self._in_memory = in_memory
+        thread: LoopThread[EmbeddedServer] = LoopThread(self._serve, "coord")
+        self._plain: Final = _sync_scope(thread)
+        self._async: Final = _async_scope(thread)
+
+    async def _serve(self, thread: LoopThread[EmbeddedServer]) -> None:
+        data = None if self._in_memory else self._settings.data
+
+        async def until(address: Address) -> None:
+            await thread.offer(EmbeddedServer(address, data, thread.ended))
+
+        await serve(self._settings, until, MemoryFiles() if self._in_memory else None)
+
+    def __enter__(self) -> EmbeddedServer:
+        return self._plain.__enter__()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> bool | None:
+        return self._plain.__exit__(kind, error, trace)
+
+    async def __aenter__(self) -> EmbeddedServer:
+        return await self._async.__aenter__()
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> bool | None:
+        return await self._async.__aexit__(kind, error, trace)
+
+
+@contextmanager
+def _sync_scope(thread: LoopThread[EmbeddedServer]) -> Iterator[EmbeddedServer]:
+    """Run the server's thread for the duration of a `with` block."""
+    with _reporting_failure(thread):
+        thread.start()
+        try:
+            yield thread.started.result()
+        finally:
+            thread.stop()
+            thread.join()
+
+
+@asynccontextmanager
+async def _async_scope(thread: LoopThread[EmbeddedServer]) -> AsyncIterator[EmbeddedServer]:
+    """Run the server's thread for the duration of an `async with` block, and cancel the block if the server ends."""
+    call_soon = _caller_of_this_loop()
+    started, ended = anyio.Event(), anyio.Event()
+    body = anyio.CancelScope()
+
+    def end() -> None:
+        ended.set()
+        body.cancel()
+
+    thread.started.add_done_callback(lambda _: call_soon(started.set))
+    thread.ended.add_done_callback(lambda _: call_soon(end))
+    with _reporting_failure(thread):
+        thread.start()
+        try:
+            await started.wait()
+            with body:
+                yield thread.started.result()
+        finally:
+            thread.stop()
+            with anyio.CancelScope(shield=True):
+                await ended.wait()
+            thread.join()
+
+
+@contextmanager
+def _reporting_failure(thread: LoopThread[EmbeddedServer]) -> Iterator[None]:
+    """Raise `ServerEnded` at the end of the scope if the server has ended by itself.
+
+    If the body has raised an exception, add a note to that exception instead.
+    """
+    try:
+        yield
+    except Exception as error:
+        failure = thread.ended.exception()
+        if failure is not None:
+            error.add_note(f"the embedded server has ended: {failure}")
+        raise
+    thread.started.result().check()
+
+
+def _caller_of_this_loop() -> Callable[[Callable[[], object]], object]:
+    """Return a function with which other threads can schedule a call in the current event loop."""
+    if trio.lowlevel.in_trio_run():
+        return trio.lowlevel.current_trio_token().run_sync_soon
+    return sys.modules["asyncio"].get_running_loop().call_soon_threadsafe  # type: ignore[no-any-return]

@@ -1,0 +1,132 @@
+"""Fixtures for tests against real or simulated servers. pytest finds them if coord is installed.
+
+    def test_one_server(coord_server):
+        client = KazooClient(coord_server.address)
+
+    def test_leader_crash(coord_cluster):
+        client = KazooClient(coord_cluster.servers)
+        coord_cluster.kill(coord_cluster.leader())
+
+    async def test_partition(coord_world):
+        client = await coord_world.connect(name="worker")
+        coord_world.partition({"worker"}, {1, 2, 3})
+
+Tests may be synchronous, or run on trio or asyncio; `coord_world` needs pytest-trio. coord is imported only when a test
+uses one of the fixtures.
+"""
+
+import os
+import shlex
+import shutil
+from collections.abc import AsyncIterator, Generator, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from coord import Cluster, EmbeddedServer, SimulatedWorld
+
+SHORTEST_SESSION = 0.1  # seconds; the normal minimum of 2 s would slow down tests of session expiry
+LOG_LINES = 200  # per member, added to the report of a failed test
+
+_CLUSTER = pytest.StashKey["Cluster"]()
+_FAILED = pytest.StashKey[bool]()
+
+
+@pytest.fixture
+def coord_server() -> Iterator["EmbeddedServer"]:
+    """A new in-memory server in this process (`coord.embedded`). Sessions may be as short as 0.1 s.
+
+    Each test gets its own server, so no znode, session, watch or counter of another test remains. Starting the server
+    takes five milliseconds.
+
+    The value of the fixture is an `EmbeddedServer`.
+    """
+    from coord.testing.local.embedded import embedded  # noqa: PLC0415 (saves 160 ms of pytest's start)
+
+    with embedded(min_session=SHORTEST_SESSION) as server:
+        yield server
+
+
+@pytest.fixture
+def coord_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator["Cluster"]:
+    """Three new servers as separate processes, on disk, which the test can kill, pause or isolate (`coord.Cluster`).
+
+    The start takes a second. The servers are always ended with the test. If the test failed, its report has the
+    servers' logs, and their data is kept. A server that ends by itself fails the test.
+    """
+    from coord.testing.local.blocking import open_cluster  # noqa: PLC0415 (saves 120 ms of pytest's start)
+
+    directory = tmp_path / "coord-cluster"
+    with open_cluster(directory) as cluster:
+        request.node.stash[_CLUSTER] = cluster
+        yield cluster
+        cluster.check()
+    if not request.node.stash.get(_FAILED, False):
+        shutil.rmtree(directory)  # each member takes 64 MiB, and pytest would keep the directory for three runs
+
+
+@pytest.fixture
+async def coord_world(coord_seed: int) -> AsyncIterator["SimulatedWorld"]:
+    """Three servers in virtual time (`coord.simulated`). The test runs once for each seed of `--coord-seeds`.
+
+    The test needs the mark `trio` of pytest-trio. `--coord-seeds N` sets the number of runs (default: 1), and
+    `--coord-seed SEED` the seed of the first run (default: 0).
+
+    For another cluster, a test takes the argument `coord_seed`, and passes it to `coord.simulated`.
+
+    The value of the fixture is a `SimulatedWorld`.
+    """
+    from coord.testing.sim.simulated import simulated  # noqa: PLC0415 (saves 180 ms of pytest's start)
+
+    async with simulated(coord_seed) as world:
+        yield world
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    group = parser.getgroup("coord")
+    group.addoption("--coord-seeds", type=int, default=1, metavar="N", help="runs of each simulated test (default: 1)")
+    group.addoption("--coord-seed", type=int, default=0, metavar="SEED", help="seed of the first run (default: 0)")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption("coord_seeds") < 1:
+        raise pytest.UsageError("--coord-seeds is the number of runs: 1 or more")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Fail a test that uses `coord_world` without pytest-trio.
+
+    Other async plugins cannot cancel a test when its fixture fails, so the test would hang.
+    """
+    if "coord_world" in getattr(item, "fixturenames", ()) and item.get_closest_marker("trio") is None:
+        remedy = "mark the test with @pytest.mark.trio, or use `async with coord.simulated(coord_seed)` in it"
+        pytest.fail(f"coord_world needs pytest-trio: {remedy}", pytrace=False)
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Run each simulated test once for each seed of the options, unless the test parametrizes `coord_seed` itself."""
+    has_own = any("coord_seed" in str(mark.args[:1]) for mark in metafunc.definition.iter_markers("parametrize"))
+    if "coord_seed" in metafunc.fixturenames and not has_own:
+        first, count = metafunc.config.getoption("coord_seed"), metafunc.config.getoption("coord_seeds")
+        metafunc.parametrize("coord_seed", range(first, first + count), ids="seed{}".format)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Add the servers' logs, or the command that repeats the seed, to the report of a failed test."""
+    report = yield
+    seed = item.callspec.params.get("coord_seed") if hasattr(item, "callspec") else None
+    if report.failed and report.when == "call" and seed is not None:
+        test = shlex.quote(
+            f"{os.path.relpath(item.path, item.config.invocation_params.dir)}::{item.nodeid.partition('::')[2]}"
+        )
+        report.sections.append(("coord", f"seed {seed} failed; repeat it with: pytest {test} --coord-seed={seed}"))
+    cluster = item.stash.get(_CLUSTER, None)
+    if report.failed and cluster is not None:
+        item.stash[_FAILED] = True
+        for member in cluster.members:
+            report.sections.append((f"log of coord member {member}", cluster.log_tail(member, LOG_LINES)))
+    return report

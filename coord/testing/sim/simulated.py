@@ -1,0 +1,235 @@
+"""`coord.simulated()`: a cluster in virtual time, for the tests of programs that use coord.
+
+See `coord/docs/guides/testing.md`.
+"""
+
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager
+from itertools import permutations, product
+from math import inf
+from random import Random
+from typing import Any, Final, TypeAlias
+
+import trio
+
+from coord.core.raft.types import MemberId
+from coord.testing.sim.cluster import SimulatedCluster
+from coord.testing.sim.hosts import Host, with_parents
+from coord.testing.sim.profile import ClusterProfile
+from coord.testing.sim.servers.server import Server
+from coord.testing.sim.timing.clock import Timeline
+from coord.testing.sim.timing.scheduler import Scheduler, virtual_time
+from coord.testing.sim.trace import Trace
+from coord_client import Client
+
+Target: TypeAlias = int | str | Client
+"""A server by its number, or a client by its name or its object."""
+
+MAX_SERVERS: Final = 9
+TIME_LIMIT: Final = 3600.0
+"""Default for the virtual seconds after which a simulation fails."""
+
+
+@asynccontextmanager
+async def simulated(
+    seed: int = 0, servers: int = 3, *, time_limit: float = TIME_LIMIT
+) -> AsyncIterator["SimulatedWorld"]:
+    """Run a cluster of `servers` in virtual time. The scope begins when the cluster has a leader.
+
+    Within the scope, trio's clock is virtual for all tasks, and counts from the start of the servers.
+    `seed` determines the order of tasks and all delays, so the same seed gives the same run.
+
+    Raises `AssertionError` if the scope lasts longer than `time_limit` virtual seconds.
+    """
+    if not trio.lowlevel.in_trio_task():
+        raise RuntimeError("coord.simulated() needs trio: use `trio.run` or pytest-trio; on asyncio, coord.embedded()")
+    if not 1 <= servers <= MAX_SERVERS:
+        raise ValueError(f"servers={servers}: a simulated cluster has 1 to {MAX_SERVERS}")
+    try:
+        async with virtual_time(Timeline(), seed, time_limit) as scheduler:
+            profile = ClusterProfile(seed=seed, members=servers)
+            world = SimulatedWorld(SimulatedCluster(profile, scheduler.timeline, Random(seed), Trace()), scheduler)
+            await world.wait_for_leader()
+            yield world
+    except Exception as error:
+        error.add_note(f"repeat this run with coord.simulated(seed={seed}, servers={servers})")
+        raise
+
+
+class SimulatedWorld:
+    """Servers 1, 2, …, their clients, and the network between them. Faults begin at once, and last until `heal`.
+
+    A `target` is the number of a server, a client, or the name of a client. Methods raise `ValueError` for a server or
+    a client that does not exist.
+    """
+
+    def __init__(self, cluster: SimulatedCluster, scheduler: Scheduler) -> None:
+        """Start the servers of `cluster`. Tests get their world from `coord.simulated()`."""
+        self.seed = cluster.profile.seed
+        """Seed of this run."""
+        self.random = Random(f"test {self.seed}")
+        """Random numbers for the test. Other sources make a run unrepeatable."""
+        self.servers: tuple[int, ...] = cluster.initial_members
+        """Numbers of the servers."""
+        self._cluster = cluster
+        self._links, self._streams = cluster.environment.links, cluster.environment.streams
+        self._scheduler = scheduler
+        self._hosts: dict[str | Client, Host] = {}
+        """Machine of each client, both by the client's name and by its object."""
+        cluster.start()
+
+    @property
+    def leader(self) -> int | None:
+        """Number of the leading server; None during an election."""
+        process = self._cluster.leader()
+        return None if process is None else process.member
+
+    async def wait_for_leader(self) -> int:
+        """Wait until there is a leader, and return its number."""
+        while (leader := self.leader) is None:
+            await trio.sleep(0.1)
+        return leader
+
+    async def connect(self, name: str | None = None, *, servers: Collection[int] = (), **options: Any) -> Client:
+        """Return a connected client, which is closed at the end of the simulation.
+
+        `name` must be unique; the default is "client 1", "client 2" and so on. The client connects only to `servers`,
+        or to all servers by default. `options` are passed to `coord_client.connect`, whose errors this method raises.
+        """
+        if self._scheduler.nursery.cancel_scope.cancel_called:
+            await trio.lowlevel.checkpoint_if_cancelled()
+            raise RuntimeError("this simulation has ended: use the world only inside of its scope")
+        number = len(self._cluster.hosts) + 1
+        name = name or f"client {number}"
+        if name in self._hosts:
+            raise ValueError(f"there is a client named {name!r} already: choose another name")
+        members = [self._server(server).member for server in sorted(servers or self.servers)]
+        host = self._hosts[name] = self._cluster.add_host(number, self._scheduler)
+
+        async def keep_open(task_status: trio.TaskStatus[Client]) -> None:
+            async with host.connect(members, name=name, **options) as client:
+                task_status.started(client)
+                await trio.sleep_forever()
+
+        try:
+            client = await self._scheduler.nursery.start(keep_open)
+        except BaseException:
+            del self._hosts[name]
+            raise
+        assert isinstance(client, Client)
+        self._hosts[client] = host
+        _record_callers(client, host)
+        return client
+
+    # -- network
+
+    def partition(self, *sides: Collection[Target]) -> None:
+        """Block all traffic between different `sides`. A server or client on no side still reaches all sides.
+
+        Each side is a set of targets. Data is not lost: it arrives after `heal`, as with TCP.
+        """
+        if len(sides) < 2 or any(isinstance(side, Target) for side in sides):
+            raise ValueError('a partition has two or more sets, such as partition({"worker 1"}, {1, 2, 3})')
+        found = [[self._find(target) for target in side] for side in sides]
+        pairs = {pair for one, other in permutations(found, 2) for pair in product(one, other)}
+        if any(one is other for one, other in pairs):
+            raise ValueError(f"a server or client is on two sides of {sides}: put it on one")
+        cluster = self._cluster
+        for server in cluster.servers.values():  # not `pairs`: the order of a set differs between runs
+            for host in cluster.hosts.values():
+                if (host, server) in pairs:
+                    self._streams.cut(host.number, server.member)
+            for peer in cluster.servers.values():
+                if (peer, server) in pairs:
+                    self._links.cut(peer.member, server.member, holds=True)
+
+    def delay(self, target: Target, seconds: float) -> None:
+        """Delay everything that `target` sends or receives from now on by `seconds`. 0 ends the delay."""
+        if not 0 <= seconds < inf:
+            raise ValueError(
+                f"a delay of {seconds} s: it must be finite and not negative; `partition` blocks all traffic"
+            )
+        found = self._find(target)
+        if isinstance(found, Host):
+            self._streams.client_delays[found.number] = seconds
+        else:
+            self._streams.server_delays[found.member] = self._links.delays[found.member] = seconds
+
+    def drop(self, target: Target) -> None:
+        """Break the connections of `target` once. Requests and replies on their way are lost."""
+        found = self._find(target)
+        if isinstance(found, Host):
+            self._streams.break_connections(found.number, tells_client=True, tells_server=True)
+            return
+        self._streams.break_connections_to(found.member)
+        for peer in self._cluster.initial_members:
+            if peer != found.member:
+                self._links.break_connection(found.member, peer)
+
+    # -- processes
+
+    def kill_leader(self) -> int | None:
+        """Kill the leader, and return its number. Return None if there is no leader."""
+        leader = self.leader
+        if leader is not None:
+            self.kill(leader)
+        return leader
+
+    def kill(self, server: int) -> None:
+        """Cut the power of `server`. Its disk may lose data that was not synced."""
+        self._server(server).kill(loses_power=True)
+
+    def start(self, server: int) -> None:
+        """Start `server` again after it was killed."""
+        self._server(server).start()
+
+    def pause(self, target: Target) -> None:
+        """Stop `target`, as SIGSTOP or a long garbage collection does. Its clock keeps running.
+
+        The tasks that have sent a request through a paused client stop too, and so do their children. A stopped task
+        continues if its nursery is cancelled. The task that calls this method does not stop, and neither do its
+        parents.
+        """
+        found = self._find(target)
+        if isinstance(found, Host):
+            found.pause(spared=set(with_parents(trio.lowlevel.current_task())))
+        elif found.process is not None and not found.process.loop.is_frozen:
+            found.process.freeze()
+
+    def resume(self, target: Target) -> None:
+        """Let `target` continue after `pause`."""
+        found = self._find(target)
+        if isinstance(found, Host):
+            found.resume()
+        elif found.process is not None:
+            found.process.thaw()
+
+    def heal(self) -> None:
+        """End all partitions, delays and pauses, and start the servers that were killed."""
+        self._cluster.heal()
+
+    def _find(self, target: Target) -> Host | Server:
+        if target is None:
+            raise ValueError("None is not a server: during an election, use `await world.wait_for_leader()`")
+        if isinstance(target, int):
+            return self._server(target)
+        if target not in self._hosts:
+            names = [name for name in self._hosts if isinstance(name, str)]
+            raise ValueError(f"there is no client {target!r}: `connect` has made {names}")
+        return self._hosts[target]
+
+    def _server(self, number: int) -> Server:
+        if number not in self.servers:
+            raise ValueError(f"there is no server {number!r}: the servers are {self.servers}; clients have `pause`")
+        return self._cluster.servers[MemberId(number)]
+
+
+def _record_callers(client: Client, host: Host) -> None:
+    """Make each task that sends a request through `client` a task of `host`, so that a pause of the client stops it."""
+    call = client.session.call
+
+    def recording(*arguments: Any, **options: Any) -> Any:
+        host.tasks.add(trio.lowlevel.current_task())
+        return call(*arguments, **options)
+
+    client.session.call = recording  # type: ignore[method-assign]
