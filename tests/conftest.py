@@ -15,7 +15,7 @@ from coord.core.state.commands import CONTAINER, CommandKind
 from coord.core.state.feature_levels import FEATURE_LEVELS, LATEST_FEATURE_LEVEL, FeatureLevel
 from coord.server.configuration.environment import VARIABLES
 from coord.testing.local.ports import free_ports
-from coord_client.profiles.settings import OPTIONS
+from coord_client._profiles.settings import OPTIONS
 from tests.servers import serving, zookeeper_command
 
 

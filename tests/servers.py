@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from coord_client.four_letter_words import ask
+from coord_client._admin.four_letter_words import ask
 from coord_protocol.address import Address
 from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.java import SHORT_LIVED

@@ -27,16 +27,16 @@ A *grant* is something that a client holds until it releases or loses it: a lock
 All errors can be imported from this package. `coord_protocol.errors` shows their hierarchy.
 """
 
-from coord_client.changes import ChangeSet, ChangeStream, ZnodeEvent
-from coord_client.client import Client
-from coord_client.connecting import connect
-from coord_client.lease_key import LeaseKey
-from coord_client.leases import Lease
-from coord_client.pages import ChildPages
-from coord_client.session_state import SessionState
-from coord_client.transaction import Check, Create, Delete, Set, Transaction
-from coord_client.watches import Change, WatchEvent, WatchStream
-from coord_client.znode import Znode
+from coord_client._client import Client
+from coord_client._connecting import connect
+from coord_client._operations.changes import ChangeSet, ChangeStream, ZnodeEvent
+from coord_client._operations.lease_key import LeaseKey
+from coord_client._operations.leases import Lease
+from coord_client._operations.pages import ChildPages
+from coord_client._operations.transaction import Check, Create, Delete, Set, Transaction
+from coord_client._session.session_state import SessionState
+from coord_client._session.watches import Change, WatchEvent, WatchStream
+from coord_client._znode import Znode
 from coord_protocol.errors import (
     ApiError,
     AppendConflict,

@@ -24,9 +24,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from coord_client.connection import ANSWER_OFFSET, Fate, Request
-from coord_client.pages import ChildPages
-from coord_client.session import Session
+from coord_client._operations.pages import ChildPages
+from coord_client._session.connection import ANSWER_OFFSET, Fate, Request
+from coord_client._session.session import Session
 from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import ApiError, ClientClosed, ConnectionLost, LocalProtocolError, NoNode, SessionExpired
 from coord_protocol.extensions import CrdtRequest, CrdtResponse

@@ -26,7 +26,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
-from coord_client.platform import lock_file, sync_file
+from coord_client._runtime.platform import lock_file, sync_file
 from coord_protocol.errors import LocalProtocolError, StaleToken
 
 HEADER: Final = "Fencing-Token"

@@ -19,9 +19,9 @@ from typing import Final, Generic, Literal, NamedTuple, TypeVar, get_args
 
 import anyio
 
-from coord_client.connection import ANSWER_OFFSET, Request
-from coord_client.session import Session
-from coord_client.znode import Znode
+from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.session import Session
+from coord_client._znode import Znode
 from coord_protocol.address import Address
 from coord_protocol.arguments import require_optional_seconds
 from coord_protocol.errors import LocalProtocolError, NoNode, NotLeader

@@ -21,7 +21,7 @@ from typing import Final, Generic, TypeAlias, TypeVar
 
 import anyio
 
-from coord_client.logs import log
+from coord_client._runtime.logs import log
 from coord_protocol.dns import POLL, in_daemon_thread
 from coord_protocol.errors import LocalProtocolError
 

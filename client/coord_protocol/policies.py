@@ -13,7 +13,7 @@ own; it may be the parent of others.
 
 A CRDT policy cannot be deleted or replaced at once, because any member may have accepted writes that are not merged
 yet. A client first adds `writes=off` to the policy. The cluster allows the change when all members have merged their
-writes (`coord_client.policies`).
+writes (`coord_client._operations.policies`).
 """
 
 from enum import StrEnum

@@ -17,7 +17,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from coord.testing.local.ports import free_ports
-from coord_client.four_letter_words import ask
+from coord_client._admin.four_letter_words import ask
 from tests.admin.http_client import OPERATOR, SUPER_DIGEST
 from tests.servers import serving, zookeeper_command
 

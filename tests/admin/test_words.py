@@ -11,7 +11,7 @@ from coord.platform.descriptors import max_file_descriptors, open_file_descripto
 from coord.server.monitoring.four_letter_words import FourLetterWords
 from coord.server.monitoring.statistics import MAX_LISTED, ZOOKEEPER_VERSION, AnswerCache, Mode, Statistics
 from coord.version import __version__
-from coord_client.four_letter_words import ask as ask_server
+from coord_client._admin.four_letter_words import ask as ask_server
 from coord_protocol.status import ChainStatus
 from tests.admin.example import CLIENTS, FOLLOWER, LEADER, STANDALONE, WITHOUT_LEADER, FixedSource, with_clients
 

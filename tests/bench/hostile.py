@@ -18,7 +18,7 @@ from typing import Final
 
 import click
 
-from coord_client.four_letter_words import ask, monitor
+from coord_client._admin.four_letter_words import ask, monitor
 from coord_protocol.address import Address
 from coord_protocol.extensions import EXTENSIONS_VERSION, LeaseListRequest
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, frame

@@ -11,7 +11,7 @@ from http.client import HTTPConnection, HTTPException
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.scenario import znode_fixture
 from coord.testing.local.ports import LOOPBACK
-from coord_client.four_letter_words import ask
+from coord_client._admin.four_letter_words import ask
 from coord_protocol.address import Address
 from tests.bench.ensembles import Layout
 from tests.bench.machine import environment_with_bytecode, require

@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from coord.cli.bench.load import SESSION_TIMEOUT_MS, LoadError
 from coord.cli.bench.workloads import create_request
-from coord_client.connection import ANSWER_OFFSET, Connection, Fate, Hello, Notified, Phase, Request
-from coord_client.four_letter_words import open_socket
+from coord_client._admin.four_letter_words import open_socket
+from coord_client._session.connection import ANSWER_OFFSET, Connection, Fate, Hello, Notified, Phase, Request
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.frames import PING_XID, REQUEST_HEADER, frame

@@ -18,7 +18,7 @@ from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.testing.local.cluster import LocalCluster, running
 from coord.testing.local.ports import free_ports
 from coord_client import Client, connect
-from coord_client.four_letter_words import monitor
+from coord_client._admin.four_letter_words import monitor
 from coord_protocol.address import Address
 from coord_protocol.policies import parse_policy
 

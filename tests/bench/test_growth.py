@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from coord.cli.bench.scenario import Scenario, run_scenario
-from coord_client.four_letter_words import monitor
+from coord_client._admin.four_letter_words import monitor
 from tests.bench.ensembles import Ensemble
 from tests.bench.growth.__main__ import RESULTS, main
 from tests.bench.growth.figures import AXES, FIGURES, add, read, superlinear

@@ -20,7 +20,7 @@ from coord.cli.servers.doctor.servers import Probe, check_servers, probe_cluster
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
 from coord_client import Create
-from coord_client.profiles.values import parse_acl
+from coord_client._profiles.values import parse_acl
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import NoAuth

@@ -19,8 +19,8 @@ import anyio
 
 import coord_client.sync
 from coord_client.sync import recipes
-from coord_client.sync.facade import Facade
-from coord_client.sync.portal import the_portal
+from coord_client.sync._facade import Facade
+from coord_client.sync._portal import the_portal
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

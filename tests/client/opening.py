@@ -3,7 +3,7 @@
 from contextlib import AbstractAsyncContextManager
 
 from coord_client import Client, connect
-from coord_client.host_provider import HostProvider
+from coord_client._session.host_provider import HostProvider
 from coord_protocol.address import Address
 from tests.client.inline_server import InlineServer
 

@@ -2,7 +2,7 @@
 
     uv run python -m tests.client.sync_stubs
 
-The synchronous classes are created at run time (`coord_client.sync.facade`), where type checkers cannot see them. So
+The synchronous classes are created at run time (`coord_client.sync._facade`), where type checkers cannot see them. So
 this module applies the same rule to the declarations of the async classes: `def` for `async def`, `Iterator` for
 `AsyncIterator`, and so on. The stubs contain declarations only; there is no second implementation. `test_sync_stubs`
 fails if the stubs are out of date.
@@ -24,9 +24,9 @@ from typing import Any, Final, TypeVar
 
 import coord_client
 from coord_client import recipes
-from coord_client.sync import facade
+from coord_client.sync import _facade
 
-DIRECTORY: Final = Path(inspect.getfile(facade)).parent
+DIRECTORY: Final = Path(inspect.getfile(_facade)).parent
 TARGETS: Final = {"coord_client.sync": "__init__.pyi", "coord_client.sync.recipes": "recipes.pyi"}
 HEAD: Final = '"""{}\n\nWritten by `uv run python -m tests.client.sync_stubs`; do not edit."""\n'
 
@@ -43,7 +43,7 @@ _DUNDERS: Final = {
     "__anext__": "__next__",
     "__exit__": "__exit__",
     "__init__": "__init__",
-    **{name: name for name in facade._FORWARDED},
+    **{name: name for name in _facade._FORWARDED},
 }
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -172,7 +172,7 @@ class _Types(ast.NodeTransformer):
         value = importlib.import_module(module)
         if original is not None:
             value = getattr(value, original)
-        if isinstance(value, type) and facade.is_of_api(value) and value.__module__.startswith("coord_client."):
+        if isinstance(value, type) and _facade.is_of_api(value) and value.__module__.startswith("coord_client."):
             place = self._stubs.place_of(value, may_add=self._is_result)
             if place is not None:
                 target, name = place
@@ -210,11 +210,11 @@ class Stubs:
         for module, target in ((coord_client, "coord_client.sync"), (recipes, "coord_client.sync.recipes")):
             for name in sorted(module.__all__):
                 exported = getattr(module, name)
-                if isinstance(exported, type) and facade.is_of_api(exported):
+                if isinstance(exported, type) and _facade.is_of_api(exported):
                     self._add(exported, target, name)
                 elif name != "connect":
                     self._by_target[target].import_value(name, module.__name__, name)
-        main.import_value("ScopeEnded", "coord_client.sync.portal", "ScopeEnded")
+        main.import_value("ScopeEnded", "coord_client.sync._portal", "ScopeEnded")
         main.add(self._connect(main))
         while self._to_write:
             kind = self._to_write.pop(0)
@@ -224,7 +224,7 @@ class Stubs:
         return {DIRECTORY / TARGETS[target]: stub.text() for target, stub in self._by_target.items()}
 
     def _connect(self, main: Stub) -> ast.stmt:
-        source = source_of("coord_client.connecting")
+        source = source_of("coord_client._connecting")
         made = _function(source.declaration("connect"), source, main)
         made.returns = ast.Name("Client")
         made.decorator_list = []
@@ -246,7 +246,7 @@ class Declared:
         """Return the declaration of the whole class."""
         members = [*self._attributes(), *self._functions(self._original, self._source)]
         if self._kind is coord_client.Client:
-            own = source_of(facade.__name__)
+            own = source_of(_facade.__name__)
             members += self._functions(own.declaration("ClientFacade"), own, lambda name: name != "opened")
         bases = [self._stub.type_of(base, self._source, is_result=True) for base in self._original.bases]
         doc = [each for each in _body(ast.get_docstring(self._original)) if ast.unparse(each) != "..."]
@@ -374,7 +374,7 @@ def _default(original: ast.expr) -> ast.expr:
 def _body(doc: str | None) -> list[ast.stmt]:
     if doc is None:
         return [ast.Expr(ast.Constant(...))]
-    return [ast.Expr(ast.Constant(facade.for_threads(doc)))]
+    return [ast.Expr(ast.Constant(_facade.for_threads(doc)))]
 
 
 def _formatted(text: str) -> str:

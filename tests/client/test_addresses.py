@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord_client.host_provider import FIRST_PAUSE, LONGEST_PAUSE, SETTLED_AFTER, HostProvider, parse_hosts
+from coord_client._session.host_provider import FIRST_PAUSE, LONGEST_PAUSE, SETTLED_AFTER, HostProvider, parse_hosts
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
 

@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from coord_client import OPEN_ACL_UNSAFE, Check, Create, EventType
-from coord_client.watches import WatchStream
+from coord_client._session.watches import WatchStream
 from coord_protocol.errors import (
     BadArguments,
     BadVersion,

@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from coord_client import connect
-from coord_client.dialing import ByteStream
+from coord_client._session.dialing import ByteStream
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError, OperationTimeout
 from tests.client.backends import on_both_backends

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord_client.connection import (
+from coord_client._session.connection import (
     ANSWER_OFFSET,
     Connected,
     Connection,

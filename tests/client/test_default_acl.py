@@ -17,7 +17,7 @@ from coord_client import (
     Client,
     connect,
 )
-from coord_client.idempotence import PROTECTED_RECEIPTS
+from coord_client._operations.receipts import PROTECTED_RECEIPTS
 from coord_protocol.errors import InvalidAcl, LocalProtocolError, NoAuth
 from coord_protocol.paths import join, parent_of
 from tests.client.every_recipe import USES

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from coord_client import AppendConflict, LockLost, LogTruncated
 from coord_client.recipes import Log
-from coord_client.recipes.log import appender, layout
-from coord_client.recipes.log import log as log_module
+from coord_client.recipes.log import _appender, _layout
+from coord_client.recipes.log import _log as log_module
 from coord_protocol.errors import ClientClosed, ConnectionLost, DataInconsistency, LocalProtocolError, OperationTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
@@ -25,7 +25,7 @@ PATH = "/shop/orders"
 def short_segments(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
     """Let every test cross the borders of segments and of truncation steps."""
     if "two_billion" not in request.node.name:
-        monkeypatch.setattr(layout, "SEGMENT_ENTRIES", 3)
+        monkeypatch.setattr(_layout, "SEGMENT_ENTRIES", 3)
     monkeypatch.setattr(log_module, "DELETED_ENTRIES", 2)
 
 
@@ -166,9 +166,9 @@ async def test_writer_whose_marker_was_deleted_does_not_append_twice() -> None:
 
         happened = cut_off_at_next_append(server, Action.CUT_AFTER)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(layout, "SEGMENT_ENTRIES", 100)
-            patch.setattr(appender, "KEPT_MARKERS", 2)
-            patch.setattr(appender, "DELETED_MARKERS", 2)
+            patch.setattr(_layout, "SEGMENT_ENTRIES", 100)
+            patch.setattr(_appender, "KEPT_MARKERS", 2)
+            patch.setattr(_appender, "DELETED_MARKERS", 2)
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(meanwhile)
                 with pytest.raises(ConnectionLost, match="other writers") as caught:
@@ -183,9 +183,9 @@ async def test_writer_whose_marker_was_deleted_does_not_append_twice() -> None:
 async def test_idle_writer_knows_that_its_lost_request_was_not_applied() -> None:
     server = InlineServer()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(layout, "SEGMENT_ENTRIES", 100)
-        patch.setattr(appender, "KEPT_MARKERS", 2)
-        patch.setattr(appender, "DELETED_MARKERS", 2)
+        patch.setattr(_layout, "SEGMENT_ENTRIES", 100)
+        patch.setattr(_appender, "KEPT_MARKERS", 2)
+        patch.setattr(_appender, "DELETED_MARKERS", 2)
         async with client_of(server) as client:
             idle = Log(client, PATH)
             await idle.append(b"first")

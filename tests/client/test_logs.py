@@ -49,6 +49,6 @@ async def test_config_cache_logs_unparsable_version_without_its_data(caplog: pyt
 
 
 def test_nothing_is_printed_unless_logging_is_configured() -> None:
-    script = "from coord_client.logs import log; log.warning('lost')"
+    script = "from coord_client._runtime.logs import log; log.warning('lost')"
 
     assert subprocess.run([sys.executable, "-c", script], capture_output=True, check=True).stderr == b""

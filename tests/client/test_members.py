@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from coord_client.members import member_addresses, members_to_ask
+from coord_client._admin.members import member_addresses, members_to_ask
 from coord_protocol.address import Address
 from coord_protocol.status import MemberStatus, Part, ServerStatus
 from tests import statuses

@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from coord_client import BadArguments, LocalProtocolError, NoNode, connect, sync
-from coord_client.host_provider import parse_hosts
+from coord_client._session.host_provider import parse_hosts
 from coord_client.recipes import (
     ConfigCache,
     DoubleBarrier,

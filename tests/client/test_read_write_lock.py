@@ -7,7 +7,7 @@ import pytest
 
 from coord_client import Client
 from coord_client.recipes import ReadWriteLock
-from coord_client.recipes.queueing import Layout
+from coord_client.recipes._common.queueing import Layout
 from coord_protocol.errors import LockTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends

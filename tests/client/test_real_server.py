@@ -8,7 +8,7 @@ import pytest
 from anyio.abc import SocketAttribute
 
 from coord_client import CREATOR_ALL_ACL, Client, EventType
-from coord_client.dialing import ByteStream
+from coord_client._session.dialing import ByteStream
 from coord_protocol.address import Address
 from coord_protocol.errors import (
     BadArguments,

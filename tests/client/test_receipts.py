@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from coord_client import READ_ACL_UNSAFE, Check, Client, Create, NoAuth, Set
-from coord_client.idempotence import RECEIPTS
+from coord_client._operations.receipts import RECEIPTS
 from coord_protocol.errors import BadVersion, ConnectionLost, CoordError, NoNode, SessionExpired
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends

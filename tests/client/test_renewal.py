@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from coord_client.profiles.settings import choose_settings
+from coord_client._profiles.settings import choose_settings
 from coord_client.renewal import Renewable, renewed, tls_files
 from tests.certificates import Authority
 

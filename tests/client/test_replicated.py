@@ -19,7 +19,7 @@ import pytest
 
 from coord_client import ClientClosed, ResultLost, StateDiverged, UnknownCommand, UnsupportedState
 from coord_client.recipes import Codec, Log
-from coord_client.recipes.replicated import snapshots, typed
+from coord_client.recipes.replicated import _snapshots, _typed
 from coord_protocol.errors import DataInconsistency, MarshallingError, OperationTimeout, RequestTooLarge
 from coord_protocol.jute import Record
 from coord_protocol.requests import OpCode
@@ -107,7 +107,7 @@ async def test_command_is_applied_once_when_any_reply_is_lost(server: InlineServ
 
 @pytest.mark.parametrize("action", [Action.CUT_BEFORE, Action.CUT_AFTER])
 def test_crash_at_any_write_loses_nothing(action: Action, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshots, "CHUNK_BYTES", 12)
+    monkeypatch.setattr(_snapshots, "CHUNK_BYTES", 12)
     has_crashed = True
 
     async def story() -> None:
@@ -379,7 +379,7 @@ def test_equal_states_have_equal_bytes() -> None:
         frozen: frozenset[int]
         rates: dict[int, float]
 
-    encode, decode = typed.codec_for_state(State)
+    encode, decode = _typed.codec_for_state(State)
     one, other = State({0, 8}, frozenset([0, 8]), {1: 0}), State({8, 0}, frozenset([8, 0]), {1: 0.0})
 
     assert encode(one) == encode(other) == encode(decode(encode(one)))

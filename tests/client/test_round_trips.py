@@ -17,7 +17,7 @@ import trio
 import coord
 from coord import SimulatedWorld
 from coord_client import Client
-from coord_client.idempotence import RECEIPTS
+from coord_client._operations.receipts import RECEIPTS
 from coord_client.recipes import (
     Barrier,
     Counter,

@@ -16,8 +16,8 @@ import pytest
 import trio
 
 from coord_client import Client, connect, sync
-from coord_client.blocks import current_blocks
-from coord_client.signals import running_trio
+from coord_client._runtime.blocks import current_blocks
+from coord_client._runtime.event_loop import running_trio
 from coord_protocol.errors import ClientClosed, LockLost, LockTimeout
 from tests.client.ways import ClientWorld, in_every_way
 

@@ -6,7 +6,7 @@ import pytest
 
 from coord.core.state.leases import grace_ms
 from coord_client import SessionState, connect
-from coord_client.validity import ValidityScope
+from coord_client._runtime.validity import ValidityScope
 from coord_protocol.address import Address
 from coord_protocol.errors import (
     AuthFailed,

@@ -13,11 +13,11 @@ from typing import Self
 import anyio
 import pytest
 
-from coord_client.dialing import ByteStream, dial_tcp
+from coord_client._session.dialing import ByteStream, dial_tcp
 from coord_client.sync import Client, connect
-from coord_client.sync.portal import the_portal
+from coord_client.sync._portal import the_portal
+from coord_client.sync._scope import Scope
 from coord_client.sync.recipes import Held, Lock, Semaphore
-from coord_client.sync.scope import Scope
 from coord_protocol.address import Address
 from coord_protocol.errors import (
     AuthFailed,

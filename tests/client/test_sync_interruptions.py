@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from coord_client import LockLost, sync
-from coord_client.sync.portal import the_portal
+from coord_client.sync._portal import the_portal
 from tests.client.inline_server import InlineServer
 
 WAIT_TIMEOUT = 5.0

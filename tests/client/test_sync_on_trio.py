@@ -6,9 +6,9 @@ import pytest
 import trio
 
 from coord_client import connect
-from coord_client.sync.facade import ClientFacade
-from coord_client.sync.loop import Latch
-from coord_client.sync.portal import Portal
+from coord_client.sync._facade import ClientFacade
+from coord_client.sync._loop import Latch
+from coord_client.sync._portal import Portal
 from coord_protocol.errors import LockLost
 
 pytestmark = pytest.mark.e2e

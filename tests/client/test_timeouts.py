@@ -12,8 +12,8 @@ import pytest
 import trio.testing
 
 from coord_client import Client, LocalProtocolError, LockTimeout, OperationTimeout, connect
+from coord_client._runtime.timeouts import REPLY_TIMEOUT
 from coord_client.recipes import Barrier, DoubleBarrier, LockingQueue, Log, Queue
-from coord_client.timeouts import REPLY_TIMEOUT
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once

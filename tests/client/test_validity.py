@@ -2,7 +2,7 @@
 
 import anyio
 
-from coord_client.validity import ValidityScope
+from coord_client._runtime.validity import ValidityScope
 from tests.client.backends import block, on_both_backends
 
 

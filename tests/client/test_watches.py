@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord_client.chroot import Chroot
-from coord_client.watches import MAX_REARM_BYTES, Change, Watches, WatchEvent, WatchKind, WatchStream
+from coord_client._session.chroot import Chroot
+from coord_client._session.watches import MAX_REARM_BYTES, Change, Watches, WatchEvent, WatchKind, WatchStream
 from coord_protocol.errors import SessionExpired, WatchOverflow
 from coord_protocol.records import EventType
 from coord_protocol.requests import AddWatchMode, SetWatches2

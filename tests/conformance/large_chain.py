@@ -20,7 +20,7 @@ import trio
 
 from coord.testing.local.cluster import running
 from coord_client import Client, connect
-from coord_client.transaction import Create
+from coord_client._operations.transaction import Create
 from tests.e2e.restoring import NewCluster
 
 ROOT: Final = "/flags"

@@ -11,7 +11,7 @@ from typing import Final
 import pytest
 
 from coord.testing.local.ports import LOOPBACK, free_ports
-from coord_client.four_letter_words import ask
+from coord_client._admin.four_letter_words import ask
 from tests.differential import servers
 from tests.differential.connection_cases import (
     DIFFERENT,

@@ -18,8 +18,8 @@ from coord.core.state.acl import digest_of
 from coord.server.monitoring.four_letter_words import WORDS
 from coord.testing.local.ports import free_ports
 from coord_client import ACL, Client, CoordError, connect
-from coord_client.connection import ANSWER_OFFSET, Request
-from coord_client.four_letter_words import ask
+from coord_client._admin.four_letter_words import ask
+from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_protocol.extensions import LeaseGrantRequest, LeaseGrantResponse
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request

@@ -11,7 +11,7 @@ from kazoo.client import KazooClient, KazooState, KeeperState
 from kazoo.exceptions import NotReadOnlyCallError
 
 from coord.testing.local.cluster import LocalCluster, running
-from coord_client.four_letter_words import ask
+from coord_client._admin.four_letter_words import ask
 from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.java import SHORT_LIVED

@@ -16,7 +16,7 @@ from coord.server.monitoring.http import OPEN_PATHS
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, connect
-from coord_client.four_letter_words import ask
+from coord_client._admin.four_letter_words import ask
 from coord_protocol.address import Address
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import LENGTH, REQUEST_HEADER, frame

@@ -17,7 +17,8 @@ from kazoo.security import CREATOR_ALL_ACL
 from coord.server.configuration.settings import ConfigError, KerberosSettings
 from coord.server.security.kerberos import check_keytab
 from coord.testing.local.ports import free_ports
-from coord_client import AuthFailed, Client, connect, sasl
+from coord_client import AuthFailed, Client, connect
+from coord_client._session import sasl
 from tests.docs.reader import in_background, run_script, shell_blocks, shell_environment
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.foreign.clients import ZKCLI

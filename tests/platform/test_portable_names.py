@@ -1,4 +1,4 @@
-"""Only `coord.platform` and `coord_client.platform` use what some systems lack.
+"""Only `coord.platform` and `coord_client._runtime.platform` use what some systems lack.
 
 The lists contain what is allowed. Before you add a name, check its availability in Python's documentation. If a system
 or a build lacks it, wrap it in the platform module with a fallback, and hide it in `without/sitecustomize.py`.

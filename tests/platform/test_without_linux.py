@@ -11,7 +11,7 @@ import trio
 
 from coord.testing.local.cluster import running
 from coord_client import connect
-from coord_client.four_letter_words import monitor
+from coord_client._admin.four_letter_words import monitor
 from tests.platform.portable_names import FOR_CLIENT, FOR_SERVER
 from tests.platform.without.sitecustomize import FEATURES, environment_without
 

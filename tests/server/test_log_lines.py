@@ -23,7 +23,7 @@ from coord.server.logs.log_lines import (
     OneLine,
 )
 from coord.testing.local.ports import free_ports
-from coord_client.four_letter_words import ask
+from coord_client._admin.four_letter_words import ask
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.servers import serving
 

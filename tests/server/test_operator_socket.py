@@ -14,7 +14,7 @@ import coord
 from coord.platform.sockets import can_identify_peers
 from coord.server.network.operator_socket import may_operate, open_operator_socket
 from coord_client import connect, sync
-from coord_client.host_provider import HostProvider, parse_hosts
+from coord_client._session.host_provider import HostProvider, parse_hosts
 from coord_protocol.errors import NotOperator
 
 UNPRIVILEGED_USER = 65534

@@ -177,17 +177,17 @@ CACHE_MISSES_CHANGES = scenario(
 _SHORT_HISTORY = {"core.state.change_history.WATCH_HISTORY_BYTES": 5000}
 """With a long history, the reader of a log gets even the truncated entries from its watch."""
 
-_SMALL_LOG = {"recipes.log.layout.SEGMENT_ENTRIES": 4, "recipes.replicated.snapshots.CHUNK_BYTES": 50}
+_SMALL_LOG = {"recipes.log._layout.SEGMENT_ENTRIES": 4, "recipes.replicated._snapshots.CHUNK_BYTES": 50}
 
 LOG = recipe("log").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
 LOG_RECONNECTS = recipe("log", *breaks(3, times(0.5, 0.1, 25))).but(duration=3.0, think=0.03, **LONG_SESSIONS)
 LOG_LOSES_MARKERS = recipe("log").but(
-    duration=8.0, limits={"recipes.log.appender.KEPT_MARKERS": 1, "recipes.log.appender.DELETED_MARKERS": 2}
+    duration=8.0, limits={"recipes.log._appender.KEPT_MARKERS": 1, "recipes.log._appender.DELETED_MARKERS": 2}
 )
 REPLICAS = recipe("replicated").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
 REPLICAS_EXPIRE = recipe("replicated", *_EXPIRIES).but(think=0.03, limits=_SMALL_LOG)
 REPLICAS_LOSE_REPLIES = recipe("replicated").but(duration=8.0, limits=_SHORT_HISTORY)
-SLOW_SNAPSHOTS = REPLICAS.but(duration=5.0, limits={"recipes.replicated.snapshots.CHUNK_BYTES": 4})
+SLOW_SNAPSHOTS = REPLICAS.but(duration=5.0, limits={"recipes.replicated._snapshots.CHUNK_BYTES": 4})
 RESTORED_LOGS = scenario("log replicated", 1.5, members=1, is_lost=True)
 
 CHANGES = recipe("changes").but(duration=3.0, think=0.04)

@@ -20,7 +20,7 @@ from kazoo.security import make_digest_acl_credential
 import coord
 from coord.backup.zookeeper_import.files import ServerFiles
 from coord.cli.bench.load import Action
-from coord_client.four_letter_words import monitor
+from coord_client._admin.four_letter_words import monitor
 from coord_protocol.address import Address
 from tests.bench.ensembles import SIZE, Ensemble, Layout
 from tests.bench.kinds import ZooKeeper

@@ -7,6 +7,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
+    from coord_client.recipes._common.queueing import Contender
     from coord_client.recipes.barrier import Barrier
     from coord_client.recipes.codec import Codec
     from coord_client.recipes.config_cache import ConfigCache
@@ -18,13 +19,12 @@ if TYPE_CHECKING:
     from coord_client.recipes.key_value_map import KeyValueMap
     from coord_client.recipes.lock import Lock
     from coord_client.recipes.locking_queue import Item, LockingQueue
-    from coord_client.recipes.log.log import Log
-    from coord_client.recipes.log.reader import LogEntry, LogReader
+    from coord_client.recipes.log._log import Log
+    from coord_client.recipes.log._reader import LogEntry, LogReader
     from coord_client.recipes.party import Member, Party
     from coord_client.recipes.queue import Queue
-    from coord_client.recipes.queueing import Contender
     from coord_client.recipes.read_write_lock import ReadWriteLock
-    from coord_client.recipes.replicated.replica import Replicated
+    from coord_client.recipes.replicated._replica import Replicated
     from coord_client.recipes.semaphore import Semaphore
     from coord_client.recipes.tree_cache import TreeCache
 
@@ -63,7 +63,7 @@ _MODULES: Final = {
     "Barrier": "barrier",
     "Codec": "codec",
     "ConfigCache": "config_cache",
-    "Contender": "queueing",
+    "Contender": "_common.queueing",
     "Counter": "counter",
     "DoubleBarrier": "double_barrier",
     "Election": "election",
@@ -73,14 +73,14 @@ _MODULES: Final = {
     "Leadership": "election",
     "Lock": "lock",
     "LockingQueue": "locking_queue",
-    "Log": "log.log",
-    "LogEntry": "log.reader",
-    "LogReader": "log.reader",
+    "Log": "log._log",
+    "LogEntry": "log._reader",
+    "LogReader": "log._reader",
     "Member": "party",
     "Party": "party",
     "Queue": "queue",
     "ReadWriteLock": "read_write_lock",
-    "Replicated": "replicated.replica",
+    "Replicated": "replicated._replica",
     "Semaphore": "semaphore",
     "Service": "discovery",
     "ServiceRegistry": "discovery",

@@ -15,11 +15,11 @@ Lost replies: all operations are idempotent and are repeated until the server re
 Fairness: all waiting clients continue at the same time; each is notified by one watch event.
 """
 
-from coord_client.base_client import BaseClient
-from coord_client.parents import create_in_containers
-from coord_client.retry import persistently, until_answered
-from coord_client.timeouts import within
-from coord_client.transaction import Create
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.parents import create_in_containers
+from coord_client._operations.transaction import Create
+from coord_client._runtime.retry import persistently, until_answered
+from coord_client._runtime.timeouts import within
 from coord_protocol.errors import NoAuth, NodeExists, NoNode
 
 

@@ -13,7 +13,7 @@
 If `parse` raises an error, `value` keeps the last valid value, and `refused` holds the rejected data and the error
 until a valid value is read. If the znode is deleted, `value` is the default again; without a default, the last valid
 value stays, with `stat` None. If the client may no longer read the znode, the value stays, and `refused` has `NoAuth`.
-Both refusals are also logged as warnings (`coord_client.logs`).
+Both refusals are also logged as warnings (`coord_client._runtime.logs`).
 
 When the connection or the session is lost, the value stays, `is_live` is False, and `since` is the time of the loss.
 After the reconnect, the znode is read again, and then `is_live` is True. This class uses a `TreeCache` of depth 0.
@@ -27,13 +27,13 @@ from enum import Enum
 from types import TracebackType
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
-from coord_client.base_client import BaseClient
-from coord_client.logs import log
-from coord_client.misuse import async_only, scope_function
-from coord_client.recipes.feed import Feed
+from coord_client._operations.base_client import BaseClient
+from coord_client._runtime.event_loop import Mailbox
+from coord_client._runtime.logs import log
+from coord_client._runtime.misuse import async_only, scope_function
+from coord_client.recipes._common.feed import Feed
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import TreeCache
-from coord_client.signals import Mailbox
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.records import Stat
 

@@ -15,13 +15,13 @@ default value again. coord looks for such znodes every 10 s; ZooKeeper every min
 `extendedTypesEnabled`. The addition that creates the znode sets the znode's ttl. For a rate limit, put the number of
 the time window into the path.
 
-Lost replies: each `add` counts once, because its transaction also writes a receipt (`coord_client.idempotence`). If the
-session expires, or no server is reached, before the outcome is known, `add` raises `SessionExpired` or `ConnectionLost`
-with `definite` False: the addition may have been applied.
-Session expiry: has no other effect, because the znode is persistent.
-Fairness: `add` reads the number and writes it back only if it has not changed; otherwise it pauses and tries again. Of
-several colliding clients one always succeeds, but an individual client may have to try any number of times. Calls of
-`add` on one `Counter` object run one after the other, in call order.
+Lost replies: each `add` counts once, because its transaction also writes a receipt
+(`coord_client._operations.receipts`). If the session expires, or no server is reached, before the outcome is known,
+`add` raises `SessionExpired` or `ConnectionLost` with `definite` False: the addition may have been applied. Session
+expiry: has no other effect, because the znode is persistent. Fairness: `add` reads the number and writes it back only
+if it has not changed; otherwise it pauses and tries again. Of several colliding clients one always succeeds, but an
+individual client may have to try any number of times. Calls of `add` on one `Counter` object run one after the other,
+in call order.
 """
 
 from contextlib import suppress
@@ -29,11 +29,11 @@ from typing import Final, Generic, NamedTuple, TypeVar, overload
 
 import anyio
 
-from coord_client.base_client import BaseClient
-from coord_client.policies import crdt_type
-from coord_client.recipes.contenders import ContenderNode
-from coord_client.retry import until_answered
-from coord_client.transaction import Delete, Op, Set
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.policies import crdt_type
+from coord_client._operations.transaction import Delete, Op, Set
+from coord_client._runtime.retry import until_answered
+from coord_client.recipes._common.contenders import ContenderNode
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import BadVersion, ExtensionError, LocalProtocolError, MarshallingError, NodeExists, NoNode
 

@@ -36,17 +36,17 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
-from coord_client.base_client import BaseClient
-from coord_client.misuse import scope_function, streaming
-from coord_client.parents import create_in_containers
-from coord_client.recipes.background import running
-from coord_client.recipes.recovery import clean_up
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.parents import create_in_containers
+from coord_client._operations.transaction import Check, Create, Delete, Set
+from coord_client._runtime.event_loop import Mailbox
+from coord_client._runtime.misuse import scope_function, streaming
+from coord_client._runtime.retry import repeat_until_closed
+from coord_client._session.watches import Change
+from coord_client._znode import Znode
+from coord_client.recipes._common.background import running
+from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.tree_cache import TreeCache
-from coord_client.retry import repeat_until_closed
-from coord_client.signals import Mailbox
-from coord_client.transaction import Check, Create, Delete, Set
-from coord_client.watches import Change
-from coord_client.znode import Znode
 from coord_protocol.errors import (
     BadVersion,
     ConnectionLost,

@@ -38,15 +38,15 @@ from typing import Final
 
 import anyio
 
-from coord_client.base_client import BaseClient
-from coord_client.blocks import guarded
-from coord_client.misuse import async_only
-from coord_client.recipes.contenders import ContenderNode
-from coord_client.recipes.recovery import clean_up
-from coord_client.retry import persistently
-from coord_client.timeouts import within
-from coord_client.transaction import Create, Delete, Op
-from coord_client.validity import ValidityScope
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Create, Delete, Op
+from coord_client._runtime.blocks import guarded
+from coord_client._runtime.misuse import async_only
+from coord_client._runtime.retry import persistently
+from coord_client._runtime.timeouts import within
+from coord_client._runtime.validity import ValidityScope
+from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes._common.recovery import clean_up
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import (
     ConnectionLost,

@@ -10,13 +10,13 @@
             if leader is None:
                 break
 
-Fairness: candidates wait in a queue, as for a `Lock` (`coord_client.recipes.queueing`). kazoo's `Election` uses the
-same layout, so its candidates can take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector` can
-take part.
+Fairness: candidates wait in a queue, as for a `Lock` (`coord_client.recipes._common.queueing`). kazoo's `Election` uses
+the same layout, so its candidates can take part. With `layout="curator"`, the candidates of Curator's `LeaderSelector`
+can take part.
 
 If the session is lost, the body is cancelled before another candidate can lead, and `LockLost` is raised after it
 (`coord_client.recipes.holding`). If a reply is lost, a candidate checks whether its znode exists before it creates
-another znode, and a leader checks whether its hand-over was applied (`coord_client.recipes.contenders`).
+another znode, and a leader checks whether its hand-over was applied (`coord_client.recipes._common.contenders`).
 
 `hand_over` has a cost for the candidates that are skipped: they lose their places and join the end of the queue again,
 with one or two round trips each (`ContenderQueue.leave_to`). kazoo and Curator do the same.
@@ -28,12 +28,12 @@ from typing import Final
 
 import anyio
 
-from coord_client.base_client import BaseClient
-from coord_client.misuse import scope_function, streaming
+from coord_client._operations.base_client import BaseClient
+from coord_client._runtime.misuse import scope_function, streaming
+from coord_client._runtime.retry import persistently
+from coord_client.recipes._common.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
+from coord_client.recipes._common.recovery import children_and_watch
 from coord_client.recipes.holding import Claim, Held, Lockable
-from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
-from coord_client.recipes.recovery import children_and_watch
-from coord_client.retry import persistently
 from coord_protocol.errors import NoCandidate, NoNode
 
 ELECTION_MARK: Final = "e1ec7104"

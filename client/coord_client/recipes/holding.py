@@ -6,7 +6,7 @@ to hold a grant:
 
     lock = client.lock("/locks/report")
 
-    async with lock as held:       # a loss cancels the block, and refuses its writes (`coord_client.blocks`)
+    async with lock as held:       # a loss cancels the block, and refuses its writes (`coord_client._runtime.blocks`)
         ...
 
     held = await lock.acquire()    # a loss interrupts nothing: use `held.check()` and `held.fence()`
@@ -27,14 +27,21 @@ from typing import Final, Generic, Protocol, TypeVar
 
 import anyio
 
-from coord_client.base_client import BaseClient
-from coord_client.blocks import contending_for, current_holder, entry_to_leave, forget_blocks, guarded, inherited_blocks
-from coord_client.misuse import async_only
-from coord_client.recipes.contenders import ContenderNode
-from coord_client.recipes.queueing import Contender
-from coord_client.timeouts import within
-from coord_client.transaction import Check
-from coord_client.validity import ValidityScope
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Check
+from coord_client._runtime.blocks import (
+    contending_for,
+    current_holder,
+    entry_to_leave,
+    forget_blocks,
+    guarded,
+    inherited_blocks,
+)
+from coord_client._runtime.misuse import async_only
+from coord_client._runtime.timeouts import within
+from coord_client._runtime.validity import ValidityScope
+from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes._common.queueing import Contender
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import CoordError, LocalProtocolError, LockLost, LockTimeout
 from coord_protocol.paths import parent_of
@@ -230,7 +237,7 @@ class Lockable(Generic[T]):
     """A grant that is held by a `with` block, or from `acquire` to `release`.
 
     When the grant is lost, its block is cancelled, each later write from the block raises, and the `with` statement
-    raises `LockLost`. `coord_client.blocks` has the exact rule.
+    raises `LockLost`. `coord_client._runtime.blocks` has the exact rule.
 
     Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
     through the same client, with any object, gets `LocalProtocolError`.

@@ -37,16 +37,16 @@ from types import TracebackType
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 from urllib.parse import unquote_to_bytes
 
-from coord_client.base_client import BaseClient
-from coord_client.misuse import async_only, scope_function
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Create, Op, Set
+from coord_client._runtime.event_loop import Mailbox
+from coord_client._runtime.misuse import async_only, scope_function
+from coord_client._session.watches import DEFAULT_STREAM_SIZE
+from coord_client._znode import Znode
+from coord_client.recipes._common.feed import Feed
 from coord_client.recipes.codec import BYTES, Codec
-from coord_client.recipes.feed import Feed
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import TreeCache
-from coord_client.signals import Mailbox
-from coord_client.transaction import Create, Op, Set
-from coord_client.watches import DEFAULT_STREAM_SIZE
-from coord_client.znode import Znode
 from coord_protocol.errors import (
     BadVersion,
     ConnectionLost,

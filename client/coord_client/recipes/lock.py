@@ -5,21 +5,22 @@
 
 `acquire()` and `release()` hold the lock without a block, across tasks and threads.
 
-Fairness: clients get the lock in the order in which they asked for it (`coord_client.recipes.queueing`). kazoo's `Lock`
-uses the same queue. With `layout="curator"`, the queue is shared with Curator's `InterProcessMutex` instead.
+Fairness: clients get the lock in the order in which they asked for it (`coord_client.recipes._common.queueing`).
+kazoo's `Lock` uses the same queue. With `layout="curator"`, the queue is shared with Curator's `InterProcessMutex`
+instead.
 
 If the session is lost, the body is cancelled before another client can get the lock, and `LockLost` is raised after it
 (`coord_client.recipes.holding`). If a reply is lost, the client checks whether its znode exists before it creates
 another znode. A client that stops waiting deletes its znode. If the client has no connection at that time, it deletes
-the znode in the background after the reconnect (`coord_client.recipes.contenders`).
+the znode in the background after the reconnect (`coord_client.recipes._common.contenders`).
 
 Do not use this lock on the path of a `ReadWriteLock`: with kazoo's layout it ignores the readers, as kazoo's `Lock`
 does. Use `ReadWriteLock.write` there.
 """
 
-from coord_client.base_client import BaseClient
+from coord_client._operations.base_client import BaseClient
+from coord_client.recipes._common.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
 from coord_client.recipes.holding import Held, Lockable
-from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
 
 
 class Lock(Lockable[Held]):

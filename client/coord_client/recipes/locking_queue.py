@@ -18,13 +18,12 @@ can have expired, or when another client deletes our znode in `taken`. Writes to
 in the same transaction as the deletion of the item: `await item.consume(Set(…), …)`.
 
 Session expiry: the items that the client held are free again.
-Lost replies: a put happens once, because it writes a receipt (`coord_client.idempotence`). A take is recognized by
-unique data in its znode. The deletion of an item is repeated until the server replies. If the session expires, or no
-server is reached, before the outcome is known, the operation may or may not have happened (`SessionExpired`,
-`ConnectionLost`, `LockLost`).
-Fairness: consumers that find no free item wait in a queue (a lock at `waiting`), and only the first consumer is
-notified. A consumer that arrives just when an item becomes free may get the item before the waiting consumers. kazoo's
-consumers do not use this queue.
+Lost replies: a put happens once, because it writes a receipt (`coord_client._operations.receipts`). A take is
+recognized by unique data in its znode. The deletion of an item is repeated until the server replies. If the session
+expires, or no server is reached, before the outcome is known, the operation may or may not have happened
+(`SessionExpired`, `ConnectionLost`, `LockLost`). Fairness: consumers that find no free item wait in a queue (a lock at
+`waiting`), and only the first consumer is notified. A consumer that arrives just when an item becomes free may get the
+item before the waiting consumers. kazoo's consumers do not use this queue.
 """
 
 from collections.abc import AsyncIterator, Iterable
@@ -33,19 +32,19 @@ from functools import partial
 
 import anyio
 
-from coord_client.base_client import BaseClient
-from coord_client.blocks import ended_block, guarded
-from coord_client.misuse import scope_function
-from coord_client.recipes.contenders import ContenderNode
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Create, Delete, Op
+from coord_client._runtime.blocks import ended_block, guarded
+from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.retry import persistently, until_answered
+from coord_client._runtime.timeouts import within
+from coord_client._runtime.validity import ValidityScope
+from coord_client._session.watches import Change
+from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
+from coord_client.recipes._common.recovery import children_and_watch
 from coord_client.recipes.holding import Claim
 from coord_client.recipes.queue import DEFAULT_PRIORITY, entry_prefix, in_order
-from coord_client.recipes.queueing import LOCK_RULES, ContenderQueue
-from coord_client.recipes.recovery import children_and_watch
-from coord_client.retry import persistently, until_answered
-from coord_client.timeouts import within
-from coord_client.transaction import Create, Delete, Op
-from coord_client.validity import ValidityScope
-from coord_client.watches import Change
 from coord_protocol.errors import (
     ApiError,
     ClientClosed,

@@ -41,14 +41,14 @@ from typing import Final, NamedTuple
 
 import anyio
 
-from coord_client.base_client import BaseClient
-from coord_client.blocks import contending_for
-from coord_client.logs import log
-from coord_client.misuse import scope_function
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Check, Set
+from coord_client._runtime.blocks import contending_for
+from coord_client._runtime.logs import log
+from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.retry import persistently, until_answered
+from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes.holding import Claim, Held
-from coord_client.recipes.queueing import LOCK_RULES, ContenderQueue
-from coord_client.retry import persistently, until_answered
-from coord_client.transaction import Check, Set
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import BadVersion, LocalProtocolError, MarshallingError, NoNode
 from coord_protocol.paths import join, validate_path

@@ -26,12 +26,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
 
-from coord_client.base_client import BaseClient
-from coord_client.misuse import scope_function, streaming
-from coord_client.recipes.background import running
-from coord_client.recipes.contenders import ContenderNode
-from coord_client.recipes.recovery import children_and_watch
-from coord_client.retry import persistently, repeat_until_closed
+from coord_client._operations.base_client import BaseClient
+from coord_client._runtime.misuse import scope_function, streaming
+from coord_client._runtime.retry import persistently, repeat_until_closed
+from coord_client.recipes._common.background import running
+from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes._common.recovery import children_and_watch
 from coord_protocol.errors import BadArguments, NoNode, SessionExpired
 from coord_protocol.paths import join
 

@@ -16,14 +16,13 @@ items.
 The path is not a container. If it were deleted and created again, the numbers would start again, and a slow consumer
 could delete a new item in place of the item that it has read.
 
-Lost replies: a put or get happens once, because its transaction also writes a receipt (`coord_client.idempotence`). If
-the session expires, or no server is reached, before the outcome is known, the error (`SessionExpired`,
-`ConnectionLost`) has `definite` False: the operation may have happened. The item may then be in the queue (put) or be
-lost (get). An item may also be lost if `get` is cancelled from outside while it takes the item, or raises
-`OperationTimeout`. If `get` returns None, it has taken no item.
-Session expiry: has no other effect, because the items are persistent znodes. Waiting consumers continue in the next
-session.
-Fairness: none among consumers; each put notifies all waiting consumers.
+Lost replies: a put or get happens once, because its transaction also writes a receipt
+(`coord_client._operations.receipts`). If the session expires, or no server is reached, before the outcome is known, the
+error (`SessionExpired`, `ConnectionLost`) has `definite` False: the operation may have happened. The item may then be
+in the queue (put) or be lost (get). An item may also be lost if `get` is cancelled from outside while it takes the
+item, or raises `OperationTimeout`. If `get` returns None, it has taken no item. Session expiry: has no other effect,
+because the items are persistent znodes. Waiting consumers continue in the next session. Fairness: none among consumers;
+each put notifies all waiting consumers.
 """
 
 import re
@@ -32,11 +31,11 @@ from typing import Final
 
 import anyio
 
-from coord_client.base_client import BaseClient
-from coord_client.recipes.recovery import children_and_watch
-from coord_client.retry import persistently, until_answered
-from coord_client.timeouts import REPLY_TIMEOUT, seconds_of
-from coord_client.transaction import Create, Delete
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Create, Delete
+from coord_client._runtime.retry import persistently, until_answered
+from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
+from coord_client.recipes._common.recovery import children_and_watch
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import BadArguments, NoNode, OperationTimeout
 from coord_protocol.paths import join, parent_of, validate_path

@@ -4,22 +4,22 @@
     async with files.read() as held: ...
     async with files.write() as held: ...
 
-Fairness: all clients wait in one queue (`coord_client.recipes.queueing`). A reader waits for the writers before it, a
-writer for all clients before it. Readers that arrive after a waiting writer wait for that writer, so writers do not
-starve. kazoo's `ReadLock` and `WriteLock` use the same queue. With `layout="curator"`, the queue is shared with
+Fairness: all clients wait in one queue (`coord_client.recipes._common.queueing`). A reader waits for the writers before
+it, a writer for all clients before it. Readers that arrive after a waiting writer wait for that writer, so writers do
+not starve. kazoo's `ReadLock` and `WriteLock` use the same queue. With `layout="curator"`, the queue is shared with
 Curator's `InterProcessReadWriteLock` instead.
 
 If the session is lost, the body is cancelled before another client can get a conflicting lock, and `LockLost` is raised
 after it (`coord_client.recipes.holding`). If a reply is lost, the client checks whether its znode exists before it
-creates another znode (`coord_client.recipes.contenders`).
+creates another znode (`coord_client.recipes._common.contenders`).
 
 Tokens increase in queue order: a writer's token is higher than the tokens of all readers and writers that held the lock
 before it.
 """
 
-from coord_client.base_client import BaseClient
+from coord_client._operations.base_client import BaseClient
+from coord_client.recipes._common.queueing import READ_RULES, WRITE_RULES, Contender, ContenderQueue, Layout
 from coord_client.recipes.holding import Held, Lockable
-from coord_client.recipes.queueing import READ_RULES, WRITE_RULES, Contender, ContenderQueue, Layout
 
 
 class ReadWriteLock:

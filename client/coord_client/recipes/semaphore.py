@@ -11,7 +11,8 @@ lost its place in the meantime cannot take a permit.
 
 If the session is lost, the body is cancelled before another client can get the permit, and `LockLost` is raised after
 it (`coord_client.recipes.holding`). If the reply to the transaction is lost, we check whether the permit exists. A
-client that stops waiting leaves neither a permit nor a place in the queue behind (`coord_client.recipes.contenders`).
+client that stops waiting leaves neither a permit nor a place in the queue behind
+(`coord_client.recipes._common.contenders`).
 
 The data of the znode at the path is the number of permits, as text. A client with another number gets `PermitsDiffer`.
 Text that is not a number is ignored, as in kazoo. To change the number, delete the znode while no permit is in use.
@@ -20,12 +21,12 @@ If this recipe has created the znode, the servers delete it some time after the 
 
 from typing import Final
 
-from coord_client.base_client import BaseClient
-from coord_client.parents import create_in_containers
-from coord_client.recipes.contenders import ContenderNode
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.parents import create_in_containers
+from coord_client._operations.transaction import Create, Delete
+from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes._common.queueing import LOCK_RULES, Contender, ContenderQueue, read_contenders
 from coord_client.recipes.holding import Held, Lockable
-from coord_client.recipes.queueing import LOCK_RULES, Contender, ContenderQueue, read_contenders
-from coord_client.transaction import Create, Delete
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import (
     BadVersion,

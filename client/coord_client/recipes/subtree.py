@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from enum import Enum
 from typing import NamedTuple
 
-from coord_client.znode import Znode
+from coord_client._znode import Znode
 from coord_protocol.errors import NoAuth
 from coord_protocol.paths import join, parent_of, split
 from coord_protocol.records import Stat

@@ -20,9 +20,9 @@ Staleness: while `is_live` is True, the cache lags behind by the time until an e
 answered. To see a write of the same client at once, call `refresh`. A network partition is detected after two thirds of
 the session timeout, so until then the cache may be that old. When the connection or the session is lost, the cache
 keeps its content, with `is_live` False. After the reconnect, it asks the server's history which znodes have changed
-(`coord_client.changes`), reads these znodes, and is live again. It reads all znodes again if the history cannot tell:
-on ZooKeeper, after too many changes, if an ACL has changed or hides a change, or if the subtree has CRDT znodes. The
-cache recovers in this way until the scope is left.
+(`coord_client._operations.changes`), reads these znodes, and is live again. It reads all znodes again if the history
+cannot tell: on ZooKeeper, after too many changes, if an ACL has changed or hides a change, or if the subtree has CRDT
+znodes. The cache recovers in this way until the scope is left.
 
 The cache uses a persistent recursive watch (ZooKeeper since 3.6, and coord). ZooKeeper 3.8 keeps only one watch per
 path and connection (ZOOKEEPER-4466): there, a `get_and_watch` of the cache's root path by the same client would remove
@@ -44,19 +44,19 @@ from typing import Final
 
 import anyio
 
-from coord_client.base_client import BaseClient
-from coord_client.changes import HistoryCursor
-from coord_client.connection import NO_SESSION
-from coord_client.misuse import async_only, scope_function
-from coord_client.recipes.background import running
-from coord_client.recipes.feed import Feed
-from coord_client.recipes.readings import Reading, Readings
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.changes import HistoryCursor
+from coord_client._runtime.event_loop import Event, Mailbox, new_event
+from coord_client._runtime.misuse import async_only, scope_function
+from coord_client._runtime.retry import RETRY_PAUSE
+from coord_client._session.connection import NO_SESSION
+from coord_client._session.session_state import SessionState
+from coord_client._session.watches import DEFAULT_STREAM_SIZE, WatchStream
+from coord_client._znode import Znode
+from coord_client.recipes._common.background import running
+from coord_client.recipes._common.feed import Feed
+from coord_client.recipes._common.readings import Reading, Readings
 from coord_client.recipes.subtree import ChangeKind, Subtree, TreeChange
-from coord_client.retry import RETRY_PAUSE
-from coord_client.session_state import SessionState
-from coord_client.signals import Event, Mailbox, new_event
-from coord_client.watches import DEFAULT_STREAM_SIZE, WatchStream
-from coord_client.znode import Znode
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import (
     ApiError,

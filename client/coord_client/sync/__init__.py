@@ -31,10 +31,10 @@ computes, or waits for something else, continues. The thread learns of the loss 
     the end of the `with`      raises `LockLost`
     `held.check()`             raises `LockLost`. Call it before each step that must not be done twice
 
-A context variable tells which calls come from the block (`coord_client.blocks`). So the rule also applies in a thread
-that runs in a copy of the block's context, as with `asyncio.to_thread` or `contextvars.copy_context().run`. Other
-threads that work for the holder have only `held.check()`, and `held.wait_lost()`, which waits for the loss. The same is
-true after `lock.acquire()`, which has no block.
+A context variable tells which calls come from the block (`coord_client._runtime.blocks`). So the rule also applies in a
+thread that runs in a copy of the block's context, as with `asyncio.to_thread` or `contextvars.copy_context().run`.
+Other threads that work for the holder have only `held.check()`, and `held.wait_lost()`, which waits for the loss. The
+same is true after `lock.acquire()`, which has no block.
 
 None of these checks stops a request that was sent already, but a fencing token does: `held.fence()` in transactions,
 `held.token` for resources outside of coord. Elections and leases work in the same way.
@@ -57,8 +57,8 @@ from __future__ import annotations
 from typing import Any
 
 import coord_client
-from coord_client.sync.facade import ClientFacade, mirrored
-from coord_client.sync.portal import ScopeEnded, the_portal
+from coord_client.sync._facade import ClientFacade, mirrored
+from coord_client.sync._portal import ScopeEnded, the_portal
 
 __all__ = coord_client.__all__ + ["ScopeEnded"]  # noqa: RUF005  (linters understand only this form)
 

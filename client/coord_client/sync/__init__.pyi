@@ -94,18 +94,18 @@ from coord_client import (
     Znode,
     ZnodeEvent,
 )
-from coord_client.client import S
+from coord_client._client import S
+from coord_client._operations.transaction import Op, OpResult
+from coord_client._runtime.event_loop import T
+from coord_client._session.dialing import Dial
+from coord_client._session.host_provider import HostProvider
 from coord_client.crdt import Texts
-from coord_client.dialing import Dial
-from coord_client.host_provider import HostProvider
 from coord_client.reads import Answer, ReadConsistency
+from coord_client.recipes._common.queueing import Layout
 from coord_client.recipes.codec import Codec
-from coord_client.recipes.queueing import Layout
 from coord_client.renewal import Renewable
-from coord_client.signals import T
-from coord_client.sync.portal import ScopeEnded
+from coord_client.sync._portal import ScopeEnded
 from coord_client.sync.recipes import Election, Held, Lock, Replicated
-from coord_client.transaction import Op, OpResult
 from coord_protocol.extensions import JoiningMember, SnapshotResponse
 from coord_protocol.history import HistoryHead
 from coord_protocol.requests import AddWatchMode
@@ -313,7 +313,8 @@ class Client(_BaseClient):
         the log, so store the returned head for the next call."""
 
     def lease(self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"") -> AbstractContextManager[Lease]:
-        """Grant a lease: `with client.lease(ttl=10, name="nightly") as lease: …`; see `coord_client.leases`.
+        """Grant a lease: `with client.lease(ttl=10, name="nightly") as lease: …`; see
+        `coord_client._operations.leases`.
 
         `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
         list of leases."""
@@ -689,7 +690,7 @@ class _BaseClient:
 
     @property
     def state(self) -> SessionState:
-        """CONNECTED, SUSPENDED or LOST; see `coord_client.session`."""
+        """CONNECTED, SUSPENDED or LOST; see `coord_client._session.session`."""
 
     def states(self) -> AbstractContextManager[_Mailbox[SessionState]]:
         """Iterate over the current and later states: `with client.states() as s: for state in s: …`."""
@@ -772,7 +773,8 @@ class _BaseClient:
         `version`: the `Stat.aversion` that the znode must have; -1 accepts any version."""
 
     def transaction(self, *first: Op) -> Transaction:
-        """Start a transaction: either all of its operations are applied, or none. See `coord_client.transaction`.
+        """Start a transaction: either all of its operations are applied, or none. See
+        `coord_client._operations.transaction`.
 
         `with client.transaction() as transaction: …` commits at the end of the block, unless the block raises.
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 from coord_client import recipes
-from coord_client.sync.facade import mirrored
+from coord_client.sync._facade import mirrored
 
 __all__ = recipes.__all__
 

@@ -7,16 +7,16 @@ from contextlib import AbstractContextManager
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, overload
 
+from coord_client._operations.transaction import Check, Op
+from coord_client._znode import Znode
 from coord_client.recipes import Added, Codec, Contender, LogEntry, Member, Service
+from coord_client.recipes._common.queueing import Layout
 from coord_client.recipes.config_cache import ConfigState, RejectedData, T
 from coord_client.recipes.counter import Number
 from coord_client.recipes.key_value_map import Absent, MapChange, RejectedEntry, V
-from coord_client.recipes.queueing import Layout
-from coord_client.recipes.replicated.replica import C, R, S_co, StateMachine
+from coord_client.recipes.replicated._replica import C, R, S_co, StateMachine
 from coord_client.recipes.subtree import TreeChange
 from coord_client.sync import _BaseClient, _Mailbox
-from coord_client.transaction import Check, Op
-from coord_client.znode import Znode
 from coord_protocol.records import Stat
 
 __all__ = [
@@ -723,7 +723,7 @@ class _Lockable(Generic[T]):
     """A grant that is held by a `with` block, or from `acquire` to `release`.
 
     When the grant is lost, its block is cancelled, each later write from the block raises, and the `with` statement
-    raises `LockLost`. `coord_client.blocks` has the exact rule.
+    raises `LockLost`. `coord_client._runtime.blocks` has the exact rule.
 
     Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
     through the same client, with any object, gets `LocalProtocolError`."""

@@ -7,7 +7,7 @@ import click
 
 from coord.cli.common.parameters import Parsed
 from coord_client import ACL
-from coord_client.profiles.values import LETTERS, parse_acl
+from coord_client._profiles.values import LETTERS, parse_acl
 
 
 def format_acl(acl: ACL) -> str:

@@ -29,14 +29,14 @@ from coord.cli.common.parameters import Duration, Parsed
 from coord.cli.common.suggestions import similar_path
 from coord.cli.common.unfiltered import read_unfiltered
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, connect
-from coord_client.four_letter_words import monitor
-from coord_client.host_provider import parse_hosts
-from coord_client.operators import as_operator
-from coord_client.policies import crdt_type
-from coord_client.profiles.settings import DEFAULT_SERVERS, OPTIONS, choose_settings
-from coord_client.profiles.values import check_servers, parse_credentials
+from coord_client._admin.four_letter_words import monitor
+from coord_client._admin.operators import as_operator
+from coord_client._operations.policies import crdt_type
+from coord_client._profiles.settings import DEFAULT_SERVERS, OPTIONS, choose_settings
+from coord_client._profiles.values import check_servers, parse_credentials
+from coord_client._session.host_provider import parse_hosts
+from coord_client._session.sasl import SASL_SCHEMES
 from coord_client.renewal import Renewable
-from coord_client.sasl import SASL_SCHEMES
 from coord_protocol.address import Address
 from coord_protocol.dns import LOOK_UP_TIMEOUT
 from coord_protocol.errors import AuthFailed, CoordError, LocalProtocolError, NoNode, OperationTimeout

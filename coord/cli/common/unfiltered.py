@@ -5,7 +5,7 @@ from contextlib import suppress
 from typing import Final, TypeVar
 
 from coord_client import Client
-from coord_client.operators import as_operator
+from coord_client._admin.operators import as_operator
 from coord_protocol.errors import NotOperator
 
 T = TypeVar("T")

@@ -15,7 +15,7 @@ from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_paths import path_variable
 from coord.cli.locks.command_guard import SLACK
 from coord_client import ACL, Client
-from coord_client.base_client import process_name
+from coord_client._operations.base_client import process_name
 
 T = TypeVar("T")
 

@@ -16,7 +16,7 @@ from coord.cli.common.parameters import Parsed
 from coord.cli.common.survey import StatusAnswer, ask_cluster, describe_problems, exit_code_without_status, statuses_of
 from coord.cli.common.tables import PlainTable
 from coord_client import Client
-from coord_client.members import member_addresses
+from coord_client._admin.members import member_addresses
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.extensions import JoiningMember

@@ -11,8 +11,8 @@ from coord.cli.common.progress import Tally
 from coord.cli.subtrees.document import Content, tree_order
 from coord.cli.subtrees.reading import Stored
 from coord_client import ACL, Client
-from coord_client.profiles.values import LETTERS
-from coord_client.transaction import Create, Delete, Op, Set
+from coord_client._operations.transaction import Create, Delete, Op, Set
+from coord_client._profiles.values import LETTERS
 from coord_protocol.paths import parent_of
 
 TRANSACTION_BYTES: Final = 500_000

@@ -26,7 +26,7 @@ import msgspec
 from coord.cli.common.acl_option import format_acl
 from coord.cli.common.znode_documents import data_document
 from coord_client import ACL
-from coord_client.profiles.values import parse_acl
+from coord_client._profiles.values import parse_acl
 from coord_protocol.errors import BadArguments
 from coord_protocol.paths import parent_of, validate_path
 

@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 from coord.cli.common.progress import Tally
 from coord_client import ACL, Client, Stat
-from coord_client.concurrency import for_each
+from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join
 

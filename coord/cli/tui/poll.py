@@ -29,9 +29,9 @@ from coord.cli.common.survey import (
 from coord.cli.tui.model import OWN_NAME, Sample, ServerAnswer
 from coord.cli.tui.reading import DetailReader
 from coord_client import Client
-from coord_client.members import members_to_ask
-from coord_client.operators import as_operator
-from coord_client.pages import add_older_znodes, read_leases
+from coord_client._admin.members import members_to_ask
+from coord_client._admin.operators import as_operator
+from coord_client._operations.pages import add_older_znodes, read_leases
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, ExtensionUnavailable, NotOperator
 from coord_protocol.extensions import LeaseInfo

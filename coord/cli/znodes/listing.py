@@ -15,7 +15,7 @@ from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import format_id, iso_time, stat_document
 from coord.cli.common.znode_paths import znode_path
 from coord_client import Client, Stat
-from coord_client.concurrency import for_each
+from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join
 

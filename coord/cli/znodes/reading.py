@@ -11,9 +11,9 @@ from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_documents import data_document, format_id, iso_time, stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord_client import Client, Stat
-from coord_client.policies import crdt_type
+from coord_client._operations.policies import crdt_type
+from coord_client._znode import Znode
 from coord_client.reads import ReadConsistency
-from coord_client.znode import Znode
 from coord_protocol.errors import NoNode
 from coord_protocol.policies import DataType
 

@@ -11,7 +11,7 @@ from coord.cli.common.cluster import ClusterOptions, cluster_options, json_optio
 from coord.cli.common.progress import progress_bar
 from coord.cli.common.znode_paths import znode_path
 from coord_client import Client
-from coord_client.deletion import delete_subtree
+from coord_client._operations.deletion import delete_subtree
 from coord_protocol.errors import NoNode
 from coord_protocol.requests import ANY_VERSION
 

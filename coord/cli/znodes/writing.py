@@ -14,8 +14,8 @@ from coord.cli.common.parameters import Duration, TakesNegativeValue
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import path_argument, znode_path
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
-from coord_client.policies import crdt_type
-from coord_client.transaction import missing_parent
+from coord_client._operations.policies import crdt_type
+from coord_client._operations.transaction import missing_parent
 from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.paths import parent_of, validate_path
 from coord_protocol.requests import ANY_VERSION

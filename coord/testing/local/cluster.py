@@ -27,7 +27,7 @@ from coord.testing.local.network import Network, open_network
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord.testing.local.processes import end, open_process
 from coord_client import connect
-from coord_client.four_letter_words import monitor
+from coord_client._admin.four_letter_words import monitor
 from coord_protocol.errors import OperationTimeout
 
 NOT_INHERITED: Final = dict.fromkeys({*VARIABLES, "NOTIFY_SOCKET"} - {"COORD_SUPER_DIGEST"}, "")

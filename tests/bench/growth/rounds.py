@@ -9,7 +9,7 @@ from typing import Final
 
 from coord.cli.bench.load import LoadError, Measured
 from coord.cli.bench.scenario import Scenario, run_scenario, znode_fixture
-from coord_client.four_letter_words import monitor
+from coord_client._admin.four_letter_words import monitor
 from tests.bench.ensembles import SIZE, Ensemble, Layout
 from tests.bench.growth.crowd import CROWD_TIMEOUT, Crowd, connected
 from tests.bench.growth.figures import Round

@@ -5,18 +5,19 @@ from contextlib import nullcontext, suppress
 
 import pytest
 
-from coord_client.chroot import Chroot
-from coord_client.idempotence import IdempotentCommits
-from coord_client.leases import Lease
-from coord_client.lifetime import SessionLifetime
-from coord_client.recipes import contenders, party, queueing
-from coord_client.recipes.contenders import ContenderNode
+from coord_client._operations.leases import Lease
+from coord_client._operations.receipts import IdempotentCommits
+from coord_client._operations.transaction import Op
+from coord_client._runtime.retry import until_answered
+from coord_client._runtime.validity import ValidityScope
+from coord_client._session.chroot import Chroot
+from coord_client._session.lifetime import SessionLifetime
+from coord_client._session.watches import Watches
+from coord_client.recipes import party
+from coord_client.recipes._common import contenders, queueing
+from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes.semaphore import _Permits
-from coord_client.retry import until_answered
-from coord_client.sync.portal import Call
-from coord_client.transaction import Op
-from coord_client.validity import ValidityScope
-from coord_client.watches import Watches
+from coord_client.sync._portal import Call
 from coord_protocol.errors import CoordError
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug

@@ -6,13 +6,13 @@ from typing import Any
 import pytest
 
 from coord.core.state import restore
-from coord_client.recipes.log.appender import Appender
-from coord_client.recipes.log.log import Log
-from coord_client.recipes.log.reader import LogEntry, LogReader
-from coord_client.recipes.replicated import replica
-from coord_client.recipes.replicated.machine import Machine
-from coord_client.recipes.replicated.snapshots import Snapshots
-from coord_client.transaction import Check, Op
+from coord_client._operations.transaction import Check, Op
+from coord_client.recipes.log._appender import Appender
+from coord_client.recipes.log._log import Log
+from coord_client.recipes.log._reader import LogEntry, LogReader
+from coord_client.recipes.replicated import _replica
+from coord_client.recipes.replicated._machine import Machine
+from coord_client.recipes.replicated._snapshots import Snapshots
 from coord_protocol.errors import ConnectionLost, LogTruncated
 from coord_protocol.requests import ANY_VERSION
 from tests.sim import scenarios
@@ -58,9 +58,9 @@ def writer_gives_up_after_a_lost_reply(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.LOG, "an append returns the position of its entry", is_slow=True)
 def void_entry_gets_a_position(patch: pytest.MonkeyPatch) -> None:
     """An entry behind the end of a full segment is acknowledged, and no reader gets it."""
-    entries = scenarios.LOG.profile.limits["recipes.log.layout.SEGMENT_ENTRIES"]
+    entries = scenarios.LOG.profile.limits["recipes.log._layout.SEGMENT_ENTRIES"]
     patch.setattr(
-        "coord_client.recipes.log.appender.position_of", lambda segment, sequence: segment * entries + sequence + 1
+        "coord_client.recipes.log._appender.position_of", lambda segment, sequence: segment * entries + sequence + 1
     )
 
 
@@ -143,8 +143,8 @@ def replica_skips_the_entry_after_a_snapshot(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.REPLICAS, "a replica equals the sequential execution", is_slow=True)
 def commands_of_other_replicas_are_reordered(patch: pytest.MonkeyPatch) -> None:
     """The replicas apply the commands of a batch in different orders."""
-    split = vars(replica)["split_commands"]
-    patch.setattr(replica, "split_commands", lambda data: split(data)[::-1])
+    split = vars(_replica)["split_commands"]
+    patch.setattr(_replica, "split_commands", lambda data: split(data)[::-1])
     _ignore_digests(patch)
 
 
@@ -166,7 +166,7 @@ def sync_does_not_wait_for_the_entries(patch: pytest.MonkeyPatch) -> None:
     async def catch_up(self: Any) -> None:
         self.raise_if_stopped()
 
-    patch.setattr(replica._Tasks, "catch_up", catch_up)
+    patch.setattr(_replica._Tasks, "catch_up", catch_up)
 
 
 @bug(scenarios.SLOW_SNAPSHOTS, Stop("LogTruncated", "was deleted"), is_slow=True)

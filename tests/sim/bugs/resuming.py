@@ -10,9 +10,9 @@ from coord.core.state.change_history import ChangeHistory
 from coord.core.state.multi import Multi
 from coord.core.state.outcomes import MultiFailed, Steps
 from coord.core.state.znode import Znode
-from coord_client.changes import ChangeSet, ChangeStream, HistoryCursor
+from coord_client._operations.changes import ChangeSet, ChangeStream, HistoryCursor
+from coord_client._session.watches import Change, Watches
 from coord_client.recipes import TreeCache
-from coord_client.watches import Change, Watches
 from coord_protocol.extensions import ChangesPage
 from coord_protocol.records import EventType
 from tests.sim import scenarios

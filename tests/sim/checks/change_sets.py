@@ -1,4 +1,4 @@
-"""Checks the change sets of a watch that resumes (`coord_client.changes`) against the committed changes.
+"""Checks the change sets of a watch that resumes (`coord_client._operations.changes`) against the committed changes.
 
 The watch must deliver each change of its znodes after its position: once, in order, and with its whole transaction. It
 must leave out a change if the znode's ACL did not let the client read at that time. It must also leave out the earlier
@@ -14,7 +14,7 @@ from operator import attrgetter
 
 from coord.core.state.znode import Znode
 from coord.testing.sim.violation import Violation
-from coord_client.changes import ChangeSet, ZnodeEvent
+from coord_client._operations.changes import ChangeSet, ZnodeEvent
 from coord_protocol.records import EventType, Permission
 from tests.sim.checks.committed import Change, Committed
 

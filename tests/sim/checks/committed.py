@@ -16,7 +16,7 @@ from coord.core.state.outcomes import MultiFailed, Outcome
 from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
 from coord.testing.sim.violation import Violation
-from coord_client.recipes.log import layout
+from coord_client.recipes.log import _layout
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
 from tests.sim.faults.kinds import NEXT_FEATURE_LEVEL
@@ -138,9 +138,9 @@ class CommittedLog:
     def position(self, path: str) -> int | None:
         """Return the position of the entry at `path`; None for a void entry, and for any other znode."""
         found = self._entry.fullmatch(path)
-        if found is None or int(found[2]) >= layout.SEGMENT_ENTRIES:
+        if found is None or int(found[2]) >= _layout.SEGMENT_ENTRIES:
             return None
-        return int(found[1]) * layout.SEGMENT_ENTRIES + int(found[2]) + 1
+        return int(found[1]) * _layout.SEGMENT_ENTRIES + int(found[2]) + 1
 
     def update(self, changes: Sequence[Change]) -> None:
         for _, kind, path, znode in changes[self._seen :]:

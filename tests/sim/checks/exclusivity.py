@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 import trio
 
 from coord.testing.sim.violation import Violation
-from coord_client.session import Session
+from coord_client._session.session import Session
 
 
 @dataclass(frozen=True, slots=True)

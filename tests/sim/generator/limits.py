@@ -32,17 +32,17 @@ REQUEST_BYTES: Final = "core.config.MAX_FRAME_BYTES"
 
 
 OF_RECIPES: Final = {
-    "recipes.log.appender.DELETED_MARKERS": 2,
-    "recipes.log.appender.KEPT_MARKERS": 1,
-    "recipes.log.appender.MAX_CONCURRENT_APPENDS": 1,
-    "recipes.log.layout.SEGMENT_ENTRIES": 3,
-    "recipes.log.log.DELETED_ENTRIES": 2,
-    "recipes.log.reader.READ_AHEAD": 1,
-    "recipes.replicated.machine.DIGESTED_BYTES_PER_ENTRY": 16,
-    "recipes.replicated.machine.KEPT_DIGESTS": 1,
-    "recipes.replicated.replica.MAX_BATCH_BYTES": 60,
-    "recipes.replicated.snapshots.CHUNK_BYTES": 100,
-    "recipes.replicated.snapshots.DELETED_CHUNKS": 1,
+    "recipes.log._appender.DELETED_MARKERS": 2,
+    "recipes.log._appender.KEPT_MARKERS": 1,
+    "recipes.log._appender.MAX_CONCURRENT_APPENDS": 1,
+    "recipes.log._layout.SEGMENT_ENTRIES": 3,
+    "recipes.log._log.DELETED_ENTRIES": 2,
+    "recipes.log._reader.READ_AHEAD": 1,
+    "recipes.replicated._machine.DIGESTED_BYTES_PER_ENTRY": 16,
+    "recipes.replicated._machine.KEPT_DIGESTS": 1,
+    "recipes.replicated._replica.MAX_BATCH_BYTES": 60,
+    "recipes.replicated._snapshots.CHUNK_BYTES": 100,
+    "recipes.replicated._snapshots.DELETED_CHUNKS": 1,
 }
 """Smallest values of the limits of the log and of the state machine."""
 

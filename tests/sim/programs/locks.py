@@ -12,8 +12,8 @@ import trio
 from coord.testing.sim.violation import Violation
 from coord_client.recipes import ReadWriteLock, Semaphore
 from coord_client.recipes.holding import Held
-from coord_client.sync.facade import to_facade
-from coord_client.sync.portal import Portal
+from coord_client.sync._facade import to_facade
+from coord_client.sync._portal import Portal
 from coord_protocol.errors import LockError, NodeExists, NoLease
 from tests.sim.checks.exclusivity import Belief, Claim
 from tests.sim.programs.program import EXPECTED, Program

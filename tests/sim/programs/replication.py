@@ -20,9 +20,9 @@ import trio
 from coord.testing.sim.hosts import Host
 from coord.testing.sim.violation import Violation
 from coord_client import Client
+from coord_client._operations.transaction import Check
 from coord_client.recipes import Log, Replicated
-from coord_client.recipes.replicated.batches import split_commands
-from coord_client.transaction import Check
+from coord_client.recipes.replicated._batches import split_commands
 from coord_protocol.errors import (
     AppendConflict,
     ConnectionLost,

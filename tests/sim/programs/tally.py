@@ -15,7 +15,7 @@ import trio
 
 from coord.core.state.machine import Machine
 from coord.testing.sim.violation import Violation
-from coord_client.transaction import Create, Set
+from coord_client._operations.transaction import Create, Set
 from coord_protocol.errors import BadArguments, BadVersion, ExtensionError, NodeExists, NoNode, NotEmpty
 from coord_protocol.policies import POLICY_PATH, DataType, Policy, policy_path
 from tests.sim.programs.program import EXPECTED, Program, Znodes

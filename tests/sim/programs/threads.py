@@ -17,7 +17,7 @@ class _Latch(NamedTuple):
 
 
 class LockStepLoop:
-    """`coord_client.sync.loop.Loop` for one thread."""
+    """`coord_client.sync._loop.Loop` for one thread."""
 
     def __init__(self, timeline: Timeline, nursery: trio.Nursery) -> None:
         self._timeline = timeline

@@ -13,7 +13,7 @@ what the checkers cannot know.
 
 import trio
 
-from coord_client.watches import WatchStream
+from coord_client._session.watches import WatchStream
 from coord_protocol.errors import Code
 from coord_protocol.multi import culprit_of, decode_multi_response, encode_multi_request
 from coord_protocol.records import OPEN_ACL_UNSAFE

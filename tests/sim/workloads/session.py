@@ -17,8 +17,8 @@ import trio
 from coord.testing.sim.hosts import Host, client_address_of
 from coord.testing.sim.profile import LEASE_DRIFT
 from coord.testing.sim.violation import Violation
-from coord_client.chroot import Chroot
-from coord_client.connection import (
+from coord_client._session.chroot import Chroot
+from coord_client._session.connection import (
     ANSWER_OFFSET,
     Connected,
     Connection,
@@ -30,10 +30,10 @@ from coord_client.connection import (
     Request,
     ServerFault,
 )
-from coord_client.host_provider import HostProvider
-from coord_client.options import SessionOptions
-from coord_client.session import Session
-from coord_client.watches import Change
+from coord_client._session.host_provider import HostProvider
+from coord_client._session.options import SessionOptions
+from coord_client._session.session import Session
+from coord_client._session.watches import Change
 from coord_protocol.errors import SessionExpired
 from coord_protocol.jute import Record
 from coord_protocol.records import EventType

@@ -17,8 +17,8 @@ from coord.core.state.quotas import QUOTA_PATH
 from coord.core.state.system import is_system_path
 from coord.core.state.tree import ROOT, SYSTEM_ROOT
 from coord_client import ACL, Client
-from coord_client.concurrency import for_each
-from coord_client.profiles.values import LETTERS
+from coord_client._profiles.values import LETTERS
+from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import CoordError, NoAuth, NoNode
 from coord_protocol.paths import join
 from coord_protocol.policies import POLICY_PATH

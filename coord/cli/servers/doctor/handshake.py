@@ -7,7 +7,7 @@ from typing import Final
 from coord.cli.servers.doctor.findings import Finding, bad
 from coord.server.monitoring.statistics import NOT_SERVING
 from coord.server.peers.handshake import REFUSAL_MAGIC
-from coord_client.four_letter_words import open_socket
+from coord_client._admin.four_letter_words import open_socket
 from coord_client.renewal import Tls
 from coord_protocol.address import Address
 

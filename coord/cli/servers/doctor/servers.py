@@ -28,7 +28,7 @@ from coord.cli.servers.doctor.machine import judge_median_sync
 from coord.cli.servers.doctor.timing import check_timing, links_of, syncs_of
 from coord.version import __version__
 from coord_client import Client
-from coord_client.concurrency import for_each
+from coord_client._runtime.concurrency import for_each
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, NoAuth
 from coord_protocol.status import PINGS_KEPT, Part, Role, ServerStatus

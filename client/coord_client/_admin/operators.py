@@ -1,0 +1,172 @@
+"""Operator rights without a password, for processes on a server's machine.
+
+Processes of the server's user and of root are operators if they connect through a Unix socket, which the server names
+in its status: on that socket, the kernel tells the server which user connects. `as_operator` opens a second session
+through that socket when the client's own session is refused. The second session sends no credentials.
+
+A hostile server can name the socket of another cluster on this machine. It can also copy that cluster's id, and relay
+its status or a whole session. But it cannot listen at that cluster's address. So the client asks the server behind the
+socket for its listening addresses, and goes on only if the client's own TCP connection ends at one of them. Each later
+connection checks the socket's name, which is random, so the client notices if the path leads to another server by then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from ipaddress import ip_address
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+
+from anyio import TypedAttributeProvider
+from anyio.abc import SocketAttribute
+
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.server_status import read_status
+from coord_client._runtime.platform import connect_unix
+from coord_client._session.chroot import Chroot
+from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
+from coord_client._session.dialing import ByteStream
+from coord_client._session.host_provider import DEFAULT_PORT, HostProvider
+from coord_client._session.options import SessionOptions
+from coord_client._session.session import Session
+from coord_protocol.address import Address
+from coord_protocol.errors import CoordError, NoAuth, QuotaExceeded
+from coord_protocol.records import OPEN_ACL_UNSAFE
+
+if TYPE_CHECKING:
+    from random import Random
+
+    from anyio.abc import TaskGroup
+
+    from coord_protocol.status import OperatorSocketAddress
+
+OTHER_SERVER_TIMEOUT: Final = 1.0  # seconds to connect to each other server; most are on other machines, and not needed
+_SOCKET_ADDRESS: Final = Address("localhost", DEFAULT_PORT)  # stands for the operator socket in messages
+
+C = TypeVar("C", bound=BaseClient)
+T = TypeVar("T")
+
+
+class _OpenSession(NamedTuple):
+    session: Session
+    tasks: TaskGroup
+
+
+async def as_operator(client: C, work: Callable[[C], Awaitable[T]]) -> T:
+    """Return the result of `work(client)`. If that raises `NoAuth`, repeat it with a client that is an operator.
+
+    The work is also repeated after `QuotaExceeded`, because operators may set ACLs and quotas even at a limit.
+
+    The second client is connected to the same server or, if that server is on another machine, to another server in the
+    first client's list. If this process may not be an operator, the first error is raised.
+    """
+    async with AsyncExitStack() as stack:
+        try:
+            return await work(client)
+        except (NoAuth, QuotaExceeded):
+            operator = await _find_operator(client.session, stack) if client.may_use_operator_socket else None
+            if operator is None:
+                raise
+        return await work(type(client)(operator.session, operator.tasks, OPEN_ACL_UNSAFE))
+
+
+async def _find_operator(refused: Session, stack: AsyncExitStack) -> _OpenSession | None:
+    """Open a session at the operator socket of a server in the list of `refused`, or return None. `stack` closes it."""
+    with suppress(CoordError, OSError):
+        return await stack.enter_async_context(_operator_at_server_of(refused, refused))
+    options = SessionOptions(
+        connect_timeout=OTHER_SERVER_TIMEOUT,
+        is_status_only=refused.options.is_status_only,
+        dial=refused.options.dial,
+        tls=refused.options.tls,
+    )
+    for address in refused.connector.host_provider.addresses:
+        with suppress(CoordError, OSError):
+            other = await stack.enter_async_context(_open(address, Chroot(), options, refused.rng))
+            return await stack.enter_async_context(_operator_at_server_of(other.session, refused))
+    return None
+
+
+@asynccontextmanager
+async def _open(address: Address, chroot: Chroot, options: SessionOptions, rng: Random) -> AsyncIterator[_OpenSession]:
+    """Open a session without credentials at one server."""
+    session = Session(HostProvider([address], shuffle=rng.shuffle, jitter=rng.random), chroot, options, rng)
+    async with client_tasks(session) as tasks:
+        await wait_for_first_connection(session, str(address))
+        yield _OpenSession(session, tasks)
+
+
+@asynccontextmanager
+async def _operator_at_server_of(session: Session, refused: Session) -> AsyncIterator[_OpenSession]:
+    """Open a session at the operator socket of the server of `session`, with the chroot of the `refused` session.
+
+    Raises `OSError` or `CoordError` if this process cannot use that socket.
+    """
+    named = await _checked_socket_of(session)
+
+    async def dial(_: Address) -> ByteStream:
+        nonlocal named
+        try:
+            return await _dial_socket(named)
+        except OSError:  # a server has another socket after each restart
+            named = await _checked_socket_of(session)
+            return await _dial_socket(named)
+
+    options = SessionOptions(
+        connect_timeout=refused.options.connect_timeout, is_status_only=refused.options.is_status_only, dial=dial
+    )
+    async with _open(_SOCKET_ADDRESS, refused.chroot, options, refused.rng) as operator:
+        yield operator
+
+
+async def _checked_socket_of(session: Session) -> OperatorSocketAddress:
+    """Return the socket that the session's server names, if the socket belongs to that server. Raises `OSError`."""
+    try:
+        named = (await read_status(session)).operator_socket
+        server = _local_server_of(session)
+        if named is None or server is None:
+            raise ConnectionError("the server has no socket for operators on this machine")
+        await (await _dial_socket(named)).aclose()  # fails at once, while a session would try until its timeout
+        options = SessionOptions(
+            connect_timeout=session.options.connect_timeout, is_status_only=True, dial=lambda _: _dial_socket(named)
+        )
+        async with _open(_SOCKET_ADDRESS, Chroot(), options, session.rng) as probe:
+            reported = (await read_status(probe.session)).operator_socket
+    except CoordError as error:
+        raise ConnectionError(f"cannot check the server's socket for operators: {error}") from error
+    # A server in another container reports another path, and its addresses do not belong to this machine.
+    if reported != named or not is_served_by(server, named.listeners):
+        raise ConnectionError("the socket for operators belongs to another server")
+    return named
+
+
+def _local_server_of(session: Session) -> Address | None:
+    """Return the IP address and port of the session's server, if it is on this machine and in the client's list."""
+    if session.transport is None:
+        return None
+    listed, stream = session.transport.address, session.transport.stream
+    if listed not in session.connector.host_provider.addresses or not isinstance(stream, TypedAttributeProvider):
+        return None
+    near, far = stream.extra(SocketAttribute.local_address, ""), stream.extra(SocketAttribute.remote_address, "")
+    if isinstance(near, str) or isinstance(far, str):
+        return None
+    return Address(*far) if near[0] == far[0] or ip_address(far[0]).is_loopback else None
+
+
+def is_served_by(server: Address, listeners: Collection[str]) -> bool:
+    """Return whether connections to `server`, an IP address of this machine, arrive at one of the `listeners`.
+
+    >>> [is_served_by(Address("127.0.0.1", 2181), [one]) for one in ("0.0.0.0:2181", "0.0.0.0:2182", "[::]:2181")]
+    [True, False, True]
+    """
+    wildcards = ["::"] if ":" in server.host else ["::", "0.0.0.0"]  # coord serves IPv4 at [::] too
+    return any(str(Address(host, server.port)) in listeners for host in (server.host, *wildcards))
+
+
+async def _dial_socket(named: OperatorSocketAddress) -> ByteStream:
+    stream = await connect_unix(named.path)
+    # Another name means that the path leads to another program, or to a server in another container.
+    if stream.extra(SocketAttribute.remote_address) != named.name:
+        await stream.aclose()
+        raise ConnectionError("the server's socket for operators is not on this machine")
+    return stream

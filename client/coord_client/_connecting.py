@@ -1,0 +1,208 @@
+"""`connect`: open a client for a list of servers, and close it at the end of a scope."""
+
+from __future__ import annotations
+
+import ssl
+import warnings
+from collections.abc import AsyncIterator, Iterable
+from dataclasses import replace
+from functools import partial
+from random import Random, SystemRandom
+from ssl import SSLContext
+from typing import Final, NamedTuple
+
+from coord_client._client import Client
+from coord_client._profiles.settings import choose_settings
+from coord_client._runtime.event_loop import check_event_loop
+from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.timeouts import seconds_of
+from coord_client._session.chroot import Chroot
+from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
+from coord_client._session.dialing import Dial, dial_tcp
+from coord_client._session.host_provider import HostProvider, parse_hosts
+from coord_client._session.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, SessionOptions
+from coord_client._session.sasl import SASL_SCHEMES, check_login, credentials_of
+from coord_client._session.session import Session
+from coord_client.renewal import Renewable, Tls
+from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type, wrong_type
+from coord_protocol.dns import LOOK_UP_TIMEOUT
+from coord_protocol.errors import LocalProtocolError
+from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
+
+MAX_SESSION_TIMEOUT: Final = 2**31 // 1000  # seconds; the handshake has milliseconds in 32 bits
+
+
+@scope_function
+async def connect(
+    hosts: str | None = None,
+    *,
+    profile: str | None = None,
+    session_timeout: float = DEFAULT_SESSION_TIMEOUT,
+    name: str | None = None,
+    auth: Iterable[tuple[str, str | bytes]] | Renewable[Iterable[tuple[str, str | bytes]]] = (),
+    default_acl: Iterable[ACL] | None = None,
+    connect_timeout: float | None = None,
+    look_up_timeout: float | None = None,
+    retry_timeout: float | None = None,
+    drift: float = DEFAULT_DRIFT,
+    tls: SSLContext | Renewable[SSLContext] | bool | None = None,
+    read_only: bool = False,
+    status_only: bool = False,
+    max_request_bytes: int = MAX_FRAME_BYTES,
+    dial: Dial = dial_tcp,
+    host_provider: HostProvider | None = None,
+    rng: Random | None = None,
+) -> AsyncIterator[Client]:
+    """Open a session with one of `hosts` ("host:port,host:port/chroot"), and close it at the end of the scope.
+
+    Without `hosts`, the servers, credentials, default ACL and TLS files are chosen as by the command `coord`: from
+    `COORD_SERVERS` and the other variables, then from the profile in `~/.config/coord.toml`. The default server is
+    127.0.0.1:2181. Arguments take precedence. With `hosts` and without `profile`, no variable or file is read.
+
+    - `profile`: name of the profile to use. The environment variables are then ignored.
+    - `session_timeout`: seconds for which the servers keep the session without hearing from the client.
+    - `name`: shown to other clients as the holder of this session's locks and znodes. Without a name, locks and
+      other recipes show `host:pid`.
+    - `auth`: identities such as ("digest", "user:password"). ("sasl", "user:password") logs in with SASL DIGEST-MD5.
+      ("kerberos", "zookeeper") logs in with a Kerberos ticket for the principal zookeeper/HOST. For passwords that
+      change, see `coord_client.renewal`.
+    - `default_acl`: ACL of each znode that the client or one of its recipes creates without an explicit ACL. By
+      default, all clients can use these znodes; with `CREATOR_ALL_ACL`, only clients with the same identities can.
+    - `connect_timeout`: seconds to wait for the first connection before `OperationTimeout` is raised. The default is
+      `session_timeout`. With 0, the servers get one second.
+    - `look_up_timeout`: seconds by which a slow name server may delay the start of `connect_timeout`. The default is
+      30, or 0 if `connect_timeout` is given. Servers whose addresses are known are tried meanwhile.
+    - `retry_timeout`: seconds for which an operation waits for a connection. The default is `session_timeout`.
+    - `drift`: safety margin for clocks of different speed. The client relies on the session for only (1 - drift) of
+      the timeout that the server has granted.
+    - `tls`: True for TLS with the system's CAs, or with the TLS files of the variables or the profile.
+      Otherwise `coord_client.renewal.tls_files(…)`, or an `ssl.SSLContext`. New connections use renewed files.
+    - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
+      to CRDT subtrees. Other writes raise `NotReadOnly`.
+    - `status_only`: open no session. Only `Client.status` then works, but it needs no quorum. ZooKeeper ignores this.
+    - `max_request_bytes`: the setting `jute.maxbuffer` of ZooKeeper servers; coord announces its own limit. Larger
+      requests raise `RequestTooLarge`.
+
+    Raises `OperationTimeout` if no server accepts the session in time, and `AuthFailed` if a login is refused.
+
+    For tests:
+
+    - `dial`: function that opens a connection, in place of TCP.
+    - `host_provider`: decides the order and pace of connection attempts.
+    - `rng`: source of all randomness of the client and its recipes. Unique znode names come from it, so each client
+      needs a different seed.
+    """
+    target = _choose_target(hosts, profile, auth, default_acl, tls)
+    addresses, chroot = parse_hosts(target.hosts)
+    times = _options_with_times(session_timeout, drift, connect_timeout, look_up_timeout, retry_timeout)
+    rng = rng or SystemRandom()  # unlike `Random`, it has no state that forked processes would share
+    options = replace(times, max_request_bytes=max_request_bytes, name=name, is_status_only=status_only)
+    options = replace(options, dial=dial, tls=target.tls, renewable_auth=target.renewable_auth)
+    _check_options(options)
+    check_event_loop()
+    session = Session(
+        host_provider or HostProvider(addresses, shuffle=rng.shuffle, jitter=rng.random),
+        Chroot(chroot),
+        options,
+        rng,
+        credentials=target.credentials,
+        accepts_read_only=read_only,
+    )
+    async with client_tasks(session) as tasks:
+        await wait_for_first_connection(session, target.hosts)
+        yield Client(session, tasks, target.acl)
+
+
+class _Target(NamedTuple):
+    """The arguments of `connect` that environment variables or a profile can provide."""
+
+    hosts: str
+    credentials: list[tuple[str, bytes]]
+    acl: tuple[ACL, ...]
+    tls: Tls | None
+    renewable_auth: Renewable[Iterable[tuple[str, str | bytes]]] | None
+
+
+def _choose_target(
+    hosts: str | None,
+    profile: str | None,
+    auth: Iterable[tuple[str, str | bytes]] | Renewable[Iterable[tuple[str, str | bytes]]],
+    default_acl: Iterable[ACL] | None,
+    tls: Tls | bool | None,
+) -> _Target:
+    require_type("profile", profile, str, optional=True)
+    if profile == "":  # it must not select the servers of the variables
+        raise LocalProtocolError("profile is empty; pass the name of a profile, or None")
+    acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
+    context = None
+    renewable = auth if isinstance(auth, Renewable) else None
+    auth = tuple(auth.value if isinstance(auth, Renewable) else auth)
+    if hosts is None or profile is not None:
+        if hosts is not None:
+            parse_hosts(hosts)  # an empty list must not select the profile's servers
+        explicit = {"servers": hosts, "profile": profile, "auth": auth}
+        settings = choose_settings(
+            {name: value for name, value in explicit.items() if value},
+            warn=partial(warnings.warn, category=RuntimeWarning),
+            has_tls=bool(tls),
+        )
+        hosts, auth, acl, context = settings.servers, settings.auth, settings.default_acl, settings.tls
+        renewable = renewable or settings.renewable_auth
+    acl = acl if default_acl is None else tuple(default_acl)
+    if not acl or not all(isinstance(entry, ACL) for entry in acl):
+        raise LocalProtocolError(
+            f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}"
+        )
+    credentials = [*map(credentials_of, auth)]
+    for scheme, data in credentials:
+        if scheme in SASL_SCHEMES:
+            check_login(scheme, data)
+    return _Target(hosts, credentials, acl, context if tls is None else _context_of(tls, context), renewable)
+
+
+def _context_of(tls: object, from_files: Tls | None) -> Tls | None:
+    """Return the context for the argument `tls`. `from_files`: the context of the variables or the profile, if any."""
+    if isinstance(tls, SSLContext | Renewable):
+        return tls
+    if not isinstance(tls, bool):
+        raise wrong_type("tls", tls, "True or an SSLContext, such as ssl.create_default_context(cafile=…)")
+    return (from_files or ssl.create_default_context()) if tls else None
+
+
+def _check_options(options: SessionOptions) -> None:
+    require_type("name", options.name, str, optional=True)
+    require_type("max_request_bytes", options.max_request_bytes, int)
+    if options.tls is not None and options.dial is not dial_tcp:
+        raise LocalProtocolError("`dial` replaces the TCP connection, and cannot be used with TLS")
+
+
+def _options_with_times(
+    session: float, drift: float, connect: float | None, look_up: float | None, retry: float | None
+) -> SessionOptions:
+    """Check the timeouts of `connect`, and fill in their defaults."""
+    _check_times(session, drift, connect_timeout=connect, look_up_timeout=look_up, retry_timeout=retry)
+    if look_up is None:
+        look_up = LOOK_UP_TIMEOUT if connect is None else 0.0
+    return SessionOptions(
+        session_timeout=session,
+        connect_timeout=session if connect is None else seconds_of(connect, "connect_timeout"),
+        look_up_timeout=look_up,
+        retry_timeout=session if retry is None else retry,
+        drift=drift,
+    )
+
+
+def _check_times(session_timeout: float, drift: float, **timeouts: float | None) -> None:
+    require_seconds(session_timeout=session_timeout)
+    require_optional_seconds(**timeouts)
+    require_type("drift", drift, float, int)
+    if not 0 < session_timeout <= MAX_SESSION_TIMEOUT:
+        raise LocalProtocolError(
+            f"session_timeout must be above 0 and at most {MAX_SESSION_TIMEOUT} s, not {session_timeout}"
+        )
+    if not 0 <= drift < 1:
+        raise LocalProtocolError(f"drift must be a fraction, at least 0 and below 1, not {drift}")
+    for option, seconds in timeouts.items():
+        if seconds is not None and not seconds >= 0:
+            raise LocalProtocolError(f"{option} must be a number of seconds, not {seconds}")

@@ -1,0 +1,583 @@
+"""The operations on znodes, which are all that recipes, leases and policies need from a client.
+
+`Client` adds the features that are built from these operations. Applications always get a `Client`.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
+
+import anyio
+
+from coord_client._operations.changes import ChangeStream
+from coord_client._operations.deletion import delete_subtree
+from coord_client._operations.lease_key import LeaseKey
+from coord_client._operations.pages import ChildPages
+from coord_client._operations.receipts import IdempotentCommits
+from coord_client._operations.transaction import (
+    Create,
+    Op,
+    OpResult,
+    Transaction,
+    creation,
+    failure_of,
+    missing_parent,
+    result_of,
+)
+from coord_client._runtime.blocks import outside_of_blocks
+from coord_client._runtime.event_loop import Mailbox
+from coord_client._runtime.misuse import checked_scope
+from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.sasl import SASL_SCHEMES
+from coord_client._session.session import Session
+from coord_client._session.session_state import SessionState
+from coord_client._session.watches import DEFAULT_STREAM_SIZE, Change, WatchStream
+from coord_client._znode import Znode
+from coord_client.reads import ReadConsistency, Reads
+from coord_protocol.arguments import require_type, wrong_type
+from coord_protocol.errors import LocalProtocolError, NoAuth, NodeExists, NoNode
+from coord_protocol.multi import decode_multi_response, encode_multi_request
+from coord_protocol.paths import parent_of
+from coord_protocol.records import ACL, Stat
+from coord_protocol.requests import (
+    ANY_VERSION,
+    AddWatchMode,
+    AddWatchRequest,
+    AuthPacket,
+    Create2Response,
+    CreateRequest,
+    DeleteRequest,
+    ExistsRequest,
+    ExistsResponse,
+    GetACLRequest,
+    GetACLResponse,
+    GetAllChildrenNumberRequest,
+    GetAllChildrenNumberResponse,
+    GetChildren2Response,
+    GetChildrenRequest,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetACLRequest,
+    SetACLResponse,
+    SetDataRequest,
+    SetDataResponse,
+    SyncRequest,
+    WhoAmIResponse,
+)
+
+if TYPE_CHECKING:
+    from anyio.abc import TaskGroup
+
+
+T = TypeVar("T")
+
+UNWATCH_TIMEOUT: Final = 1.0  # seconds to remove a watch from the server; after that, its events are ignored
+
+
+def process_name() -> str:
+    """Return `host:pid`, the default name of a holder."""
+    return f"{socket.gethostname()}:{os.getpid()}"
+
+
+class BaseClient:
+    """The state of a session, and its reads, writes, transactions and watches."""
+
+    def __init__(self, session: Session, tasks: TaskGroup, default_acl: tuple[ACL, ...]) -> None:
+        self.session = session
+        self.name: str = process_name() if session.options.name is None else session.options.name
+        """Name that other clients see as the holder of this client's locks; by default `host:pid`."""
+        self.default_acl = default_acl
+        """ACL of each znode that this client or one of its recipes creates without an explicit ACL."""
+        self.may_use_operator_socket = True
+        """Whether a request that needs operator rights is repeated on the server's operator socket if it is refused."""
+        self.receipts = IdempotentCommits(self)
+        """Commits transactions exactly once; see `coord_client._operations.receipts`."""
+        self._tasks = tasks
+
+    # State of the session.
+
+    @property
+    def state(self) -> SessionState:
+        """CONNECTED, SUSPENDED or LOST; see `coord_client._session.session`."""
+        return self.session.states.current
+
+    def states(self) -> AbstractContextManager[Mailbox[SessionState]]:
+        """Iterate over the current and later states: `with client.states() as s: async for state in s: …`."""
+        return self.session.states.observe()
+
+    @property
+    def session_id(self) -> int:
+        """Id of the session; 0 between the expiry of a session and the start of the next session."""
+        return self.session.session_id
+
+    @property
+    def session_deadline(self) -> float:
+        """Time until which the session is known to be alive, on the clock of `anyio.current_time()`."""
+        return self.session.deadline
+
+    @property
+    def is_read_only(self) -> bool:
+        """Whether the server of the latest connection had no quorum; see `read_only` of `connect`."""
+        return self.session.is_read_only
+
+    def require_quorum(self) -> None:
+        """Make later connections only to servers with a quorum, as without `connect(read_only=True)`.
+
+        The current connection stays open.
+        """
+        self.session.require_quorum()
+
+    # Writes.
+
+    @overload
+    async def create(
+        self,
+        path: str,
+        data: bytes = ...,
+        *,
+        ephemeral: bool = ...,
+        sequence: bool = ...,
+        acl: Sequence[ACL] | None = ...,
+        make_parents: bool = ...,
+        lease: LeaseKey | None = ...,
+        container: bool = ...,
+        ttl: float | None = ...,
+        include_stat: Literal[False] = ...,
+    ) -> str: ...
+
+    @overload
+    async def create(
+        self,
+        path: str,
+        data: bytes = ...,
+        *,
+        ephemeral: bool = ...,
+        sequence: bool = ...,
+        acl: Sequence[ACL] | None = ...,
+        make_parents: bool = ...,
+        lease: LeaseKey | None = ...,
+        container: bool = ...,
+        ttl: float | None = ...,
+        include_stat: Literal[True],
+    ) -> tuple[str, Stat]: ...
+
+    async def create(
+        self,
+        path: str,
+        data: bytes = b"",
+        *,
+        ephemeral: bool = False,
+        sequence: bool = False,
+        acl: Sequence[ACL] | None = None,
+        make_parents: bool = False,
+        lease: LeaseKey | None = None,
+        container: bool = False,
+        ttl: float | None = None,
+        include_stat: bool = False,
+    ) -> str | tuple[str, Stat]:
+        """Create the znode `path` with `data`, and return its path. Raises `NodeExists`, `NoNode`.
+
+        `sequence` appends a unique, increasing number of ten digits to the name. `include_stat` returns a tuple of the
+        path and the znode's `Stat`.
+
+        Without `acl`, the znode gets the client's `default_acl`. `make_parents` first creates missing parents, as
+        persistent znodes with the same ACL.
+
+        By default the znode stays until a client deletes it. With one of these options, the servers delete it:
+
+        - `ephemeral`: at the end of the session.
+        - `lease`: at the end of that lease. Raises `NoLease` if the lease has ended already.
+        - `container`: some time after its last child was deleted.
+        - `ttl`: after that many seconds without children and without writes.
+        """
+        if sum((ephemeral, lease is not None, container, ttl is not None)) > 1 or (container and sequence):
+            raise LocalProtocolError(
+                f"{path}: pass at most one of ephemeral, lease, container and ttl; a container cannot be sequential"
+            )
+        entries = self._acl(acl)
+        full = self.session.chroot.to_server(path, sequence)
+        opcode, record = creation(
+            full, data, entries, ephemeral=ephemeral, sequence=sequence, lease=lease, container=container, ttl=ttl
+        )
+        call = self.session.call if lease is None else self.session.call_extension
+        while True:
+            try:
+                answer = await call(Request(opcode, record.encode(), full))
+                break
+            except NoNode:
+                if not make_parents:
+                    raise missing_parent(path, self.session.chroot, "pass make_parents=True") from None
+                await self._ensure_path(parent_of(path), entries)
+        response = Create2Response.decode(answer.frame, ANSWER_OFFSET)
+        created = self.session.chroot.to_client(response.path)
+        return (created, response.stat) if include_stat else created
+
+    async def ensure_path(self, path: str, *, acl: Sequence[ACL] | None = None) -> None:
+        """Create `path` and its missing parents, with `acl` or the client's `default_acl`. Existing znodes are kept.
+
+        A znode that a recipe has created as a parent stays temporary: the servers delete it after its last child.
+        """
+        await self._ensure_path(path, self._acl(acl))
+
+    async def _ensure_path(self, path: str, acl: tuple[ACL, ...]) -> None:
+        """Create `path`, which is relative to the client's chroot, and its missing parents."""
+        try:
+            await self.create(path, acl=acl)
+        except NodeExists:
+            return
+        except NoAuth:
+            await self._require_existing(self.session.chroot.to_server(path))
+        except NoNode:
+            if path == "/":
+                # The chroot itself is missing. Its ancestors have no path in this client's view.
+                await self._make_chroot(acl)
+                return
+            await self._ensure_path(parent_of(path), acl)
+            await self._ensure_path(path, acl)
+
+    async def _make_chroot(self, acl: tuple[ACL, ...]) -> None:
+        parts = self.session.chroot.path.split("/")
+        for length in range(2, len(parts) + 1):
+            path = "/".join(parts[:length])
+            try:
+                await self.session.call(Request(OpCode.CREATE, CreateRequest(path, b"", acl, 0).encode(), path))
+            except NodeExists:
+                continue
+            except NoAuth:
+                await self._require_existing(path)
+
+    async def _require_existing(self, full: str) -> None:
+        """Raise `NoAuth` unless `full` exists: servers check the parent's ACL before they look for the znode."""
+        body = ExistsRequest(full, watch=False).encode()
+        try:
+            await self.session.call(Request(OpCode.EXISTS, body, full, is_repeatable=True))
+        except NoNode:
+            path = self.session.chroot.to_client(full)
+            raise NoAuth(path, "it does not exist, and its parent's ACL does not let this client create it") from None
+
+    def _acl(self, acl: Sequence[ACL] | None) -> tuple[ACL, ...]:
+        """Return the ACL of a new znode: `acl`, or `default_acl` if that is None."""
+        return self.default_acl if acl is None else tuple(acl)
+
+    async def delete(self, path: str, version: int = ANY_VERSION, *, recursive: bool = False) -> None:
+        """Delete the znode `path`. Raises `NoNode`, `NotEmpty`, `BadVersion`.
+
+        `version`: the `Stat.version` that the znode must have; -1 accepts any version.
+
+        `recursive` first deletes the znode's descendants, from the leaves up, in transactions of up to 500 znodes. Each
+        transaction checks `version`. So the deletion is not atomic: after an error that is not `definite`, a part of
+        the subtree may be deleted. With `recursive`, `NotEmpty` means that other clients keep creating znodes there.
+        As in kazoo, a recursive deletion of a missing znode does nothing.
+        """
+        if recursive:
+            with suppress(NoNode):
+                await delete_subtree(self, path, version, [])
+            return
+        full = self.session.chroot.to_server(path)
+        await self.session.call(Request(OpCode.DELETE, DeleteRequest(full, version).encode(), full))
+
+    async def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Stat:
+        """Write `data` to the znode `path`, and return its new `Stat`. Raises `NoNode`, `BadVersion`.
+
+        `version`: the `Stat.version` that the znode must have; -1 accepts any version.
+        """
+        full = self.session.chroot.to_server(path)
+        answer = await self.session.call(Request(OpCode.SET_DATA, SetDataRequest(full, data, version).encode(), full))
+        return SetDataResponse.decode(answer.frame, ANSWER_OFFSET).stat
+
+    async def put(
+        self, path: str, data: bytes, *, acl: Sequence[ACL] | None = None, make_parents: bool = False
+    ) -> Stat:
+        """Write `data` to the znode `path`, or create the znode if it does not exist. Return its new `Stat`.
+
+        `acl` and `make_parents` apply to a creation, as in `create`. Raises `NoNode` for a missing parent.
+        """
+        while True:
+            with suppress(NoNode):
+                return await self.set(path, data)
+            with suppress(NodeExists):
+                return (await self.create(path, data, acl=acl, make_parents=make_parents, include_stat=True))[1]
+
+    async def set_acl(self, path: str, acl: Sequence[ACL], version: int = ANY_VERSION) -> Stat:
+        """Replace the ACL of the znode `path` by `acl`. Raises `NoNode`, `BadVersion`, `InvalidAcl`.
+
+        `version`: the `Stat.aversion` that the znode must have; -1 accepts any version.
+        """
+        full = self.session.chroot.to_server(path)
+        answer = await self.session.call(
+            Request(OpCode.SET_ACL, SetACLRequest(full, tuple(acl), version).encode(), full)
+        )
+        return SetACLResponse.decode(answer.frame, ANSWER_OFFSET).stat
+
+    def transaction(self, *first: Op) -> Transaction:
+        """Start a transaction: either all of its operations are applied, or none. See
+        `coord_client._operations.transaction`.
+
+        `async with client.transaction() as transaction: …` commits at the end of the block, unless the block raises.
+
+        `first`: operations with which the transaction begins, such as `held.fence()`.
+        """
+        return Transaction(self.multi, *first)
+
+    async def multi(self, operations: list[Op]) -> list[OpResult]:
+        """Apply all `operations` or none, and return one result for each.
+
+        Raises the error of the operation that was refused, with its `op_index`.
+        """
+        requests = []
+        for operation in operations:
+            is_sequence = getattr(operation, "sequence", False)
+            path = self.session.chroot.to_server(operation.path, is_sequence)
+            if isinstance(operation, Create):
+                requests.append(operation.request(path, self._acl(operation.acl)))
+            else:
+                requests.append(operation.request(path))
+        answer = await self.session.call(Request(OpCode.MULTI, encode_multi_request(requests)))
+        results = decode_multi_response(answer.frame, ANSWER_OFFSET)
+        failure = failure_of(operations, results, self.session.chroot)
+        if failure is not None:
+            raise failure
+        return [result_of(record, self.session.chroot.to_client) for _, record in results]
+
+    # Reads.
+
+    async def get(self, path: str) -> Znode:
+        """Return the data and the `Stat` of the znode `path`. Raises `NoNode`."""
+        return await self._get(path, None)
+
+    async def get_and_watch(self, path: str) -> tuple[Znode, Change]:
+        """Like `get`, and watch `path` for the next write or the deletion. No watch is set if `NoNode` is raised."""
+        return await self._watching(lambda change: self._get(path, change))
+
+    async def _get(self, path: str, change: Change | None) -> Znode:
+        full = self.session.chroot.to_server(path)
+        body = GetDataRequest(full, change is not None).encode()
+        answer = await self.session.call(Request(OpCode.GET_DATA, body, full, is_repeatable=True, watch=change))
+        response = GetDataResponse.decode(answer.frame, ANSWER_OFFSET)
+        return Znode(response.data or b"", response.stat)
+
+    async def exists(self, path: str) -> Stat | None:
+        """Return the `Stat` of the znode `path`, or None if it does not exist."""
+        return await self._exists(self.session.chroot.to_server(path), None)
+
+    async def exists_and_watch(self, path: str) -> tuple[Stat | None, Change]:
+        """Like `exists`, and watch `path` for the next write, the deletion or the creation."""
+        full = self.session.chroot.to_server(path)
+        return await self._watching(lambda change: self._exists(full, change))
+
+    async def _exists(self, full: str, change: Change | None) -> Stat | None:
+        body = ExistsRequest(full, change is not None).encode()
+        try:
+            answer = await self.session.call(Request(OpCode.EXISTS, body, full, is_repeatable=True, watch=change))
+        except NoNode:
+            return None
+        return ExistsResponse.decode(answer.frame, ANSWER_OFFSET).stat
+
+    async def get_children(self, path: str) -> list[str]:
+        """Return the names of the children of `path`, in no defined order. Raises `NoNode`."""
+        return (await self._get_children(path, None)).children
+
+    async def list_children(self, path: str) -> list[str]:
+        """Like `get_children`, but read the children of `path` in pages, so that the list can have any length.
+
+        The pages may show different states of the tree. A ZooKeeper has no pages, and sends the whole list at once.
+        """
+        return await self.children_in_pages(path).read_all()
+
+    def children_in_pages(self, path: str) -> ChildPages:
+        """Iterate over the children of `path` in pages: `async for names in client.children_in_pages(path): …`.
+
+        A page has at most 1,000 names, so a list of any length takes little memory. The newest children come first.
+        Each child that exists during the whole iteration is listed, and may be listed again after deletions of other
+        children. A ZooKeeper sends the whole list as one page. The iteration raises `NoNode`.
+        """
+        return ChildPages(self.session, self.session.chroot.to_server(path))
+
+    async def count_descendants(self, path: str) -> int:
+        """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
+        full = self.session.chroot.to_server(path)
+        body = GetAllChildrenNumberRequest(full).encode()
+        answer = await self.session.call(Request(OpCode.GET_ALL_CHILDREN_NUMBER, body, full, is_repeatable=True))
+        return GetAllChildrenNumberResponse.decode(answer.frame, ANSWER_OFFSET).total_number
+
+    async def get_children_and_stat(self, path: str) -> tuple[list[str], Stat]:
+        """Return the names of the children, and the `Stat` of `path`. Raises `NoNode`."""
+        response = await self._get_children(path, None)
+        return response.children, response.stat
+
+    async def get_children_and_watch(self, path: str) -> tuple[list[str], Change]:
+        """Like `get_children`, and watch for the next child created or deleted, or the deletion of `path`."""
+        response, change = await self._watching(lambda change: self._get_children(path, change))
+        return response.children, change
+
+    async def _get_children(self, path: str, change: Change | None) -> GetChildren2Response:
+        full = self.session.chroot.to_server(path)
+        body = GetChildrenRequest(full, change is not None).encode()
+        answer = await self.session.call(Request(OpCode.GET_CHILDREN2, body, full, is_repeatable=True, watch=change))
+        return GetChildren2Response.decode(answer.frame, ANSWER_OFFSET)
+
+    async def _watching(self, read: Callable[[Change], Awaitable[T]]) -> tuple[T, Change]:
+        change = Change()
+        try:
+            return await read(change), change
+        except BaseException:
+            change.cancel()
+            raise
+
+    async def get_acl(self, path: str) -> tuple[tuple[ACL, ...], Stat]:
+        """Return ACL and `Stat` of the znode `path`. Raises `NoNode`, `NoAuth`."""
+        full = self.session.chroot.to_server(path)
+        answer = await self.session.call(
+            Request(OpCode.GET_ACL, GetACLRequest(full).encode(), full, is_repeatable=True)
+        )
+        response = GetACLResponse.decode(answer.frame, ANSWER_OFFSET)
+        return response.acl, response.stat
+
+    def reads(self, consistency: ReadConsistency = "session", *, max_age: float | None = None) -> Reads:
+        """Choose a consistency for reads: `await client.reads("linearizable").get(path)`; see `coord_client.reads`.
+
+        `consistency` is one of:
+
+        - "session": the client sees its own writes, and never an older state than before. Other reads do the same.
+        - "any": the state that the server has. With `connect(read_only=True)`, the server needs no quorum.
+        - "linearizable": everything that was committed before the call.
+        - "leader": only the leader answers. The client moves its connection to the leader.
+
+        `max_age`: highest accepted age of the server's state, in seconds. Requires a coord server.
+        """
+        return Reads(self.session, consistency, max_age)
+
+    async def sync(self, path: str = "/", *, at_least: int | None = None) -> None:
+        """Wait until the server has applied all writes committed before this call, so that later reads see them.
+
+        `at_least`: the `token()` of another client. The call then waits only if this client has not seen that state
+        yet.
+
+        `path` is sent to the server, as in ZooKeeper. The call covers the writes to all paths.
+        """
+        require_type("at_least", at_least, int, optional=True)
+        if at_least is None or self.token() < at_least:
+            full = self.session.chroot.to_server(path)
+            await self.session.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
+        if at_least is not None and self.token() < at_least:
+            raise LocalProtocolError(
+                f"zxid {at_least} does not belong to this cluster, whose last zxid is {self.token()}; check the zxid "
+                "and the servers"
+            )
+
+    def token(self) -> int:
+        """Return the zxid of the newest state that this client has seen. Another client can pass it to `sync`."""
+        return self.session.last_zxid
+
+    # Identity.
+
+    async def add_auth(self, scheme: str, auth: str | bytes) -> None:
+        """Add an identity, now and after each reconnect: for example `scheme` "digest" with `auth` "user:password".
+
+        Raises `AuthFailed`; the server then closes the connection, and the client reconnects without the identity.
+        """
+        if scheme in SASL_SCHEMES:
+            raise LocalProtocolError(f"a SASL login precedes all requests: pass the {scheme} credentials to connect()")
+        data = auth.encode() if isinstance(auth, str) else auth
+        await self.session.call(Request(OpCode.AUTH, AuthPacket(0, scheme, data).encode(), is_repeatable=True))
+        self.session.credentials.append((scheme, data))
+
+    async def who_am_i(self) -> list[tuple[str, str]]:
+        """Return the identities of the connection as (scheme, user)."""
+        answer = await self.session.call(Request(OpCode.WHO_AM_I, b"", is_repeatable=True))
+        return [
+            (each.auth_scheme, each.user) for each in WhoAmIResponse.decode(answer.frame, ANSWER_OFFSET).client_info
+        ]
+
+    # Watches.
+
+    @overload
+    def watch(
+        self, path: str, *, recursive: bool = ..., size: int = ...
+    ) -> AbstractAsyncContextManager[WatchStream]: ...
+
+    @overload
+    def watch(
+        self, path: str, *, recursive: bool = ..., after: int | Literal["now"]
+    ) -> AbstractAsyncContextManager[ChangeStream]: ...
+
+    def watch(
+        self,
+        path: str,
+        *,
+        recursive: bool = False,
+        after: int | Literal["now"] | None = None,
+        size: int = DEFAULT_STREAM_SIZE,
+    ) -> AbstractAsyncContextManager[WatchStream] | AbstractAsyncContextManager[ChangeStream]:
+        """`async with client.watch(path) as events: async for event in events: …`: watch `path` until the scope ends.
+
+        The watch covers the znode and its list of children. With `recursive`, it covers all znodes in the subtree.
+        `path` need not exist. With `after`, a change of the list is reported as the child's creation or deletion.
+
+        With `after`, the watch misses nothing. It delivers one `ChangeSet` for each transaction after that zxid, with
+        the data and the `Stat` of each change, also across lost connections and expired sessions. "now" begins after
+        all writes that are acknowledged so far. Raises `HistoryCompacted` if the zxid is too old, and
+        `ExtensionUnavailable` on ZooKeeper. `coord_client._operations.changes` has the details.
+
+        Without `after`, the watch is ZooKeeper's persistent watch, whose `WatchEvent`s have no data. After a reconnect,
+        an event with `is_gap` says that events may be missing. The iteration raises `WatchOverflow` if the reader is
+        more than `size` events behind, and `SessionExpired` if the session expires.
+        """
+        if after is None:
+            return checked_scope("watch", self._watch_persistently(path, recursive=recursive, size=size))
+        return checked_scope("watch", self._watch_after(path, after, recursive=recursive))
+
+    @asynccontextmanager
+    async def _watch_after(
+        self, path: str, after: int | Literal["now"], *, recursive: bool
+    ) -> AsyncIterator[ChangeStream]:
+        if after == "now":
+            await self.sync(path)
+            after = self.token()
+        else:
+            if not isinstance(after, int):
+                raise wrong_type("after", after, 'a zxid (an int) or "now"')
+            if after < 0:
+                raise LocalProtocolError(f'{path}: after is {after}; pass a zxid, or "now"')
+            await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
+        stream = ChangeStream(self.session, path, after, recursive=recursive)
+        try:
+            await stream.fetch()
+            yield stream
+        finally:
+            stream.close()
+
+    @asynccontextmanager
+    async def _watch_persistently(self, path: str, *, recursive: bool, size: int) -> AsyncIterator[WatchStream]:
+        full = self.session.chroot.to_server(path)
+        mode = AddWatchMode.PERSISTENT_RECURSIVE if recursive else AddWatchMode.PERSISTENT
+        require_type("size", size, int)
+        stream = WatchStream(path, mode, size)
+        watches = self.session.watches
+        watches.add_stream(full, stream)  # before the request is sent, so that no event is missed
+        try:
+            await self.session.call(
+                Request(OpCode.ADD_WATCH, AddWatchRequest(full, mode).encode(), full, is_repeatable=True)
+            )
+            yield stream
+        finally:
+            stream.leave()
+            if watches.remove_stream(full, stream):
+                with anyio.move_on_after(UNWATCH_TIMEOUT, shield=True):
+                    await self.session.unwatch(full, mode)
+
+    # Background tasks.
+
+    def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
+        """Run `function` with `args` in the background until the client is closed. Do nothing if it is closed.
+
+        The function must handle its own errors. It belongs to the client, and not to the `with` block of a lock.
+        """
+        if not self.session.is_closed:
+            with outside_of_blocks():
+                self._tasks.start_soon(function, *args)

@@ -1,0 +1,178 @@
+"""Watches that resume from a zxid, and that carry the data of each change.
+
+    async with client.watch("/jobs", recursive=True, after=zxid) as changes:
+        async for change_set in changes:                  # one for each transaction
+            for event in change_set.events:
+                print(event.type, event.path, event.data)
+            zxid = changes.position                       # store it, to resume after a restart of the program
+
+Each server keeps the latest changes in memory. The iteration reads them in pages, when it has run out of changes. So no
+queue grows behind a slow reader, and a new connection or session needs no special treatment. After the last page, the
+server's watch reports the zxid of the next change.
+
+The position of a watch also advances while its znodes do not change. Otherwise, the writes to other znodes would push
+the position of a quiet watch out of the servers' history.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import NamedTuple, Self
+
+import anyio
+
+from coord_client._runtime.misuse import stream_left
+from coord_client._runtime.retry import persistently
+from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.session import Session
+from coord_client._session.watches import Change, WatchEvent
+from coord_protocol.errors import HistoryChanged
+from coord_protocol.extensions import ChangeRecord, ChangesPage, ReadChangesRequest
+from coord_protocol.records import EventType, Stat
+from coord_protocol.requests import OpCode
+
+
+class ZnodeEvent(NamedTuple):
+    """One change of a znode, with the znode's state directly after the change."""
+
+    type: EventType
+    """CREATED, DATA_CHANGED or DELETED."""
+
+    path: str
+    """Path of the znode."""
+
+    data: bytes | None
+    """None for a deletion."""
+
+    stat: Stat | None
+    """None for a deletion."""
+
+
+class ChangeSet(NamedTuple):
+    """All changes that one transaction has made to the watched znodes."""
+
+    zxid: int
+    """Zxid of the transaction. A watch with `after=zxid` begins with the next change set."""
+
+    events: tuple[ZnodeEvent, ...]
+    """The changes, in the order in which they were made. There is at least one."""
+
+
+class HistoryCursor:
+    """A position in the history of some znodes, from which it reads pages. `full` is a path on the server."""
+
+    def __init__(self, session: Session, full: str, after: int, *, is_recursive: bool, omits_data: bool) -> None:
+        self._session = session
+        self._full = full
+        self._is_recursive = is_recursive
+        self._omits_data = omits_data
+        self.after = after
+        """Zxid up to which all changes were read."""
+        self._skip = 0
+        """Number of the server's recorded changes after `after` that were passed. A page can end in a transaction."""
+        self._cluster: int | None = None
+        """Id of the cluster that has sent the first page."""
+
+    def skip_to(self, zxid: int) -> None:
+        """Leave out the changes up to `zxid`. This never moves the cursor back."""
+        if zxid > self.after:
+            self.after, self._skip = zxid, 0
+
+    async def read(self, watch: Change | None = None) -> ChangesPage:
+        """Return the next page. If it is the last page, `watch` fires at the next change or when the connection ends.
+
+        Raises `HistoryCompacted`, `HistoryChanged`, `NoAuth` and `ExtensionUnavailable`.
+        """
+        record = ReadChangesRequest(
+            self._full, self._is_recursive, self.after, self._skip, self._omits_data, watch=watch is not None
+        )
+        request = Request(OpCode.READ_CHANGES, record.encode(), self._full, is_repeatable=True, watch=watch)
+        page = ChangesPage.decode((await self._session.call_extension(request)).frame, ANSWER_OFFSET)
+        if self._cluster not in (None, page.cluster):
+            path = self._session.chroot.to_client(self._full)
+            raise HistoryChanged(f"{path}: another cluster has replaced the watched one; read the znodes again")
+        self._cluster, self.after, self._skip = page.cluster, page.after, page.skip
+        return page
+
+
+class ChangeStream:
+    """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
+
+    The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
+    raises `HistoryCompacted` if the server has forgotten the next change, and `NoAuth` if the client may no longer read
+    the watched znode. It raises `HistoryChanged` if the servers now belong to another cluster.
+    """
+
+    def __init__(self, session: Session, path: str, after: int, *, recursive: bool) -> None:
+        self.path = path
+        """Path of the watched znode."""
+        self._session = session
+        full = session.chroot.to_server(path)
+        self._cursor = HistoryCursor(session, full, after, is_recursive=recursive, omits_data=False)
+        self._unread: deque[ChangeRecord] = deque()
+        """Changes that were fetched. The next page may continue the transaction of the last change."""
+        self._next_change: Change | None = None
+        """The server's watch, if the last page was fetched. Its event has the lowest zxid that can be a change: the
+        zxid of the next change, or the zxid after the last known state if the watch ends without a change."""
+        self._is_closed = False
+
+    @property
+    def position(self) -> int:
+        """Zxid up to which the iteration has returned all changes. A new watch with `after=position` continues it."""
+        if self._unread:
+            return self._unread[0].zxid - 1
+        if self._next_change is not None and not self._next_change.has_fired:
+            # The server sends the event of its watch before any reply that shows the change.
+            return max(self._cursor.after, self._session.last_zxid)
+        return self._cursor.after
+
+    def close(self) -> None:
+        """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
+        self._is_closed = True
+        if self._next_change is not None and not self._next_change.has_fired:
+            self._next_change.cancel()
+            self._next_change.fire(WatchEvent(EventType.NONE, self.path, self._session.last_zxid + 1))
+
+    def __aiter__(self) -> Self:
+        if self._is_closed:
+            raise stream_left()
+        return self
+
+    async def __anext__(self) -> ChangeSet:
+        await anyio.lowlevel.checkpoint()
+        while not self._is_closed:
+            if self._unread and self._unread[0].zxid <= self._cursor.after:
+                return self._take_change_set()
+            if self._next_change is None:
+                await persistently(self._fetch_unless_closed)
+            else:
+                await self._next_change.wait()
+                self._next_change = None
+        raise StopAsyncIteration
+
+    async def _fetch_unless_closed(self) -> None:
+        if not self._is_closed:
+            await self.fetch()
+
+    async def fetch(self) -> None:
+        """Fetch the next page, without retries. The iteration does this by itself."""
+        watch = Change()
+        try:
+            page = await self._cursor.read(watch)
+        except BaseException:
+            watch.cancel()
+            raise
+        self._unread += page.changes
+        if page.has_more or self._is_closed:
+            watch.cancel()
+        else:
+            self._next_change = watch
+            watch.add_callback(lambda event: self._cursor.skip_to(event.zxid - 1))
+
+    def _take_change_set(self) -> ChangeSet:
+        zxid, events = self._unread[0].zxid, []
+        while self._unread and self._unread[0].zxid == zxid:
+            change = self._unread.popleft()
+            state = (None, None) if change.type == EventType.DELETED else (change.data or b"", change.stat)
+            events.append(ZnodeEvent(EventType(change.type), self._session.chroot.to_client(change.path), *state))
+        return ChangeSet(zxid, tuple(events))

@@ -1,0 +1,80 @@
+"""Deletion of a whole subtree, from the leaves up, so that the remaining znodes always have their parents."""
+
+from contextlib import suppress
+from typing import Final, Protocol
+
+from coord_client._operations.transaction import Check, Delete, Op, OpResult
+from coord_client._runtime.concurrency import for_each
+from coord_client._session.session import Session
+from coord_protocol.errors import ApiError, BadArguments, CoordError, NoNode, NotEmpty, RequestTooLarge
+from coord_protocol.paths import join
+from coord_protocol.requests import ANY_VERSION
+
+BATCH: Final = 500  # deletes per transaction
+MAX_ATTEMPTS: Final = 10  # attempts to delete a subtree in which other clients create znodes meanwhile
+
+
+class ListingClient(Protocol):
+    """The part of `BaseClient` that this module uses. `BaseClient` depends on this module."""
+
+    session: Session
+
+    async def list_children(self, path: str) -> list[str]: ...
+
+    async def multi(self, operations: list[Op]) -> list[OpResult]: ...
+
+
+async def delete_subtree(client: ListingClient, path: str, version: int, deleted: list[str]) -> None:
+    """Implement `Client.delete` with `recursive`. The deleted paths are appended to `deleted`, also before an error."""
+    if client.session.chroot.to_server(path) == "/":
+        raise BadArguments(path, summary="the root cannot be deleted; name the znodes below it")
+    checks: list[Op] = [] if version == ANY_VERSION else [Check(path, version)]
+    deleted_before = len(deleted)
+    found = await _list_subtree(client, path)
+    try:
+        for _ in range(MAX_ATTEMPTS):
+            with suppress(NotEmpty):
+                found.reverse()
+                for start in range(0, len(found), BATCH):
+                    await _delete_all(client, found[start : start + BATCH], checks, deleted)
+                return
+            try:
+                found = await _list_subtree(client, path)
+            except NoNode:
+                return
+        raise NotEmpty(path, "other clients keep creating znodes below it")
+    except CoordError as error:
+        error.definite = error.definite and len(deleted) == deleted_before
+        if isinstance(error, ApiError):
+            error.op_index = None
+        raise
+
+
+async def _list_subtree(client: ListingClient, path: str) -> list[str]:
+    """Return `path` and all its descendants, parents before children. Raises `NoNode` if `path` does not exist."""
+    found = [path]
+    children = {path: await client.list_children(path)}
+
+    async def list_children(parent: str) -> None:
+        with suppress(NoNode):
+            children[parent] = await client.list_children(parent)
+
+    while level := sorted(join(parent, name) for parent, names in children.items() for name in names):
+        found += level
+        children.clear()
+        await for_each(level, list_children)
+    return found
+
+
+async def _delete_all(client: ListingClient, paths: list[str], checks: list[Op], deleted: list[str]) -> None:
+    """Delete the paths that still exist, in their order, and in one transaction if possible."""
+    try:
+        await client.multi([*checks, *map(Delete, paths)])
+        deleted += paths
+    except (NoNode, RequestTooLarge) as error:
+        if len(paths) > 1:
+            middle = len(paths) // 2
+            await _delete_all(client, paths[:middle], checks, deleted)
+            await _delete_all(client, paths[middle:], checks, deleted)
+        elif isinstance(error, RequestTooLarge):
+            raise

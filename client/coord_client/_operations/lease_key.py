@@ -1,0 +1,43 @@
+"""The key of a lease (`coord_client._operations.leases`)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from coord_protocol.errors import LocalProtocolError
+from coord_protocol.extensions import LEASE_SECRET_BYTES
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class LeaseKey:
+    """The `id` and `secret` of a lease, which are needed to keep it alive, create znodes under it and end it.
+
+    `str` returns the key as text for storage, and `parse` reads that text. `repr` hides the secret.
+
+    >>> key = LeaseKey(0x1A2B, bytes(range(16)))
+    >>> str(key), key
+    ('1a2b-000102030405060708090a0b0c0d0e0f', <key of lease 0x1a2b>)
+    >>> LeaseKey.parse(str(key)) == key
+    True
+    """
+
+    id: int
+    secret: bytes
+
+    @classmethod
+    def parse(cls, text: str) -> LeaseKey:
+        """Read a key from `text`. Raises `LocalProtocolError` if the text is invalid; the message hides the text."""
+        number, _, secret = text.strip().partition("-")
+        try:
+            key = cls(int(number, 16), bytes.fromhex(secret))
+        except ValueError:
+            key = cls(0, b"")
+        if key.id <= 0 or len(key.secret) != LEASE_SECRET_BYTES:
+            raise LocalProtocolError(f"a lease's key is its id, '-' and {2 * LEASE_SECRET_BYTES} hex digits")
+        return key
+
+    def __str__(self) -> str:
+        return f"{self.id:x}-{self.secret.hex()}"
+
+    def __repr__(self) -> str:
+        return f"<key of lease {self.id:#x}>"

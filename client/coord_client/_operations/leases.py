@@ -1,0 +1,379 @@
+"""Leases with their own time to live, kept alive by a scope whose body is cancelled before the lease ends.
+
+    async with client.lease(ttl=10, name="nightly") as lease:
+        await lease.create("/nightly/owner", b"db7")      # deleted at the end of the lease
+        ...                                               # cancelled before the lease can end
+
+A lease belongs to every process that knows its key. The lease survives the connection, the session and even the process
+that asked for it, as long as some process keeps it alive. `detach` leaves the scope without ending the lease, and
+`client.resume_lease(key)` takes the lease over, in the same process or another one. Otherwise the lease is revoked at
+the end of the scope, and its znodes are deleted at once.
+
+If the lease ends while the body runs, the body is stopped (`coord_client._runtime.blocks`), and `LeaseLost` is raised:
+
+- before the lease can have ended on the server: the client relies on it until ttl·(1 - drift) after it *sent* the
+  latest keep-alive that was confirmed. Keep-alives are sent every third of the ttl. They continue after reconnects and
+  in new sessions, without any effect on the body;
+- when the server reports that the lease has ended, because another client or an operator revoked it. The client learns
+  this with its next keep-alive, so the body may run without its znodes for up to a third of the ttl.
+
+If a server does not answer a keep-alive within a third of the shortest ttl, the client connects to another server, as
+it does for pings of the session. So the first third of the ttl passes before the keep-alive is due, the second while
+the client waits for the answer, and in the last third it asks the next server. Other requests in progress then raise
+`ConnectionLost`.
+
+Lost answers: requests for a lease and keep-alives are repeated. If a repeated request creates a second lease, the first
+lease has no znodes, and expires. A create is not repeated, as it may have been applied: it raises `ConnectionLost` with
+`definite` False. To find out the result, read the znode. It belongs to the lease if its `Stat.ephemeral_owner` is
+`lease.id`.
+
+Fencing: code that blocks the event loop cannot be cancelled, and neither can a stopped process. Later writes of such
+code are refused if they carry a fencing token (`coord_client.fencing`). The token of a znode is its `Stat.czxid`
+(`include_stat=True`), which grows with each new holder of a path. The id of a lease is also a zxid, but do not use it
+as a token if several clients compete for a path: a waiting client may have an older lease than the holder. Transactions
+in coord use `lease.fence(path)`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
+from typing import Final, Literal, overload
+
+import anyio
+
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.lease_key import LeaseKey
+from coord_client._operations.pages import read_lease
+from coord_client._operations.transaction import Check
+from coord_client._runtime.blocks import cleaning_up, guarded
+from coord_client._runtime.event_loop import new_event
+from coord_client._runtime.misuse import checked_scope
+from coord_client._runtime.validity import ValidityScope
+from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.session import Session
+from coord_client._session.session_state import SessionState
+from coord_protocol.arguments import require_seconds
+from coord_protocol.errors import (
+    ClientClosed,
+    ConnectionLost,
+    CoordError,
+    LeaseLost,
+    LocalProtocolError,
+    NoLease,
+    SessionExpired,
+)
+from coord_protocol.extensions import (
+    MAX_LEASES_PER_REQUEST,
+    LeaseAndSecret,
+    LeaseGrantRequest,
+    LeaseGrantResponse,
+    LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse,
+    LeaseRevokeRequest,
+)
+from coord_protocol.paths import sequence_of
+from coord_protocol.records import ACL, Stat
+from coord_protocol.requests import OpCode
+
+DEFAULT_TTL: Final = 30.0
+KEEP_ALIVES_PER_TTL: Final = 3  # as many as there are pings per session timeout
+REFUSED_PAUSE: Final = 0.2  # seconds to wait after a server has refused a keep-alive
+
+
+class Lease:
+    """A lease that this client keeps alive."""
+
+    def __init__(self, client: BaseClient, key: LeaseKey, name: str, ttl: float, confirmed_at: float) -> None:
+        self.key = key
+        """Key to take over the lease with `Client.resume_lease`."""
+        self.id: int = key.id
+        """Id of the lease, as in `LeaseInfo.lease_id`."""
+        self.name = name
+        """Name that is shown in the list of leases."""
+        self.ttl = ttl
+        """Seconds after the last keep-alive at which the lease ends."""
+        self._client = client
+        self._confirmed_at = confirmed_at
+        """Time at which the latest confirmed keep-alive, or the grant, was sent."""
+        deadline = confirmed_at + ttl * (1 - client.session.options.drift)
+        self._validity = ValidityScope(repr(self), deadline, is_lease=True)
+        self._is_detached = False
+
+    @property
+    def deadline(self) -> float:
+        """Time until which the lease is known to be alive, on the clock of `anyio.current_time()`.
+
+        Each confirmed keep-alive extends the deadline.
+        """
+        return self._validity.deadline
+
+    def remaining(self) -> float:
+        """Return the seconds until the deadline; 0 if the lease has ended or its scope was left."""
+        return self._validity.remaining()
+
+    @property
+    def lost(self) -> str | None:
+        """Reason why work under the lease must stop; None while the work may continue."""
+        return self._validity.ended
+
+    def check(self) -> None:
+        """Raise `LeaseLost` if work under the lease must stop."""
+        self._validity.check()
+
+    async def wait_lost(self) -> str:
+        """Wait until work under the lease must stop, and return the reason.
+
+        Use this in tasks outside of the body, which are not cancelled with the body. Also returns when the body ends
+        normally.
+        """
+        return await self._validity.wait_ended()
+
+    def detach(self) -> LeaseKey:
+        """Keep the lease at the end of the scope, and return its key.
+
+        The lease then ends after its ttl, unless a process takes it over with the key.
+        """
+        self._is_detached = True
+        return self.key
+
+    @overload
+    async def create(
+        self,
+        path: str,
+        data: bytes = ...,
+        *,
+        sequence: bool = ...,
+        acl: Sequence[ACL] | None = ...,
+        make_parents: bool = ...,
+        include_stat: Literal[False] = ...,
+    ) -> str: ...
+
+    @overload
+    async def create(
+        self,
+        path: str,
+        data: bytes = ...,
+        *,
+        sequence: bool = ...,
+        acl: Sequence[ACL] | None = ...,
+        make_parents: bool = ...,
+        include_stat: Literal[True],
+    ) -> tuple[str, Stat]: ...
+
+    async def create(
+        self,
+        path: str,
+        data: bytes = b"",
+        *,
+        sequence: bool = False,
+        acl: Sequence[ACL] | None = None,
+        make_parents: bool = False,
+        include_stat: bool = False,
+    ) -> str | tuple[str, Stat]:
+        """Create the znode `path` with `data`. The znode is deleted at the end of the lease.
+
+        `Client.create` explains `sequence`, `acl`, `make_parents`, `include_stat` and the errors. This method also
+        raises `NoLease`.
+        """
+        created, stat = await self._client.create(
+            path, data, sequence=sequence, acl=acl, make_parents=make_parents, lease=self.key, include_stat=True
+        )
+        return (created, stat) if include_stat else created
+
+    def fence(self, path: str) -> Check:
+        """Return a check to put first in a transaction, which then fails with `NoNode` if our znode `path` is gone.
+
+        The znode must have been created with `sequence`. At any other path, another client could create a new znode.
+        """
+        if sequence_of(path) is None:
+            raise LocalProtocolError(f"{path}: cannot be fenced, as others may create it again; use sequence=True")
+        return Check(path)
+
+    def __repr__(self) -> str:
+        return f"<lease {self.id:#x} {self.name!r} of {self.ttl:g} s>"
+
+    # For `LeaseKeeper`.
+
+    def _due_at(self) -> float:
+        """Return the time at which this lease needs its next keep-alive."""
+        return self._confirmed_at + self.ttl / KEEP_ALIVES_PER_TTL
+
+    def _batchable_at(self) -> float:
+        """Return the time from which this lease is renewed early, together with another lease that is due."""
+        return self._confirmed_at + self.ttl / KEEP_ALIVES_PER_TTL / 2
+
+    def _on_keep_alive(self, sent_at: float, remaining_ms: int) -> None:
+        """Handle the answer to a keep-alive sent at `sent_at`. `remaining_ms` is negative if the lease has ended."""
+        if remaining_ms < 0:
+            self._validity.end("it has ended on the server: revoked, or not kept alive in time")
+            return
+        self._confirmed_at = sent_at
+        self._validity.extend(sent_at + remaining_ms / 1000 * (1 - self._client.session.options.drift))
+
+
+async def revoke(session: Session, key: LeaseKey) -> None:
+    """Implement `Client.revoke_lease`."""
+    body = LeaseRevokeRequest(key.id, key.secret).encode()
+    await session.call_extension(Request(OpCode.LEASE_REVOKE, body, is_repeatable=True))
+
+
+class LeaseKeeper:
+    """Keeps all leases of a client alive, with one task and one request for all leases that are due."""
+
+    def __init__(self, client: BaseClient) -> None:
+        self._client = client
+        self._session = client.session
+        self._held: list[Lease] = []
+        self._lease_added = new_event()
+        """Set when a lease was added, because the new lease may be due before the other leases."""
+        self._is_running = False
+
+    def grant(self, ttl: float, name: str, meta: bytes) -> AbstractAsyncContextManager[Lease]:
+        """Return a scope with a new lease."""
+        require_seconds(ttl=ttl)
+        return checked_scope("lease", self._hold(partial(self._granted, ttl, name, meta)))
+
+    def resume(self, key: LeaseKey) -> AbstractAsyncContextManager[Lease]:
+        """Return a scope with a lease that was granted before."""
+        return checked_scope("resume_lease", self._hold(partial(self._resumed, key)))
+
+    @asynccontextmanager
+    async def _hold(self, take: Callable[[], Awaitable[Lease]]) -> AsyncIterator[Lease]:
+        lease = await take()
+        lost = None
+        try:
+            self._held.append(lease)
+            self._lease_added.set()
+            if not self._is_running:
+                self._is_running = True
+                self._client.start_soon(self._keep_all_alive)
+            with guarded(lease._validity):
+                yield lease
+            lost = lease._validity.lost
+        finally:
+            lease._validity.give_up()
+            await self._release(lease)
+        if lost is not None:
+            raise LeaseLost(f"{lease!r}: {lost}")
+
+    # Grant and take over.
+
+    async def _granted(self, ttl: float, name: str, meta: bytes) -> Lease:
+        if not 0 < ttl < float("inf"):
+            raise LocalProtocolError(f"a lease's ttl must be a number of seconds, not {ttl}")
+        body = LeaseGrantRequest(round(ttl * 1000), name, meta, 0).encode()
+        answer, sent_at = await self._ask_until_answered(OpCode.LEASE_GRANT, body)
+        granted = LeaseGrantResponse.decode(answer.frame, ANSWER_OFFSET)
+        key = LeaseKey(granted.lease_id, granted.secret or b"")
+        return Lease(self._client, key, name, granted.ttl_ms / 1000, sent_at)
+
+    async def _resumed(self, key: LeaseKey) -> Lease:
+        body = LeaseKeepAliveRequest([LeaseAndSecret(key.id, key.secret)]).encode()
+        answer, sent_at = await self._ask_until_answered(OpCode.LEASE_KEEP_ALIVE, body)
+        (remaining_ms,) = LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET).remaining_ms
+        if remaining_ms < 0:
+            raise NoLease(detail=f"{key.id:#x} has ended, or the secret is wrong")
+        info = await read_lease(self._session, key.id, with_znodes=False)
+        return Lease(self._client, key, info.name, info.ttl_ms / 1000, sent_at)
+
+    async def _ask_until_answered(self, opcode: OpCode, body: bytes) -> tuple[Request, float]:
+        """Repeat a request until it is answered. Return the answer, and a time just before the last attempt was sent.
+
+        Raises `ConnectionLost` if no server can be reached.
+        """
+        while True:
+            await self._session.wait_connected()
+            # The time is taken for each attempt. Otherwise the wait for a connection would shorten the lease.
+            sent_at = anyio.current_time()
+            try:
+                return await self._session.call_extension(Request(opcode, body)), sent_at
+            except ConnectionLost as error:
+                if error.definite:
+                    raise
+
+    # Keep alive.
+
+    async def _keep_all_alive(self) -> None:
+        """Send keep-alives while there are leases. When the client is closed, report all leases as lost."""
+        try:
+            while self._held:
+                due_at = min(lease._due_at() for lease in self._held)
+                if anyio.current_time() < due_at:
+                    self._lease_added = new_event()
+                    with anyio.CancelScope(deadline=due_at):
+                        await self._lease_added.wait()
+                elif await self._is_connected():
+                    await self._keep_alive()
+                else:
+                    break
+        finally:
+            self._is_running = False
+            for lease in self._held:
+                lease._validity.end("the client was closed")
+
+    async def _keep_alive(self) -> None:
+        """Send one request for all leases that are due now or soon, so that leases are renewed together."""
+        # Lost leases need no keep-alive; their bodies are being cancelled.
+        self._held = [lease for lease in self._held if lease._validity.lost is None]
+        sent_at = anyio.current_time()
+        due = [lease for lease in self._held if sent_at >= lease._batchable_at()][:MAX_LEASES_PER_REQUEST]
+        if not due:
+            return
+        body = LeaseKeepAliveRequest([LeaseAndSecret(lease.id, lease.key.secret) for lease in due]).encode()
+        timeout = min(lease.ttl for lease in due) / KEEP_ALIVES_PER_TTL
+        request = Request(OpCode.LEASE_KEEP_ALIVE, body)
+        try:
+            with anyio.fail_after(timeout):
+                answer = await self._session.call_extension(request)
+            remaining_ms = LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET).remaining_ms
+        except TimeoutError:
+            await self._session.leave_if_unanswered(request, f"no answer to a keep-alive of leases for {timeout:g} s")
+            return
+        except (ConnectionLost, SessionExpired, ClientClosed):
+            return  # the leases are still due, and are sent on the next connection, also in a new session
+        except CoordError:
+            await anyio.sleep(REFUSED_PAUSE)
+            return
+        for lease, each_remaining_ms in zip(due, remaining_ms, strict=True):
+            lease._on_keep_alive(sent_at, each_remaining_ms)
+
+    async def _is_connected(self) -> bool:
+        """Wait for a connection without a timeout. Return False if the client was closed."""
+        with self._session.states.observe() as states:
+            async for state in states:
+                if self._session.is_closed or state is SessionState.CONNECTED:
+                    break
+        return not self._session.is_closed
+
+    # Revoke.
+
+    async def _release(self, lease: Lease) -> None:
+        """Stop keeping the lease alive, and revoke it: now if possible, else in the background."""
+        if lease in self._held:
+            self._held.remove(lease)
+        if lease._is_detached:
+            return
+        is_revoked = False
+        try:
+            with cleaning_up():
+                is_revoked = self._client.state is SessionState.CONNECTED and await self._try_revoke(lease)
+        finally:
+            if not is_revoked:
+                self._client.start_soon(self._revoke_later, lease)
+
+    async def _revoke_later(self, lease: Lease) -> None:
+        with anyio.CancelScope(deadline=lease._confirmed_at + lease.ttl):  # after that, the lease has ended by itself
+            while await self._is_connected() and not await self._try_revoke(lease):
+                pass
+
+    async def _try_revoke(self, lease: Lease) -> bool:
+        """Try once to revoke the lease. Return False if the attempt should be repeated."""
+        try:
+            await revoke(self._session, lease.key)
+        except (ConnectionLost, SessionExpired):
+            return False
+        except CoordError:
+            return True  # the lease has ended, or the client is closed and the lease ends after its ttl
+        return True

@@ -1,0 +1,96 @@
+"""Lists that a server sends in pages, because the whole list may be too long for one reply.
+
+The pages may show different states. The list has each item that existed during the whole call, and no item twice. A
+znode may be missing if a client tried to delete it meanwhile, in a multi that failed.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Self
+
+from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.session import Session
+from coord_protocol.errors import NoLease
+from coord_protocol.extensions import (
+    ChildrenPage,
+    ChildrenPageRequest,
+    LeaseInfo,
+    LeaseInfoRequest,
+    LeaseListRequest,
+    LeaseListResponse,
+)
+from coord_protocol.requests import GetChildren2Response, GetChildrenRequest, OpCode
+
+
+class ChildPages:
+    """An iterator over the names of a znode's children, one list for each page. See `Client.children_in_pages`."""
+
+    def __init__(self, session: Session, full: str) -> None:
+        self._session = session
+        self._full = full
+        self._before: int | None = 0
+        """Cursor of the next page; None after the last page."""
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> list[str]:
+        if self._before is None:
+            raise StopAsyncIteration
+        session, full = self._session, self._full
+        await session.wait_connected()
+        if not session.has_extensions:
+            body = GetChildrenRequest(full, watch=False).encode()
+            answer = await session.call(Request(OpCode.GET_CHILDREN2, body, full, is_repeatable=True))
+            self._before = None
+            return GetChildren2Response.decode(answer.frame, ANSWER_OFFSET).children
+        body = ChildrenPageRequest(full, self._before).encode()
+        answer = await session.call_extension(Request(OpCode.CHILDREN_PAGE, body, full, is_repeatable=True))
+        page = ChildrenPage.decode(answer.frame, ANSWER_OFFSET)
+        self._before = page.older or None
+        return page.names
+
+    async def read_all(self) -> list[str]:
+        """Return the names of all remaining pages, each once."""
+        return list({name async for names in self for name in names})
+
+
+async def read_leases(session: Session, kind: str, found: list[LeaseInfo], *, with_znodes: bool) -> None:
+    """Append all leases of a kind to `found`, each with at most one page of its znodes.
+
+    If the call is cancelled, `found` keeps the pages that were read.
+    """
+    after = 0
+    while True:
+        body = LeaseListRequest(kind, after, not with_znodes).encode()
+        answer = await session.call_extension(Request(OpCode.LEASE_LIST, body, is_repeatable=True))
+        page = LeaseListResponse.decode(answer.frame, ANSWER_OFFSET)
+        found += page.leases
+        if not page.has_more or not page.leases:
+            return
+        after = page.leases[-1].lease_id
+
+
+async def read_lease(session: Session, lease_id: int, before: int = 0, *, with_znodes: bool) -> LeaseInfo:
+    """Return a lease with at most one page of its znodes. Raises `NoLease`.
+
+    `before`: `older_znodes` of the previous page, or 0 for the first page.
+    """
+    request = Request(
+        OpCode.LEASE_INFO, LeaseInfoRequest(lease_id, before, not with_znodes).encode(), is_repeatable=True
+    )
+    return LeaseInfo.decode((await session.call_extension(request)).frame, ANSWER_OFFSET)
+
+
+async def add_older_znodes(session: Session, info: LeaseInfo) -> None:
+    """Read the remaining pages of `info.znodes`.
+
+    If the lease ends meanwhile, or the call is cancelled, `info` stays as it is.
+    """
+    pages = [info]
+    with suppress(NoLease):
+        while before := pages[-1].older_znodes:
+            pages.append(await read_lease(session, info.lease_id, before, with_znodes=True))
+        info.znodes = list(dict.fromkeys(path for page in reversed(pages) for path in page.znodes))
+        info.older_znodes, info.is_filtered = 0, any(page.is_filtered for page in pages)

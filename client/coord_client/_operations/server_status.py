@@ -1,0 +1,21 @@
+"""The request for a server's status."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.session import Session
+from coord_protocol.extensions import StatusResponse
+from coord_protocol.requests import OpCode
+
+if TYPE_CHECKING:
+    from coord_protocol.status import ServerStatus
+
+
+async def read_status(session: Session) -> ServerStatus:
+    """Return the status of the session's server. Raises `ExtensionUnavailable` if the server is a ZooKeeper."""
+    from coord_protocol.status import decode_status  # noqa: PLC0415  (saves 10 ms at the start)
+
+    answer = await session.call_extension(Request(OpCode.STATUS, b"", is_repeatable=True))
+    return decode_status(StatusResponse.decode(answer.frame, ANSWER_OFFSET).json)

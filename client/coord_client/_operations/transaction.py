@@ -1,0 +1,286 @@
+"""Transactions: operations that are all applied, or none of them.
+
+    async with client.transaction(held.fence()) as transaction:    # refused as a whole if the lock was lost
+        transaction.set("/jobs/7", b"done")
+        transaction.delete("/todo/7")
+    print(transaction.results)
+
+    results = await client.transaction().set("/jobs/7", b"done").delete("/todo/7").commit()
+
+The end of the block commits the transaction. If the block raises an exception, nothing is sent.
+
+A commit raises the error of the operation that was refused; its `op_index` is the index of that operation. There is one
+result per operation: the path for a create, the `Stat` for a set, None for a delete or check.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from types import TracebackType
+from typing import NamedTuple, Self
+
+import anyio.lowlevel
+
+from coord_client._operations.lease_key import LeaseKey
+from coord_client._runtime.misuse import MustBeUsed, async_only
+from coord_client._session.chroot import Chroot
+from coord_protocol.arguments import require_seconds
+from coord_protocol.errors import ApiError, Code, CoordError, LocalProtocolError, NoNode, error_for
+from coord_protocol.extensions import CreateWithLeaseRequest
+from coord_protocol.jute import Record
+from coord_protocol.multi import Operation, Result, culprit_of
+from coord_protocol.paths import parent_of
+from coord_protocol.records import ACL, Stat
+from coord_protocol.requests import (
+    ANY_VERSION,
+    CheckVersionRequest,
+    Create2Response,
+    CreateMode,
+    CreateRequest,
+    CreateResponse,
+    CreateTTLRequest,
+    DeleteRequest,
+    OpCode,
+    SetDataRequest,
+    SetDataResponse,
+)
+
+
+def create_mode(*, ephemeral: bool, sequence: bool) -> CreateMode:
+    """Return the flags of a create request."""
+    if sequence:
+        return CreateMode.EPHEMERAL_SEQUENTIAL if ephemeral else CreateMode.PERSISTENT_SEQUENTIAL
+    return CreateMode.EPHEMERAL if ephemeral else CreateMode.PERSISTENT
+
+
+def creation(
+    path: str,
+    data: bytes,
+    acl: tuple[ACL, ...],
+    *,
+    ephemeral: bool,
+    sequence: bool,
+    lease: LeaseKey | None,
+    container: bool,
+    ttl: float | None,
+) -> Operation:
+    """Return the request of `Client.create`; `path` is the path on the server."""
+    if container:
+        return OpCode.CREATE_CONTAINER, CreateRequest(path, data, acl, CreateMode.CONTAINER)
+    if ttl is not None:
+        require_seconds(ttl=ttl)
+        mode = CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL if sequence else CreateMode.PERSISTENT_WITH_TTL
+        return OpCode.CREATE_TTL, CreateTTLRequest(path, data, acl, mode, round(ttl * 1000))
+    mode = create_mode(ephemeral=ephemeral, sequence=sequence)
+    if lease is None:
+        return OpCode.CREATE2, CreateRequest(path, data, acl, mode)
+    return OpCode.CREATE_WITH_LEASE, CreateWithLeaseRequest(path, data, acl, mode, lease.id, lease.secret)
+
+
+class Check(NamedTuple):
+    """Refuse the transaction unless `path` exists and has `version`.
+
+    A `version` of -1 accepts any version.
+    """
+
+    path: str
+    version: int = ANY_VERSION
+
+    def request(self, path: str) -> Operation:
+        """Return the request; `path` is the path on the server."""
+        return OpCode.CHECK, CheckVersionRequest(path, self.version)
+
+
+class Create(NamedTuple):
+    """Create the znode `path` with `data`. `ephemeral` and `sequence` are the same as in `Client.create`."""
+
+    path: str
+    data: bytes = b""
+    ephemeral: bool = False
+    sequence: bool = False
+    acl: Sequence[ACL] | None = None
+    """ACL of the znode; None for the `default_acl` of the client that sends the request."""
+    automatic: bool = False
+    """Whether the servers delete the znode some time after its last child, unless a client has written data or an ACL
+    to it. Requires coord servers."""
+
+    def request(self, path: str, acl: tuple[ACL, ...]) -> Operation:
+        """Return the request; `path` is the path on the server, and `acl` is the znode's ACL."""
+        if self.automatic and (self.ephemeral or self.sequence):
+            raise LocalProtocolError(f"{self.path}: a container or TTL znode cannot be ephemeral or sequential")
+        mode = CreateMode.AUTOMATIC if self.automatic else create_mode(ephemeral=self.ephemeral, sequence=self.sequence)
+        return OpCode.CREATE, CreateRequest(path, self.data, acl, mode)
+
+
+class Set(NamedTuple):
+    """Write `data` to `path`. Refuse the transaction if the znode has another `version`.
+
+    A `version` of -1 accepts any version.
+    """
+
+    path: str
+    data: bytes
+    version: int = ANY_VERSION
+
+    def request(self, path: str) -> Operation:
+        """Return the request; `path` is the path on the server."""
+        return OpCode.SET_DATA, SetDataRequest(path, self.data, self.version)
+
+
+class Delete(NamedTuple):
+    """Delete `path`. Refuse the transaction if the znode has another `version`.
+
+    A `version` of -1 accepts any version.
+    """
+
+    path: str
+    version: int = ANY_VERSION
+
+    def request(self, path: str) -> Operation:
+        """Return the request; `path` is the path on the server."""
+        return OpCode.DELETE, DeleteRequest(path, self.version)
+
+
+Op = Check | Create | Set | Delete
+OpResult = str | Stat | None
+
+
+@async_only
+class Transaction(MustBeUsed):
+    """List of operations that `commit`, or the end of an `async with` block, sends.
+
+    After a successful commit, or after the end of its block, further use raises `LocalProtocolError`. A failed `commit`
+    can be repeated. If its error was not `definite`, the operations may then be applied twice.
+
+    A transaction that is dropped without a commit causes a `RuntimeWarning`.
+    """
+
+    def __init__(self, send: Callable[[list[Op]], Awaitable[list[OpResult]]], *first: Op) -> None:
+        self._send = send
+        self.operations: list[Op] = list(first)
+        """The operations that were added so far."""
+        self._results: list[OpResult] | None = None
+        self._handled = 0
+        """Number of operations at the latest commit, or when a block has discarded them."""
+        self._is_over = False
+
+    @property
+    def results(self) -> list[OpResult]:
+        """One result for each operation. Raises `LocalProtocolError` until the transaction is committed.
+
+        The result is the znode's path for a `Create`, its `Stat` for a `Set`, and None for other operations.
+        """
+        if self._results is None:
+            raise LocalProtocolError(f"{self!r} has no results: read them after its block, or after `commit`")
+        return self._results
+
+    def check(self, path: str, version: int = ANY_VERSION) -> Self:
+        """Refuse the transaction unless `path` exists and has `version`."""
+        return self._add(Check(path, version))
+
+    def create(
+        self,
+        path: str,
+        data: bytes = b"",
+        *,
+        ephemeral: bool = False,
+        sequence: bool = False,
+        acl: Sequence[ACL] | None = None,
+    ) -> Self:
+        """Create `path` with `data`. `ephemeral`, `sequence` and `acl` are the same as in `Client.create`."""
+        return self._add(Create(path, data, ephemeral, sequence, acl))
+
+    def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Self:
+        """Write `data` to `path`. Refuse the transaction if the znode has another `version`; -1 accepts any."""
+        return self._add(Set(path, data, version))
+
+    def delete(self, path: str, version: int = ANY_VERSION) -> Self:
+        """Delete `path`. Refuse the transaction if the znode has another `version`; -1 accepts any."""
+        return self._add(Delete(path, version))
+
+    async def commit(self) -> list[OpResult]:
+        """Apply all operations and return their results, or raise the error of the operation that was refused."""
+        self._require_open()
+        self._handled = len(self.operations)
+        self._is_over = True  # before the wait, because another task or thread may also commit
+        try:
+            self._results = await self._send(self.operations)
+        except BaseException:
+            self._is_over = False
+            raise
+        return self._results
+
+    async def __aenter__(self) -> Self:
+        """Return the transaction. Nothing is sent before the end of the block."""
+        self._require_open()
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        """Commit, unless the block has raised an exception, is cancelled, or has called `commit` itself."""
+        try:
+            if error is None and self._handled < len(self.operations):
+                await anyio.lowlevel.checkpoint_if_cancelled()
+                await self.commit()
+            elif error is None and not self.operations:
+                self._results = []
+        finally:
+            self._handled = len(self.operations)
+            self._is_over = True
+
+    def __repr__(self) -> str:
+        return f"<transaction on {', '.join(str(operation.path) for operation in self.operations[:3]) or 'no znode'}>"
+
+    def _omission(self) -> str | None:
+        if self._handled == len(self.operations):
+            return None
+        return f"{self!r} was never committed: call `commit`, or use it as a `with` block"
+
+    def _add(self, operation: Op) -> Self:
+        self._require_open()
+        self.operations.append(operation)
+        return self
+
+    def _require_open(self) -> None:
+        if self._is_over:
+            raise LocalProtocolError(f"{self!r} was committed, or its block has ended; start a new transaction")
+
+
+def missing_parent(path: str, chroot: Chroot, remedy: str) -> NoNode:
+    """Return the error for a create whose parent does not exist.
+
+    >>> print(missing_parent("/a/b", Chroot(), "create it"))
+    /a/b: its parent /a does not exist: create it
+    """
+    parent = parent_of(path)
+    named = f"the chroot {chroot.path}" if parent == "/" else f"its parent {parent}"
+    return NoNode(path, remedy, summary=f"{named} does not exist")
+
+
+def failure_of(operations: list[Op], results: list[Result], chroot: Chroot) -> CoordError | None:
+    """Return the error of a refused transaction; None if it was applied."""
+    culprit = culprit_of(results)
+    if culprit is None:
+        return None
+    index, code = culprit
+    operation, place = operations[index], f"operation {index + 1} of {len(operations)}"
+    error: CoordError
+    if code == Code.NO_NODE and isinstance(operation, Create):
+        error = missing_parent(operation.path, chroot, f"{place}; a transaction has no make_parents: use ensure_path")
+    else:
+        error = error_for(code, operation.path, place)
+    if isinstance(error, ApiError):
+        error.op_index = index
+    return error
+
+
+def result_of(record: Record | None, to_client: Callable[[str], str]) -> OpResult:
+    """Return the caller's result of one operation. `to_client` converts the server's path to the client's."""
+    match record:
+        case CreateResponse() | Create2Response():
+            return to_client(record.path)
+        case SetDataResponse():
+            return record.stat
+        case _:
+            return None

@@ -1,0 +1,78 @@
+"""The options that a command line, an environment variable or a profile can set, and the parsers of their texts."""
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+
+from coord_client._session.host_provider import parse_hosts
+from coord_protocol.errors import LocalProtocolError
+from coord_protocol.records import ACL
+
+FILE_KEYS: Final = ("tls_ca", "tls_cert", "tls_key")
+LIST_KEYS: Final = ("auth", "default_acl")
+KEYS: Final = ("servers", *LIST_KEYS, *FILE_KEYS)
+
+LETTERS: Final = {"c": 4, "d": 8, "r": 1, "w": 2, "a": 16}
+"""Permission bit for each letter: create, delete, read, write, administer."""
+
+_is_hashed = re.compile(r"[^:]*:[A-Za-z0-9+/]{27}=").fullmatch
+"""Matches USER:HASH, where HASH is a SHA-1 hash in base64. An ACL with a plain password in place of the hash would lock
+out all clients."""
+
+
+def parse_acl(text: str) -> ACL:
+    """Parse an ACL entry. Its id may contain colons.
+
+    Raises `ValueError`. The message does not repeat `text`, which may contain a password.
+
+    >>> parse_acl("ip:10.0.0.0/8:rw")
+    ACL(perms=3, scheme='ip', id='10.0.0.0/8')
+    """
+    match = re.fullmatch("([^:]+):(.*):([cdrwa]*)", text, re.DOTALL)
+    if match is None:
+        raise ValueError("expected SCHEME:ID:PERMISSIONS with permissions of cdrwa, like world:anyone:r")
+    scheme, name, letters = match.groups()
+    if scheme == "digest" and not _is_hashed(name):
+        raise ValueError(
+            "expected digest:USER:HASH:PERMISSIONS; use auth::PERMISSIONS with --auth"
+            " digest:USER:PASSWORD, or make USER:HASH with `coord digest USER`"
+        )
+    return ACL(sum(LETTERS[letter] for letter in set(letters)), scheme, name)
+
+
+def check_servers(text: str) -> str:
+    """Check servers in the form `host:port,host:port/chroot`, and return them unchanged."""
+    parse_hosts(text)
+    return text
+
+
+def parse_credentials(text: str) -> tuple[str, str]:
+    """Parse `scheme:credentials`. ZooKeeper's scheme is digest:USER:PASSWORD."""
+    scheme, colon, credentials = text.partition(":")
+    if not scheme or not colon:
+        raise ValueError(
+            "expected SCHEME:CREDENTIALS, such as digest:USER:PASSWORD, sasl:USER:PASSWORD or kerberos:zookeeper"
+        )
+    return scheme, credentials
+
+
+_PARSERS: Final[dict[str, Callable[[str], Any]]] = {
+    "servers": check_servers,
+    "auth": parse_credentials,
+    "default_acl": parse_acl,
+    "profile": str,
+    **dict.fromkeys(FILE_KEYS, Path),
+}
+
+
+def parse_option(key: str, texts: list[str], source: str) -> Any:
+    """Return the value of an option; a tuple for `LIST_KEYS`. Other options have one text.
+
+    Raises `LocalProtocolError`, whose message begins with `source`.
+    """
+    try:
+        values = tuple(map(_PARSERS[key], texts))
+    except (ValueError, LocalProtocolError) as error:
+        raise LocalProtocolError(f"{source}: {error}") from None
+    return values if key in LIST_KEYS else values[0]

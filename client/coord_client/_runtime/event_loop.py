@@ -1,0 +1,160 @@
+"""Signals between tasks: events of the running event loop, and bounded queues for one reader."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections import deque
+from collections.abc import Callable
+from types import ModuleType
+from typing import Final, Generic, Protocol, Self, TypeVar
+
+import anyio
+
+from coord_client._runtime.misuse import stream_left
+from coord_protocol.errors import LocalProtocolError
+
+T = TypeVar("T")
+
+OLDEST_TRIO: Final = (0, 32)
+"""Oldest version of trio that anyio supports. On trio 0.28, anyio cannot cancel the block of a lost lock."""
+
+
+class Event(Protocol):
+    """Common interface of `trio.Event` and `asyncio.Event`."""
+
+    def set(self) -> object:
+        """Wake all tasks that wait now; later calls of `wait` return at once."""
+
+    async def wait(self) -> object:
+        """Wait until the event is set."""
+
+
+def running_trio() -> ModuleType | None:
+    """Return the module `trio` if it runs the current event loop, else None.
+
+    A program on asyncio or threads may have imported any version of trio, so this function requires nothing of trio.
+    """
+    trio = sys.modules.get("trio")
+    if trio is None:
+        return None
+    try:
+        trio.lowlevel.current_trio_token()
+    except RuntimeError:  # trio does not run in this thread
+        return None
+    except AttributeError:  # trio is older than 0.15, or another thread is still importing it
+        return None
+    return trio
+
+
+def check_event_loop() -> None:
+    """Raise `LocalProtocolError` if the running event loop is a trio that anyio does not support."""
+    trio = running_trio()
+    if trio is not None and tuple(map(int, trio.__version__.split(".")[:2])) < OLDEST_TRIO:
+        oldest = ".".join(map(str, OLDEST_TRIO))
+        raise LocalProtocolError(
+            f"the client cannot run on trio {trio.__version__}; upgrade it with `pip install 'trio>={oldest}'`"
+        )
+
+
+def current_task() -> object:
+    """Return the running task of trio or asyncio."""
+    if (trio := running_trio()) is not None:
+        return trio.lowlevel.current_task()
+    return asyncio.current_task()
+
+
+def is_cancelled_by_asyncio() -> bool:
+    """Return whether the running task handles a cancellation by asyncio, which anyio's deadlines do not show."""
+    task = asyncio.current_task() if running_trio() is None else None
+    return task is not None and task.cancelling() > 0
+
+
+def current_clock() -> Callable[[], float]:
+    """Return a function like `anyio.current_time` for the running loop, which any thread may call."""
+    trio = running_trio()
+    clock: Callable[[], float] = (
+        asyncio.get_running_loop().time if trio is None else trio.lowlevel.current_clock().current_time
+    )
+    return clock
+
+
+def event_class() -> type[Event]:
+    """Return the event class of the running loop.
+
+    Not `anyio.Event`: every request waits for an event, and the wrapper costs 4 µs on trio and 6 µs on asyncio per use.
+    """
+    if (trio := running_trio()) is not None:
+        event: type[Event] = trio.Event
+        return event
+    return asyncio.Event
+
+
+def loop_getter() -> Callable[[], object]:
+    """Return a function that identifies the running event loop, for loops of the same library as the current loop."""
+    if (trio := running_trio()) is not None:
+        getter: Callable[[], object] = trio.lowlevel.current_trio_token
+        return getter
+    return asyncio.get_running_loop
+
+
+def new_event() -> Event:
+    """Create an event of the running loop."""
+    return event_class()()
+
+
+class Mailbox(Generic[T]):
+    """Queue of at most `size` items for one reader. After `close`, the iteration ends or raises the given error."""
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self._items: deque[T] = deque()
+        self._arrived = new_event()
+        self._is_closed = False
+        self._is_left = False
+        self._failure: Exception | None = None
+
+    def put(self, item: T) -> bool:
+        """Add an item. Return False, without adding it, if the mailbox is full or closed."""
+        if self._is_closed or len(self._items) >= self.size:
+            return False
+        self._items.append(item)
+        self._arrived.set()
+        return True
+
+    def put_over_oldest(self, item: T) -> None:
+        """Add an item, and drop the oldest item if the mailbox is full."""
+        if len(self._items) >= self.size:
+            self._items.popleft()
+        self.put(item)
+
+    def close(self, failure: Exception | None = None) -> None:
+        """Close the mailbox. The reader gets the remaining items, then `failure` is raised, if given.
+
+        Later calls have no effect.
+        """
+        if not self._is_closed:
+            self._is_closed = True
+            self._failure = failure
+            self._arrived.set()
+
+    def leave(self) -> None:
+        """Close the mailbox at the end of its scope. A loop that begins later raises `LocalProtocolError`."""
+        self._is_left = True
+        self.close()
+
+    def __aiter__(self) -> Self:
+        if self._is_left:
+            raise stream_left()
+        return self
+
+    async def __anext__(self) -> T:
+        await anyio.lowlevel.checkpoint()
+        while not self._items:
+            if self._failure is not None:
+                raise self._failure
+            if self._is_closed:
+                raise StopAsyncIteration
+            self._arrived = new_event()
+            await self._arrived.wait()
+        return self._items.popleft()

@@ -1,0 +1,129 @@
+"""The background tasks of a client.
+
+The task group of these tasks runs in its own top-level task, not in the task that calls `connect`. So the calling task
+may end before the client is closed, any task may close the client, and the caller's exceptions are never wrapped by a
+task group.
+"""
+
+import asyncio
+import contextvars
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from math import inf
+
+import anyio
+from anyio.abc import TaskGroup
+
+from coord_client._runtime.blocks import outside_of_blocks
+from coord_client._runtime.event_loop import new_event, running_trio
+from coord_client._runtime.logs import log
+from coord_client._session.connection import Request
+from coord_client._session.session import Session
+from coord_protocol.dns import POLL
+from coord_protocol.errors import ConnectionLost, NoAuth, NoNode, NotReadOnly, OperationTimeout, SessionExpired
+from coord_protocol.requests import ExistsRequest, OpCode
+
+_asyncio_tasks: set[object] = set()  # references to the running tasks, as asyncio keeps only weak ones
+
+
+@asynccontextmanager
+async def client_tasks(session: Session) -> AsyncIterator[TaskGroup]:
+    """Run `session` in a new task group. On exit, close the session and end all tasks, even if cancelled.
+
+    If a background task fails, the session is closed: its grants end, calls raise `ClientClosed`, and the exit raises
+    the task's error. The caller's block is not cancelled, because only the entering task could leave a cancel scope.
+    """
+    top = _TopTask(session)
+    with outside_of_blocks():
+        _start_top_level(top)
+    try:
+        await top.started.wait()
+        yield top.tasks
+    finally:
+        top.left.set()
+        with anyio.CancelScope(shield=True):
+            await top.ended.wait()
+        if top.failure is not None:
+            raise top.failure
+
+
+async def wait_for_first_connection(session: Session, hosts: str) -> None:
+    """Wait until a server has accepted the session and its credentials.
+
+    Raises `OperationTimeout` after `connect_timeout`. `hosts`: the list of servers, for the error's message.
+    """
+    timeout = session.options.connect_timeout
+    names = session.connector.start_look_ups()
+    give_up_at = anyio.current_time() + session.options.look_up_timeout
+    while any(name.is_new for name in names) and anyio.current_time() < give_up_at and not session.connections:
+        with anyio.move_on_after(POLL):
+            await session.states.wait_changed()
+    with anyio.move_on_after(timeout):
+        while True:
+            with suppress(ConnectionLost, SessionExpired):
+                await session.wait_connected(inf)
+                if session.credentials:
+                    # The server answers this read only if it has accepted the credentials, which were sent before it.
+                    root = session.chroot.to_server("/")
+                    body = ExistsRequest(root, watch=False).encode()
+                    with suppress(NoAuth, NoNode, NotReadOnly):
+                        await session.call(Request(OpCode.EXISTS, body, root, is_repeatable=True))
+                return
+    problem = f"{hosts}: no server reached in {timeout:g} s: {session.last_error}"
+    if session.connector.may_lack_quorum and not (session.accepts_read_only or session.options.is_status_only):
+        problem += "; to use CRDT subtrees without a quorum, a program connects with read_only=True"
+    raise OperationTimeout(problem, definite=True)
+
+
+class _TopTask:
+    """The top-level task of one client."""
+
+    def __init__(self, session: Session) -> None:
+        self.tasks = anyio.create_task_group()
+        self.started = new_event()
+        self.left = new_event()
+        self.ended = new_event()
+        self.failure: BaseException | None = None
+        self._session = session
+        # Shielded: the session must still send its last request when the group is cancelled.
+        self._session_scope = anyio.CancelScope(shield=True)
+
+    async def run(self) -> None:
+        """Run the task group until the scope of `connect` is left, a task fails, or the event loop ends."""
+        try:
+            async with self.tasks:
+                self.tasks.start_soon(self._run_session)
+                self.started.set()
+                try:
+                    await self.left.wait()
+                finally:
+                    await self._close()
+        except BaseExceptionGroup as group:
+            _, errors = group.split(anyio.get_cancelled_exc_class())
+            self.failure = errors.exceptions[0] if errors is not None and len(errors.exceptions) == 1 else errors
+            if self.failure is not None:
+                log.warning("the client is closed after an error: %r", self.failure)
+        finally:
+            self.ended.set()
+
+    async def _run_session(self) -> None:
+        with self._session_scope:
+            await self._session.run()
+
+    async def _close(self) -> None:
+        try:
+            await self._session.close()
+        finally:
+            self._session_scope.cancel()
+            self.tasks.cancel_scope.cancel()
+
+
+def _start_top_level(top: _TopTask) -> None:
+    """Start `top.run` in a task outside of all cancel scopes, with the caller's context variables."""
+    if (trio := running_trio()) is not None:
+        trio.lowlevel.spawn_system_task(top.run, context=contextvars.copy_context())
+        return
+    task = asyncio.create_task(top.run())
+    _asyncio_tasks.add(task)
+    task.add_done_callback(_asyncio_tasks.discard)
+    task.add_done_callback(lambda _: top.ended.set())  # a task that is cancelled before its first step runs no code

@@ -1,0 +1,375 @@
+"""One connection to one server, without I/O: bytes and times go in, events and bytes come out.
+
+    HANDSHAKE  the output has the ConnectRequest; the answer leads to OPEN or, if the session has expired, to CLOSED
+    OPEN       requests are sent in order and answered in that order, with pings and notifications in between
+    CLOSED     timed out, broken by the peer, or closed by the owner; `take_unanswered` returns the unfinished requests
+
+The owner (`coord_client._session.transport`) sends the bytes from `take_bytes`, passes received bytes to `receive`, and
+calls `advance_time` at `next_deadline`. `now` is the owner's monotonic clock, in seconds.
+
+The server ends a session if it hears nothing from the client for the session's timeout. The client relies on the
+session only until `confirmed_at` + timeout·(1 − drift), where `confirmed_at` is the time at which the last answered
+ping or handshake was *sent*. Answers to reads do not count: they prove that a server is alive, not that the leader has
+extended the session. So a ping is sent every third of the timeout, also when there are other requests. If the server is
+silent for two thirds of the timeout, the connection is closed.
+
+A call of `advance_time` that is much too late shows that the client itself was paused, so it may not have sent its
+ping. The server then gets a little more time.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from enum import Enum, auto
+from math import inf
+from struct import Struct
+from struct import error as struct_error
+from typing import NamedTuple
+
+from coord_client._runtime.event_loop import Event
+from coord_client._session.watches import Change
+from coord_protocol.errors import Code, MarshallingError, RemoteProtocolError
+from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION
+from coord_protocol.frames import (
+    AUTH_XID,
+    LENGTH,
+    NOTIFICATION_XID,
+    PING_XID,
+    REPLY_HEADER,
+    REQUEST_HEADER,
+    SET_WATCHES_XID,
+    FrameSplitter,
+    frame,
+)
+from coord_protocol.records import WatcherEvent
+from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode
+
+MAX_REPLY_BYTES = 64 << 20  # limit for one reply; a list of children may be larger than any request
+PASSWORD_BYTES = 16
+NO_SESSION = 0  # session id of a client without a session; in a handshake, it asks for a new session
+NO_PASSWORD = bytes(PASSWORD_BYTES)
+MAX_XID = 2**31 - 1
+PAUSE_SHARE = 1 / 12
+"""Share of the timeout by which a timer must be late to count as a pause of the client, and which the server gets to
+answer after that pause. It is small, because the client may need the remaining time to find another server."""
+_LENGTH_AND_HEADER = Struct(">iii")
+_SPECIAL_XIDS: dict[int, int] = {
+    OpCode.AUTH: AUTH_XID,
+    OpCode.SET_WATCHES: SET_WATCHES_XID,
+    OpCode.SET_WATCHES2: SET_WATCHES_XID,
+}
+_PING = frame(REQUEST_HEADER.pack(PING_XID, OpCode.PING))
+
+
+class Phase(Enum):
+    """State of a connection, see the module's docstring."""
+
+    HANDSHAKE = auto()
+    OPEN = auto()
+    CLOSED = auto()
+
+
+class ServerFault(Enum):
+    """Behaviour of a server for which the client closes the connection."""
+
+    INVALID_BYTES = auto()
+    SILENCE = auto()
+
+
+class Fate(Enum):
+    """State of a request.
+
+    UNSENT: the connection ended before the request was sent, so the request had no effect. LOST: the request was sent,
+    but the connection ended before its answer arrived.
+    """
+
+    WAITING = auto()
+    ANSWERED = auto()
+    UNSENT = auto()
+    LOST = auto()
+
+
+class Request:
+    """A request and, once its fate is ANSWERED, the answer in `err`, `zxid` and `frame`.
+
+    The answer's record starts at `ANSWER_OFFSET` in `frame`.
+    """
+
+    __slots__ = (
+        "body",
+        "done",
+        "err",
+        "fate",
+        "frame",
+        "is_repeatable",
+        "opcode",
+        "path",
+        "watch",
+        "xid",
+        "zxid",
+    )
+
+    def __init__(
+        self,
+        opcode: int,
+        body: bytes,
+        path: str = "",
+        *,
+        is_repeatable: bool = False,
+        watch: Change | None = None,
+    ) -> None:
+        self.opcode = opcode
+        self.body = body
+        self.path = path
+        """Path on the server, for error messages and for the watch."""
+        self.is_repeatable = is_repeatable
+        """True if the request may be sent again after its answer was lost."""
+        self.watch = watch
+        """One-shot watch that this read sets, or None."""
+        self.done: Event | None = None
+        """Event that is set when the request is answered or its connection ends; None if no caller waits."""
+        self.fate = Fate.WAITING
+        self.xid = 0
+        self.zxid = 0
+        self.err = 0
+        self.frame = b""
+
+    @property
+    def size(self) -> int:
+        """Size of the request in bytes, as the server's limit counts it."""
+        return REQUEST_HEADER.size + len(self.body)
+
+
+ANSWER_OFFSET = REPLY_HEADER.size
+
+
+class Hello(NamedTuple):
+    """Content of the client's handshake."""
+
+    timeout: float
+    session_id: int = NO_SESSION
+    password: bytes = NO_PASSWORD
+    last_zxid: int = 0
+    accepts_read_only: bool = False
+    """Whether the client also accepts a server without a quorum."""
+    is_status_only: bool = False
+    """Whether the client needs no session, because it asks only for the status."""
+
+
+class Connected(NamedTuple):
+    """The server has accepted the handshake."""
+
+    session_id: int
+    password: bytes
+    timeout: float
+    extensions: int
+    """Version of coord's extensions that the server offers; 0 for a plain ZooKeeper."""
+    is_read_only: bool = False
+    max_request_bytes: int | None = None
+    """Size limit for requests that the server has announced; None for ZooKeeper, which announces no limit."""
+
+
+class Expired(NamedTuple):
+    """The server does not know the session, or has ended it."""
+
+
+class Notified(NamedTuple):
+    """A watch fired."""
+
+    type: int
+    path: str
+    zxid: int
+
+
+class Pong(NamedTuple):
+    """The server answered a ping."""
+
+    zxid: int
+
+
+ConnectionEvent = Connected | Expired | Notified | Pong | Request
+
+
+class Connection:
+    """Protocol state of one connection, see the module's docstring."""
+
+    def __init__(self, hello: Hello, now: float) -> None:
+        self.phase = Phase.HANDSHAKE
+        self.timeout = hello.timeout
+        self.last_zxid = hello.last_zxid
+        self.confirmed_at = now
+        """Time at which the last answered ping or handshake was sent. The handshake counts as sent when this object is
+        created."""
+        self.closed_because = ""
+        """Reason why the connection was closed, for messages; "" before that."""
+        self.fault: ServerFault | None = None
+        """Fault of the server for which the client has closed the connection; otherwise None."""
+        self._heard_at = now
+        self._advanced_at = now
+        self._resumed_at = -inf
+        """End of the latest pause of the client for which the server got more time."""
+        self._ping_sent_at: float | None = None
+        self._splitter = FrameSplitter(MAX_REPLY_BYTES)
+        self._xid = 0
+        self._unsent: list[Request] = []
+        self._pending: deque[Request] = deque()
+        """Requests that were sent and not answered yet, in order."""
+        request = ConnectRequest(
+            STATUS_ONLY_VERSION if hello.is_status_only else EXTENSIONS_VERSION,
+            hello.last_zxid,
+            round(hello.timeout * 1000),
+            hello.session_id,
+            hello.password,
+            read_only=hello.accepts_read_only,
+        )
+        self._output = [frame(request.encode())]
+
+    def submit(self, request: Request) -> None:
+        """Queue a request; the next `take_bytes` returns it."""
+        self._unsent.append(request)
+
+    def take_bytes(self) -> bytes:
+        """Return all bytes to send. The requests in these bytes count as sent from now on."""
+        output = self._output
+        if self.phase is Phase.OPEN:
+            requests = self._unsent
+            self._unsent = []
+            self._pending += requests
+            for request in requests:
+                body = request.body
+                opcode = request.opcode
+                xid = request.xid = _SPECIAL_XIDS.get(opcode) or self._next_xid()
+                output += (_LENGTH_AND_HEADER.pack(len(body) + REQUEST_HEADER.size, xid, opcode), body)
+        self._output = []
+        return b"".join(output)
+
+    def _next_xid(self) -> int:
+        self._xid = self._xid + 1 if self._xid < MAX_XID else 1
+        return self._xid
+
+    def receive(self, data: bytes, now: float) -> list[ConnectionEvent]:
+        """Return the events that `data` causes, in order. A `Request` as an event means that it has been answered.
+
+        Closes the connection if the bytes are invalid; the events before the invalid bytes are still returned.
+        """
+        events: list[ConnectionEvent] = []
+        if self.phase is Phase.CLOSED:
+            return events
+        self._heard_at = now
+        try:
+            for body in self._splitter.feed(data):
+                if self.phase is Phase.OPEN:
+                    self._on_packet(body, events)
+                elif self.phase is Phase.HANDSHAKE:
+                    self._on_handshake(body, events)
+        except (RemoteProtocolError, MarshallingError, struct_error) as error:
+            remedy = "; check that this is a client port" if self.phase is Phase.HANDSHAKE else ""
+            self.close(f"the server's answer is invalid: {error}{remedy}", ServerFault.INVALID_BYTES)
+        return events
+
+    def _on_packet(self, body: bytes, events: list[ConnectionEvent]) -> None:
+        xid, zxid, err = REPLY_HEADER.unpack_from(body)
+        if xid == NOTIFICATION_XID:
+            event = WatcherEvent.decode(body, ANSWER_OFFSET)
+            events.append(Notified(event.type, event.path, zxid))
+            return
+        self.last_zxid = max(self.last_zxid, zxid)
+        if xid == PING_XID and err == Code.SESSION_CLOSED_REQUIRE_SASL_AUTH:  # this answer confirms no session
+            self.close("the server requires a login")
+            return
+        if xid == PING_XID:
+            if self._ping_sent_at is not None:
+                self.confirmed_at = self._ping_sent_at
+                self._ping_sent_at = None
+            events.append(Pong(zxid))
+            return
+        if not self._pending or self._pending[0].xid != xid:
+            expected = self._pending[0].xid if self._pending else "none"
+            raise RemoteProtocolError(f"answer to request {xid}, expected {expected}")
+        if err == Code.CONNECTION_LOSS:
+            # The request stays pending, so it is lost like any other, and may be sent again.
+            self.close("the server cannot serve a request now, and sends its client to another server")
+            return
+        request = self._pending.popleft()
+        request.fate = Fate.ANSWERED
+        request.zxid = zxid
+        request.err = err
+        request.frame = body
+        events.append(request)
+
+    def _on_handshake(self, body: bytes, events: list[ConnectionEvent]) -> None:
+        response = ConnectResponse.decode(body)
+        password = response.password or b""
+        if len(password) != PASSWORD_BYTES:  # the bytes of another service must not be taken for a session expiry
+            raise RemoteProtocolError(f"the session password has an invalid length of {len(password)} bytes")
+        if response.timeout_ms <= 0:
+            events.append(Expired())
+            self.close("the session has expired")
+            return
+        self.phase = Phase.OPEN
+        self.timeout = response.timeout_ms / 1000
+        extensions = response.protocol_version if response.protocol_version >= EXTENSIONS_VERSION else 0
+        rest = body[len(response.encode()) :]
+        limit = LENGTH.unpack_from(rest)[0] if extensions and rest else None
+        events.append(
+            Connected(response.session_id, password, self.timeout, extensions, bool(response.read_only), limit)
+        )
+
+    def _ping_due_at(self) -> float:
+        return self.confirmed_at + self.timeout / 3
+
+    def _silent_at(self) -> float:
+        since = self._heard_at
+        if self._ping_sent_at is not None:
+            since = min(since, self._ping_sent_at)  # answers to other requests do not confirm the session
+        return max(since + self.timeout * 2 / 3, self._resumed_at + self.timeout * PAUSE_SHARE)
+
+    def is_silent(self, now: float) -> bool:
+        """Return whether the server has been silent for too long, as far as the received bytes show."""
+        return now >= self._silent_at()
+
+    def next_deadline(self) -> float:
+        """Return the latest time for the next call of `advance_time`."""
+        if self._ping_sent_at is None and self.phase is Phase.OPEN:
+            return min(self._ping_due_at(), self._silent_at())
+        # The outstanding ping may be answered soon. The next ping is then due before `_silent_at`.
+        return min(self._advanced_at + self.timeout / 3, self._silent_at())
+
+    def advance_time(self, now: float) -> bool:
+        """Add a ping to the output if one is due, and return True in that case.
+
+        Closes the connection if the server was silent for too long.
+        """
+        was_paused = now > self.next_deadline() + self.timeout * PAUSE_SHARE
+        if was_paused and self._resumed_at <= self.confirmed_at:  # once per ping: a busy client may always be late
+            self._resumed_at = now
+        self._advanced_at = now
+        if self.phase is not Phase.CLOSED and self.is_silent(now):
+            self.close(f"the server was silent for two thirds of {self.timeout:g} s", ServerFault.SILENCE)
+        if self.phase is not Phase.OPEN or self._ping_sent_at is not None or now < self._ping_due_at():
+            return False
+        self._ping_sent_at = now  # the ping is sent a little later, so `confirmed_at` errs on the safe side
+        self._output.append(_PING)
+        return True
+
+    def close(self, reason: str, fault: ServerFault | None = None) -> None:
+        """Stop input and output. If the connection is closed already, its first reason is kept."""
+        if self.phase is not Phase.CLOSED:
+            self.phase = Phase.CLOSED
+            self.closed_because = reason
+            self.fault = fault
+
+    def take_unanswered(self) -> list[Request]:
+        """Return the requests of a closed connection that have no answer.
+
+        Each request gets the fate LOST if it was sent, and otherwise UNSENT.
+        """
+        assert self.phase is Phase.CLOSED, "requests of an open connection may still be answered"
+        for request in self._pending:
+            request.fate = Fate.LOST
+        for request in self._unsent:
+            request.fate = Fate.UNSENT
+        requests = [*self._pending, *self._unsent]
+        self._pending.clear()
+        self._unsent.clear()
+        return requests

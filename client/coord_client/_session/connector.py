@@ -1,0 +1,200 @@
+"""Connection attempts: try the servers one after the other, and remember why each attempt has failed."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from enum import Enum
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import anyio
+
+from coord_client._runtime.logs import log
+from coord_client._session.dialing import ByteStream, close_now, dial_tcp, start_tls
+from coord_client._session.host_provider import HostProvider
+from coord_client._session.options import SessionOptions
+from coord_client._session.sasl import awaits_ticket
+from coord_client._session.transport import Transport
+from coord_protocol.address import Address
+from coord_protocol.dns import POLL, Answer, Name, describe, look_up
+from coord_protocol.errors import ConnectionLost
+
+if TYPE_CHECKING:
+    from random import Random
+
+# Range of the timeout for one attempt, in seconds. An attempt includes the handshake.
+SHORTEST_ATTEMPT: Final = 0.5
+LONGEST_ATTEMPT: Final = 5.0
+
+LONGEST_PAUSE_SHARE: Final = 1 / 3
+"""Share of a round's time that one pause may take. A longer pause could outlast a short session."""
+
+
+_LOOK_UP: Final = ""
+"""Key of a look-up's failure among the failures of a server's IP addresses."""
+
+
+class _Step(Enum):
+    """Steps of an attempt after the look-up. The value begins the description of a failure."""
+
+    CONNECTION = "the connection failed: "
+    TLS = "TLS failed: "
+    HANDSHAKE = ""
+
+
+class _Failure(NamedTuple):
+    """Reason why an attempt to connect to a server has failed."""
+
+    text: str
+    may_lack_quorum: bool = False
+    """True if the handshake got no answer. A server without a quorum keeps it waiting, or closes the connection."""
+
+    def __str__(self) -> str:
+        return f"{self.text}; it may have no quorum" if self.may_lack_quorum else self.text
+
+
+class Connector:
+    """Finds a server that accepts the session's handshake."""
+
+    def __init__(self, host_provider: HostProvider, options: SessionOptions, rng: Random) -> None:
+        self.host_provider = host_provider
+        self._options = options
+        self._rng = rng
+        self._routes = 0
+        """Number of IP addresses of the host that was tried last."""
+        self._closed_because: str | None = None
+        """Reason why the last connection has ended; None until a connection ends."""
+        self._failures: dict[Address, dict[str, _Failure]] = {}
+        """Latest failure at each IP address of each server that was tried since the last connection has ended."""
+        self._new_names: dict[Address, Name] = {}
+        """Servers that are skipped until the first look-up of their name has finished."""
+
+    @property
+    def last_error(self) -> str:
+        """Message that says why the last connection has ended, and why each server could not be reached since."""
+        reasons = [
+            f"{_label(address, ip)}: {failure}"
+            for address, failures in self._failures.items()
+            for ip, failure in failures.items()
+        ]
+        if self._closed_because is not None:
+            reasons.insert(0, f"last connection: {self._closed_because}")
+        return " | ".join(reasons) or "no server was tried yet"
+
+    @property
+    def may_lack_quorum(self) -> bool:
+        """Whether a server has not answered an attempt, which is how a server without a quorum behaves."""
+        return any(failure.may_lack_quorum for failures in self._failures.values() for failure in failures.values())
+
+    @property
+    def has_other_server(self) -> bool:
+        """Whether the list has more than one server, or the last host name had more than one IP address."""
+        return len(self.host_provider.addresses) > 1 or self._routes > 1
+
+    def start_look_ups(self) -> list[Name]:
+        """Look up the names of all servers at the same time. Return the names whose first look-up is not finished."""
+        if self._options.dial is dial_tcp:
+            names = {address: look_up(address.host) for address in self.host_provider.addresses}
+            self._new_names = {address: name for address, name in names.items() if name.is_new}
+        return list(self._new_names.values())
+
+    async def connect(
+        self, shake_hands: Callable[[Address, ByteStream], Awaitable[Transport]], round_timeout: float
+    ) -> Transport:
+        """Try servers until `shake_hands` succeeds with one, and return its result.
+
+        `round_timeout`: seconds in which each server should be tried once. The attempts share this time equally.
+        """
+        self.start_look_ups()
+        while True:
+            address = await self._next_server(round_timeout * LONGEST_PAUSE_SHARE)
+            ips = await self._ips_of(address)
+            self._rng.shuffle(ips)
+            self._routes = len(ips)
+            for ip in ips:
+                share = round_timeout / len(self.host_provider.addresses) / len(ips)
+                timeout = max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, share))
+                if transport := await self._attempt(address, ip, shake_hands, timeout):
+                    return transport
+
+    def on_disconnected(self, reason: str) -> None:
+        """Record why a connection has ended, and forget the failed attempts before that connection."""
+        self._closed_because = reason
+        self._failures = {}
+
+    async def _next_server(self, longest_pause: float) -> Address:
+        """Pause, and return the server to try. A late first answer of the name server ends the pause."""
+        pause, address = self.host_provider.next_attempt(longest_pause)
+        end = anyio.current_time() + pause
+        while self._new_names and anyio.current_time() < end:
+            for late, name in self._new_names.items():
+                if not name.is_new:
+                    del self._new_names[late]
+                    return late
+            await anyio.sleep(POLL)
+            pause = max(0.0, end - anyio.current_time())
+        await anyio.sleep(pause)
+        return address
+
+    async def _ips_of(self, address: Address) -> list[str]:
+        """Return the known IP addresses of a server, without waiting for a slow name server."""
+        if self._options.dial is dial_tcp:
+            ips, problem = await look_up(address.host).resolve(anyio.sleep)
+        else:
+            ips, problem = Answer((address.host,))  # a custom `dial` gets the unresolved name
+        current = (*ips, _LOOK_UP) if problem else ips
+        self._failures[address] = {ip: old for ip, old in self._failures.get(address, {}).items() if ip in current}
+        if problem:
+            self._record(address, _LOOK_UP, _Failure(f"{problem}; using its last known address" if ips else problem))
+        return list(ips)
+
+    async def _attempt(
+        self,
+        address: Address,
+        ip: str,
+        shake_hands: Callable[[Address, ByteStream], Awaitable[Transport]],
+        timeout: float,
+    ) -> Transport | None:
+        """Try one IP address of a server. If that fails, record the step and the reason, and return None."""
+        failures = self._failures.setdefault(address, {})
+        is_first = ip not in failures
+
+        def begin(step: _Step) -> _Step:
+            if is_first:  # `connect_timeout` may end before this attempt
+                failures[ip] = _Failure(f"{step.value}no answer yet", step is _Step.HANDSHAKE)
+            return step
+
+        step = begin(_Step.CONNECTION)
+        try:
+            with anyio.fail_after(timeout):
+                stream = await self._options.dial(Address(ip, address.port))
+                try:
+                    if self._options.tls is not None:
+                        step = begin(_Step.TLS)
+                        stream = await start_tls(stream, self._options.tls, address.host)
+                    step = begin(_Step.HANDSHAKE)
+                    return await shake_hands(address, stream)
+                except BaseException:
+                    await close_now(stream)
+                    raise
+        except TimeoutError:
+            # The text omits the timeout, which varies: each attempt would count as a new reason, and be logged.
+            failure = _Failure(f"{step.value}no answer in time", step is _Step.HANDSHAKE)
+            if step is _Step.HANDSHAKE and awaits_ticket(address.host):
+                failure = _Failure("Kerberos has no ticket yet: its name server or KDC is slow")
+        except anyio.EndOfStream:
+            failure = _Failure(f"{step.value}it closed the connection during the handshake", step is _Step.HANDSHAKE)
+        except anyio.BrokenResourceError:
+            failure = _Failure(f"{step.value}the connection broke during the handshake")
+        except (OSError, ValueError, ConnectionLost) as error:
+            failure = _Failure(f"{step.value}{describe(error)}")
+        self._record(address, ip, failure)
+        return None
+
+    def _record(self, address: Address, ip: str, failure: _Failure) -> None:
+        if self._failures.setdefault(address, {}).get(ip) != failure:  # log each new reason, not each attempt
+            log.warning("cannot connect to %s: %s", _label(address, ip), failure)
+        self._failures[address][ip] = failure
+
+
+def _label(address: Address, ip: str) -> str:
+    return str(address) if ip in (address.host, _LOOK_UP) else f"{address} ({ip})"

@@ -1,0 +1,51 @@
+"""Settings of a session. `connect` documents and checks them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from coord_client._session.dialing import Dial, dial_tcp
+from coord_client.renewal import Renewable, Tls
+from coord_protocol.frames import MAX_FRAME_BYTES
+
+DEFAULT_SESSION_TIMEOUT: Final = 10.0  # seconds
+DEFAULT_DRIFT: Final = 0.05  # real clocks differ far less
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SessionOptions:
+    """Settings that do not change while a client is open."""
+
+    session_timeout: float = DEFAULT_SESSION_TIMEOUT
+    """Session timeout in seconds that the client requests. The server may grant another timeout."""
+
+    connect_timeout: float = DEFAULT_SESSION_TIMEOUT
+    """Seconds to wait for the first connection."""
+
+    look_up_timeout: float = 0.0
+    """Seconds by which the first look-ups of the servers' names may delay the start of `connect_timeout`."""
+
+    retry_timeout: float = DEFAULT_SESSION_TIMEOUT
+    """Seconds for which a request waits for a connection."""
+
+    drift: float = DEFAULT_DRIFT
+    """Fraction by which a server's clock may run faster than the client's clock."""
+
+    max_request_bytes: int = MAX_FRAME_BYTES
+    """Size limit of a request at a server that announces no limit, such as ZooKeeper."""
+
+    name: str | None = None
+    """Name of the session, which other clients and operators see."""
+
+    is_status_only: bool = False
+    """Whether the client asks only for the status, and needs no session on the servers."""
+
+    dial: Dial = dial_tcp
+    """Function that opens a connection. `connect` refuses a custom function together with `tls`."""
+
+    tls: Tls | None = None
+
+    renewable_auth: Renewable[Iterable[tuple[str, str | bytes]]] | None = None
+    """Source of renewed credentials, which is read before each connection."""

@@ -1,0 +1,79 @@
+"""Detection of a request that breaks the connection each time it is sent.
+
+Examples are a request above a limit that the server has not announced, and a reply above the client's limit. All
+requests in flight are lost with it, and the server does not tell which request was the cause. So a request that was
+lost repeatedly is sent after a random pause, so that it is rarely in flight with other requests. If the request is
+still lost, it is refused for some time.
+
+Requests are recognized by their content, so a refusal also ends the retry loops of recipes and applications.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import anyio
+
+from coord_client._session.connection import Request
+from coord_protocol.errors import ConnectionLost
+
+if TYPE_CHECKING:
+    from random import Random
+
+LOSSES_TO_PAUSE: Final = 2  # one loss is normal when a server fails
+LOSSES_TO_REFUSE: Final = 5
+LONGEST_PAUSE: Final = 0.25  # seconds; many round trips, so that two suspects are rarely in flight together
+REFUSED_FOR: Final = 5.0  # seconds until a refused request is tried again, as the network may have been the cause
+KEPT_FOR: Final = 60.0  # seconds for which a loss is remembered
+
+
+class _Losses(NamedTuple):
+    """How often a request was lost, and the time and the reason of its last loss."""
+
+    number: int
+    last_at: float
+    reason: str
+
+
+class Suspects:
+    """Requests that were lost with a connection and have not been answered since."""
+
+    def __init__(self, rng: Random) -> None:
+        self._rng = rng
+        self._losses: dict[int, _Losses] = {}
+        """Losses by the hash of the request's content. Normally empty."""
+
+    def on_lost(self, requests: list[Request], reason: str) -> None:
+        """Record that these requests were in flight when a connection ended. Equal requests count once."""
+        for key in dict.fromkeys(map(_key, requests)):
+            before = self._losses[key].number if key in self._losses else 0
+            self._losses[key] = _Losses(before + 1, anyio.current_time(), reason)
+
+    def on_answered(self, request: Request) -> None:
+        """Forget the losses of this request."""
+        if self._losses:  # the key is a hash of up to a megabyte
+            self._losses.pop(_key(request), None)
+
+    def forget_old(self, now: float) -> None:
+        """Forget the requests that were not lost recently."""
+        self._losses = {key: each for key, each in self._losses.items() if now < each.last_at + KEPT_FOR}
+
+    async def admit(self, request: Request) -> None:
+        """Pause if the request was lost repeatedly, and raise `ConnectionLost` if it is refused.
+
+        For all other requests, return without a checkpoint.
+        """
+        losses = self._losses.get(_key(request)) if self._losses else None
+        if losses is None or losses.number < LOSSES_TO_PAUSE:
+            return
+        await anyio.sleep(self._rng.uniform(0, LONGEST_PAUSE))
+        if losses.number >= LOSSES_TO_REFUSE and anyio.current_time() < losses.last_at + REFUSED_FOR:
+            raise ConnectionLost(
+                f"not sent again: {losses.number} connections ended at this request of {request.size} bytes; it or its"
+                f" reply may be too large (see max_request_bytes); last: {losses.reason}",
+                definite=True,
+            )
+
+
+def _key(request: Request) -> int:
+    return hash((request.opcode, request.body))

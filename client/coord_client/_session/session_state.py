@@ -1,0 +1,88 @@
+"""The state of a session, and the delivery of its changes to the tasks that wait for them."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from enum import Enum
+from typing import Final
+
+import anyio
+
+from coord_client._runtime.event_loop import Mailbox, new_event
+from coord_protocol.errors import ClientClosed
+
+STATES_KEPT: Final = 64  # number of unread state changes that are kept for one reader
+
+
+class SessionState(Enum):
+    """State of a session. `coord_client._session.session` describes what happens to requests in each state."""
+
+    CONNECTED = "connected"
+    """The client has a connection, and sends requests."""
+    SUSPENDED = "suspended"
+    """The client has no connection, and looks for a server. The session may still be alive."""
+    LOST = "lost"
+    """The session has ended, with its ephemeral znodes, locks and watches. The client starts a new session."""
+
+
+class StateBroadcast:
+    """Holds the current state of a session, and reports each change to all readers."""
+
+    def __init__(self) -> None:
+        self.current = SessionState.SUSPENDED
+        self._readers: list[Mailbox[SessionState]] = []
+        self._changed = new_event()
+        self._is_closed = False
+        self._waits: list[anyio.CancelScope] = []
+        """Scopes of the blocks of `until_closed`."""
+
+    def set(self, state: SessionState) -> None:
+        """Change the state, and wake all readers and waiting tasks."""
+        self.current = state
+        for reader in self._readers:
+            reader.put_over_oldest(state)
+        self._wake_waiting()
+
+    def close(self) -> None:
+        """End the iteration of all readers and wake the waiting tasks, because the client is closed."""
+        self._is_closed = True
+        for reader in self._readers:
+            reader.close()
+        for scope in self._waits:
+            scope.cancel()
+        self._wake_waiting()
+
+    @contextmanager
+    def until_closed(self) -> Iterator[None]:
+        """End a wait that involves no request with `ClientClosed` when the client is closed."""
+        if self._is_closed:
+            raise ClientClosed(definite=True)
+        with anyio.CancelScope() as scope:
+            self._waits.append(scope)
+            try:
+                yield
+            finally:
+                self._waits.remove(scope)
+        if scope.cancelled_caught:
+            raise ClientClosed(definite=True)
+
+    async def wait_changed(self) -> None:
+        """Wait for the next call of `set` or `close`."""
+        await self._changed.wait()
+
+    @contextmanager
+    def observe(self) -> Iterator[Mailbox[SessionState]]:
+        """Return a mailbox that receives the current state and each later state. A full mailbox drops its oldest."""
+        reader: Mailbox[SessionState] = Mailbox(STATES_KEPT)
+        reader.put(self.current)
+        if self._is_closed:
+            reader.close()
+        self._readers.append(reader)
+        try:
+            yield reader
+        finally:
+            self._readers.remove(reader)
+            reader.leave()
+
+    def _wake_waiting(self) -> None:
+        self._changed.set()
+        self._changed = new_event()

@@ -1,0 +1,125 @@
+"""The I/O of one connection: tasks that move bytes between a stream and a `Connection`, and that call its timer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+import anyio
+import anyio.lowlevel
+
+from coord_client._runtime.event_loop import new_event
+from coord_client._session.connection import Connection, ConnectionEvent, Fate, Phase, Request
+from coord_client._session.dialing import ByteStream, close_now
+from coord_protocol.address import Address
+
+RECEIVE_BYTES: Final = 1 << 16
+READ_TURNS: Final = 20  # turns of the event loop for the reader to get bytes from the socket; it needs only a few
+MAX_ARRIVED_READS: Final = 1000  # limit for a server that never stops sending; 16 MB with TLS, more than a socket holds
+_STREAM_ERRORS: Final = (OSError, anyio.BrokenResourceError, anyio.ClosedResourceError)
+
+
+class Transport:
+    """Runs one `Connection` over one byte stream: first `shake_hands`, then `serve`.
+
+    `on_events` is called with the events of each piece of received data, in the task that reads the stream.
+    """
+
+    def __init__(
+        self,
+        address: Address,
+        stream: ByteStream,
+        connection: Connection,
+        on_events: Callable[[Transport, list[ConnectionEvent]], None],
+    ) -> None:
+        self.address = address
+        """Address of the server as the host provider has it, before name resolution."""
+        self.stream = stream
+        self.connection = connection
+        self._on_events = on_events
+        self._has_output = new_event()
+        self._serving = anyio.CancelScope()
+        self._reads = 0
+        """Number of times that the reader has received bytes."""
+
+    def submit(self, request: Request) -> None:
+        """Queue a request, and wake the task that sends it."""
+        self.connection.submit(request)
+        self._has_output.set()
+
+    def abort(self, reason: str) -> None:
+        """Close the connection, and make `serve` return."""
+        self.connection.close(reason)
+        self._serving.cancel()
+
+    async def shake_hands(self) -> None:
+        """Send the handshake, and wait until it is answered or the connection is closed. Raises the stream's errors."""
+        await self.stream.send(self.connection.take_bytes())
+        await self._receive_during(Phase.HANDSHAKE)
+
+    async def ask(self, request: Request) -> None:
+        """Before `serve`: send a request, and wait until it is answered or the connection is closed. Raises the
+        stream's errors."""
+        self.connection.submit(request)
+        await self.stream.send(self.connection.take_bytes())
+        while self.connection.phase is Phase.OPEN and request.fate is Fate.WAITING:
+            await self._receive()
+
+    async def serve(self) -> None:
+        """Run the reader, the writer and the timer until the connection is closed."""
+        with self._serving:
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(self._write)
+                tasks.start_soon(self._run_timer)
+                await self._read()
+                self._serving.cancel()
+
+    async def read_arrived(self) -> None:
+        """Wait until the reader has handled the bytes that have arrived already. This waits for no timer.
+
+        After the event loop was blocked, timers may run before the reader, although the replies are in the socket. So
+        call this method before concluding that the server has not answered.
+        """
+        for _ in range(MAX_ARRIVED_READS):
+            reads = self._reads
+            for _ in range(READ_TURNS):
+                await anyio.lowlevel.checkpoint()
+            if self._reads == reads:
+                return
+
+    async def _receive_during(self, phase: Phase) -> None:
+        while self.connection.phase is phase:
+            await self._receive()
+
+    async def _receive(self) -> None:
+        data = await self.stream.receive(RECEIVE_BYTES)
+        self._reads += 1
+        self._on_events(self, self.connection.receive(data, anyio.current_time()))
+
+    async def _read(self) -> None:
+        try:
+            await self._receive_during(Phase.OPEN)
+        except anyio.EndOfStream:
+            self.connection.close("the server closed the connection")
+        except _STREAM_ERRORS as error:
+            self.connection.close(f"the connection broke: {error}")
+
+    async def _write(self) -> None:
+        try:
+            while True:
+                if data := self.connection.take_bytes():
+                    await self.stream.send(data)
+                else:
+                    self._has_output = new_event()
+                    await self._has_output.wait()
+        except _STREAM_ERRORS:
+            await close_now(self.stream)  # the reader then fails too, and closes the connection
+
+    async def _run_timer(self) -> None:
+        while self.connection.phase is Phase.OPEN:
+            await anyio.sleep_until(self.connection.next_deadline())
+            if self.connection.is_silent(anyio.current_time()):
+                await self.read_arrived()
+            if self.connection.advance_time(anyio.current_time()):
+                self._has_output.set()
+        self._serving.cancel()

@@ -1,0 +1,55 @@
+"""The requests that set a session's watches on the server, and that restore them after a reconnect.
+
+`coord_client._session.watches` has the tasks that wait for events.
+"""
+
+from typing import Final
+
+from coord_client._session.connection import Fate, Request
+from coord_client._session.watches import Watches, WatchKind
+from coord_protocol.errors import Code
+from coord_protocol.requests import OpCode
+
+_KINDS: Final[dict[int, WatchKind]] = {
+    OpCode.GET_DATA: WatchKind.DATA,
+    OpCode.EXISTS: WatchKind.DATA,
+    OpCode.GET_CHILDREN2: WatchKind.CHILD,
+}
+
+
+class WatchRegistration:
+    """Keeps `watches` in step with the watches on the server."""
+
+    def __init__(self, watches: Watches) -> None:
+        self._watches = watches
+        self._last_restore: Request | None = None
+        """Last setWatches2 request of the latest connection; None if there were no watches to restore."""
+        self._watched_zxid = 0
+        """Highest zxid up to which the one-shot watches have missed no event."""
+
+    def restore(self, max_request_bytes: int) -> list[Request]:
+        """Return the requests that set all watches on a new connection."""
+        packets = self._watches.rearm(self._watched_zxid, max_request_bytes)
+        requests = [Request(OpCode.SET_WATCHES2, packet.encode()) for packet in packets]
+        self._last_restore = requests[-1] if requests else None
+        return requests
+
+    def on_answered(self, request: Request) -> None:
+        """Register the one-shot watch that an answered read has set. Report the gap when all watches are restored."""
+        if request.watch is not None:
+            if request.err == Code.OK and request.opcode == OpCode.READ_CHANGES:
+                self._watches.arm_resuming(request.path, request.watch)
+            elif request.err == Code.OK:
+                self._watches.arm(_KINDS[request.opcode], request.path, request.watch)
+            elif request.err == Code.NO_NODE and request.opcode == OpCode.EXISTS:
+                self._watches.arm(WatchKind.EXIST, request.path, request.watch)
+        elif request is self._last_restore and not request.err:
+            self._watches.report_gap()
+
+    def on_disconnected(self, last_zxid: int) -> None:
+        """Record the end of a connection, on which the client has seen the state `last_zxid`."""
+        # If the connection has ended before all watches were restored, some watches have missed events up to
+        # `last_zxid`. The next server must then compare with the older zxid again.
+        if self._last_restore is None or self._last_restore.fate is Fate.ANSWERED:
+            self._watched_zxid = last_zxid
+        self._watches.on_disconnected(last_zxid, self._watched_zxid)

@@ -1,0 +1,319 @@
+"""Watches of a client: which task waits for which event, and which watches to set again after a reconnect.
+
+There are two kinds. A one-shot watch is set by a read and fires once: `Change`. A persistent watch stays until it is
+removed, and may be recursive for a whole subtree: `WatchStream`. Several readers may share one watch on the server.
+
+A server forgets the watches of a connection when the connection ends, so the client sets them again (setWatches2).
+One-shot watches lose no events in a reconnect, as the server compares zxids and reports what happened in between.
+Persistent watches do lose events. Their streams then get an event of type NONE: the reader must read its data again,
+and later events are complete.
+
+A watch that resumes from a zxid loses nothing, and needs a coord server. It is in `coord_client._operations.changes`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from enum import Enum, auto
+from typing import NamedTuple, Self
+
+from coord_client._runtime.event_loop import Mailbox, new_event
+from coord_client._session.chroot import Chroot
+from coord_protocol.errors import LocalProtocolError, RequestTooLarge, WatchOverflow
+from coord_protocol.frames import LENGTH
+from coord_protocol.paths import parent_of
+from coord_protocol.records import EventType
+from coord_protocol.requests import AddWatchMode, SetWatches2
+
+MAX_REARM_BYTES = 128 * 1024  # size of one setWatches2, as in ZooKeeper's client
+EMPTY_REARM_BYTES = 36  # header, zxid and the counts of five lists
+DEFAULT_STREAM_SIZE = 1024  # events that a stream keeps for a slow reader
+
+
+class WatchEvent(NamedTuple):
+    """A change of the kind `type` to the znode `path`. The event does not contain the znode's new state."""
+
+    type: EventType
+    path: str
+    zxid: int
+    """zxid of the change; -1 from ZooKeeper before 3.9, which does not send it. For a gap, the zxid after which events
+    may be missing."""
+
+    @property
+    def is_gap(self) -> bool:
+        """True if the client has reconnected, so that events of a persistent watch may be missing before this one."""
+        return self.type is EventType.NONE
+
+
+class WatchKind(Enum):
+    """Kinds of one-shot watches, as in setWatches2."""
+
+    DATA = auto()
+    EXIST = auto()
+    CHILD = auto()
+
+
+_FIRES: dict[EventType, tuple[WatchKind, ...]] = {
+    EventType.CREATED: (WatchKind.EXIST, WatchKind.DATA),
+    EventType.DELETED: (WatchKind.DATA, WatchKind.EXIST, WatchKind.CHILD),
+    EventType.DATA_CHANGED: (WatchKind.DATA, WatchKind.EXIST),
+    EventType.CHILDREN_CHANGED: (WatchKind.CHILD,),
+}
+
+
+class Change:
+    """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
+
+    __slots__ = ("_callbacks", "_event", "_failure", "_fired", "_forget", "is_cancelled")
+
+    def __init__(self) -> None:
+        self._fired = new_event()
+        self._event: WatchEvent | None = None
+        self._failure: Exception | None = None
+        self._callbacks: list[Callable[[WatchEvent], None]] = []
+        self._forget: Callable[[Change], None] | None = None
+        self.is_cancelled = False
+
+    async def wait(self) -> WatchEvent:
+        """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
+
+        Raises `LocalProtocolError` if `cancel` is called before the event.
+        """
+        await self._fired.wait()
+        if self._failure is not None:
+            raise self._failure
+        if self._event is None:
+            raise LocalProtocolError("this watch was cancelled, and gets no event; read the znode with a new watch")
+        return self._event
+
+    @property
+    def has_fired(self) -> bool:
+        """True if the change has happened."""
+        return self._event is not None
+
+    def add_callback(self, callback: Callable[[WatchEvent], None]) -> None:
+        """Have `callback` called with the event, in the task that reads the connection. It must not raise or wait.
+
+        `callback` is called at once if the event has arrived already, for example with the answer to the read.
+        """
+        self._callbacks.append(callback)
+        if self._event is not None:
+            callback(self._event)
+
+    def cancel(self) -> None:
+        """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
+        self.is_cancelled = True
+        self._fired.set()
+        if self._forget is not None:
+            self._forget(self)
+
+    def armed(self, forget: Callable[[Change], None]) -> None:
+        """Report that the server has set the watch. `cancel` calls `forget` to remove this object from `Watches`."""
+        self._forget = forget
+
+    def fire(self, event: WatchEvent) -> None:
+        """Report the event to the waiting task and to the callbacks."""
+        self._event = event
+        self._fired.set()
+        for callback in self._callbacks:
+            callback(event)
+
+    def fail(self, failure: Exception) -> None:
+        """Report that the watch has ended without an event."""
+        self._failure = failure
+        self._fired.set()
+
+
+class WatchStream:
+    """Events of a persistent watch, for one reader: `async for event in stream`.
+
+    The stream keeps `size` events for a slow reader. If more events arrive, the reader gets the kept events and then
+    `WatchOverflow`.
+    """
+
+    def __init__(self, path: str, mode: AddWatchMode, size: int) -> None:
+        self.path = path
+        """Path of the watched znode."""
+        self.mode = mode
+        self.disconnected_at = 0
+        """Zxid up to which the stream had got its events when the latest connection ended; 0 before that."""
+        self._box: Mailbox[WatchEvent] = Mailbox(size)
+
+    def put(self, event: WatchEvent) -> None:
+        """Add an event for the reader."""
+        if not self._box.put(event):
+            self._box.close(
+                WatchOverflow(f"{self.path}: more than {self._box.size} unread events; read the data again, then watch")
+            )
+
+    def close(self, failure: Exception | None = None) -> None:
+        """End the stream, with an exception if given."""
+        self._box.close(failure)
+
+    def leave(self) -> None:
+        """End the stream at the end of its scope. A loop that begins later raises `LocalProtocolError`."""
+        self._box.leave()
+
+    def __aiter__(self) -> Self:
+        aiter(self._box)  # raises an error if the scope was left
+        return self
+
+    async def __anext__(self) -> WatchEvent:
+        return await self._box.__anext__()
+
+
+class Watches:
+    """All watches of one session. Methods take paths on the server. Events have paths without the chroot."""
+
+    def __init__(self, chroot: Chroot) -> None:
+        self._chroot = chroot
+        self._one_shot: dict[WatchKind, dict[str, list[Change]]] = {kind: {} for kind in WatchKind}
+        self._streams: dict[AddWatchMode, dict[str, list[WatchStream]]] = {mode: {} for mode in AddWatchMode}
+        self._resuming: dict[str, list[Change]] = {}
+        """One-shot watches of readChanges requests. They end with their connection, and are not set again."""
+
+    def arm(self, kind: WatchKind, path: str, change: Change) -> None:
+        """Register the one-shot watch of a read that was answered."""
+        _arm(self._one_shot[kind], path, change)
+
+    def arm_resuming(self, path: str, change: Change) -> None:
+        """Register the one-shot watch of a readChanges request that was answered."""
+        _arm(self._resuming, path, change)
+
+    def has_one_shot(self, path: str) -> bool:
+        """Return whether a task waits for a single change of `path`."""
+        return any(path in by_path for by_path in self._one_shot.values())
+
+    def add_stream(self, path: str, stream: WatchStream) -> None:
+        """Register a stream for the events of `path`, and of its subtree if the stream's mode is recursive."""
+        self._streams[stream.mode].setdefault(path, []).append(stream)
+
+    def remove_stream(self, path: str, stream: WatchStream) -> bool:
+        """Remove a stream. Return True if the server's watch can be removed, too.
+
+        The watch can be removed if no other stream of the same mode is left on `path`.
+        """
+        by_path = self._streams[stream.mode]
+        streams = by_path.get(path, [])
+        if stream in streams:
+            streams.remove(stream)
+        if not streams:
+            by_path.pop(path, None)
+        return not streams
+
+    def notify(self, event_type: int, path: str, zxid: int) -> None:
+        """Wake all tasks that wait for this event."""
+        event = WatchEvent(EventType(event_type), self._chroot.to_client(path), zxid)
+        if event.type is EventType.HISTORY_GREW:
+            for change in self._resuming.pop(path, ()):
+                change.fire(event)
+            return
+        for kind in _FIRES.get(event.type, ()):
+            for change in self._one_shot[kind].pop(path, ()):
+                change.fire(event)
+        for stream in self._streams[AddWatchMode.PERSISTENT].get(path, ()):
+            stream.put(event)
+        recursive = self._streams[AddWatchMode.PERSISTENT_RECURSIVE]
+        if recursive and event.type is not EventType.CHILDREN_CHANGED:
+            for ancestor in _with_ancestors(path):
+                for stream in recursive.get(ancestor, ()):
+                    stream.put(event)
+
+    def rearm(self, last_zxid: int, limit: int = MAX_REARM_BYTES) -> list[SetWatches2]:
+        """Return the requests that set all watches on a new connection, each of at most `limit` bytes.
+
+        A watch whose path alone is too long ends with `RequestTooLarge`.
+        """
+        packets: list[SetWatches2] = []
+        size = MAX_REARM_BYTES
+        watched = [list(by_path) for by_path in self._one_shot.values()]
+        watched += [list(streams_by_path) for streams_by_path in self._streams.values()]
+        for position, paths in enumerate(watched):
+            for path in paths:
+                length = LENGTH.size + len(path.encode())
+                if EMPTY_REARM_BYTES + length > limit:
+                    self._fail_path(
+                        path, RequestTooLarge(self._chroot.to_client(path), EMPTY_REARM_BYTES + length, limit)
+                    )
+                    continue
+                if size + length > min(limit, MAX_REARM_BYTES):
+                    packets.append(SetWatches2(last_zxid, [], [], [], [], []))
+                    size = EMPTY_REARM_BYTES
+                packet = packets[-1]
+                lists = (
+                    packet.data,
+                    packet.exist,
+                    packet.child,
+                    packet.persistent,
+                    packet.persistent_recursive,
+                )
+                lists[position].append(path)
+                size += length
+        return packets
+
+    def _fail_path(self, path: str, failure: Exception) -> None:
+        for by_path in self._one_shot.values():
+            for change in by_path.pop(path, ()):
+                change.fail(failure)
+        for streams_by_path in self._streams.values():
+            for stream in streams_by_path.pop(path, ()):
+                stream.close(failure)
+
+    def on_disconnected(self, last_zxid: int, watched_zxid: int) -> None:
+        """Handle the end of a connection, on which the client has seen the state `last_zxid`.
+
+        The watches of readChanges fire with the first zxid that the client has not seen, which may be a change.
+
+        `watched_zxid` is lower than `last_zxid` if the connection has ended before all watches were set again.
+        """
+        while self._resuming:
+            path, changes = self._resuming.popitem()
+            for change in changes:
+                change.fire(WatchEvent(EventType.NONE, self._chroot.to_client(path), last_zxid + 1))
+        for stream in self._all_streams():
+            stream.disconnected_at = watched_zxid
+
+    def report_gap(self) -> None:
+        """Tell the streams that events may be missing, after the watches were set on a new connection."""
+        for stream in self._all_streams():
+            stream.put(WatchEvent(EventType.NONE, stream.path, stream.disconnected_at))
+
+    def _all_streams(self) -> Iterator[WatchStream]:
+        for by_path in self._streams.values():
+            for streams in by_path.values():
+                yield from streams
+
+    def fail(self, failure: Exception) -> None:
+        """End all watches, at the end of the session."""
+        for by_path in (*self._one_shot.values(), self._resuming):
+            for changes in by_path.values():
+                for change in changes:
+                    change.fail(failure)
+            by_path.clear()
+        for streams_by_path in self._streams.values():
+            for streams in streams_by_path.values():
+                for stream in streams:
+                    stream.close(failure)
+            streams_by_path.clear()
+
+
+def _arm(by_path: dict[str, list[Change]], path: str, change: Change) -> None:
+    if change.is_cancelled:
+        return
+    by_path.setdefault(path, []).append(change)
+
+    def forget(change: Change) -> None:
+        changes = by_path.get(path, [])
+        if change in changes:
+            changes.remove(change)
+            if not changes:
+                del by_path[path]
+
+    change.armed(forget)
+
+
+def _with_ancestors(path: str) -> Iterator[str]:
+    yield path
+    while path != "/":
+        path = parent_of(path)
+        yield path

@@ -1,0 +1,190 @@
+"""Reads the entries of a log in order, and waits for new entries.
+
+A reader that is behind reads the entries' znodes. At the end of the log, it follows a watch that resumes
+(`coord_client._operations.changes`), whose events carry the new entries. ZooKeeper has no such watch, so there the
+reader waits for a one-shot watch, and then reads the znodes.
+"""
+
+from collections import deque
+from functools import partial
+from typing import NamedTuple, Self
+
+import anyio
+
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.changes import ChangeStream
+from coord_client._runtime.retry import persistently
+from coord_client.recipes._common.recovery import read_current
+from coord_client.recipes.log._layout import Layout, last_in, split_position
+from coord_protocol.errors import (
+    CoordError,
+    DataInconsistency,
+    HistoryCompacted,
+    LogTruncated,
+    MarshallingError,
+    NoNode,
+)
+
+READ_AHEAD = 32
+"""Entries that a reader requests together. An entry has at most 1 MiB, so this also limits the reader's memory."""
+
+
+class LogEntry(NamedTuple):
+    """One entry of a log, with the `data` that was appended."""
+
+    position: int
+    """Place of the entry in its log: 1 for the first entry, and 1 more for each further entry."""
+
+    data: bytes
+
+
+class LogReader:
+    """An endless iterator over the entries of a log, for one task. `Log.follow` returns it.
+
+    The iteration continues through lost connections and expired sessions. It raises `LogTruncated` if the next entry
+    was deleted. A cancelled step loses no entry.
+    """
+
+    def __init__(self, client: BaseClient, layout: Layout, position: int) -> None:
+        self._client = client
+        self._layout = layout
+        self._position = position
+        self._known_last = 0
+        """A position that the log has reached for certain."""
+        self._fetched: deque[LogEntry] = deque()
+        """Entries from `_position` on, without a gap."""
+        self._changes: ChangeStream | None = None
+        """Watch of a segment, since the reader has reached the end of the log; None if the reader is behind."""
+
+    @property
+    def position(self) -> int:
+        """Position of the entry that the iteration returns next."""
+        return self._position
+
+    def skip_to(self, position: int) -> None:
+        """Leave out the entries before `position`. Another task may call this method while the reader waits."""
+        self._position = max(self._position, position)
+        while self._fetched and self._fetched[0].position < self._position:
+            self._fetched.popleft()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> LogEntry:
+        await anyio.lowlevel.checkpoint()
+        while not self._fetched:
+            if self._position > self._known_last:
+                await persistently(self._wait_for_entry)
+            else:
+                await persistently(self._fetch)
+        self._position += 1
+        return self._fetched.popleft()
+
+    async def _wait_for_entry(self) -> None:
+        """Read the end of the log. If the next entry does not exist yet, wait for a change of its segment."""
+        session = self._client.session
+        segment, sequence = split_position(self._position)
+        path = self._layout.segment(segment)
+        if self._changes is not None and self._changes.path == path:
+            await self._take_change_set(self._changes, segment)
+            return
+        self._stop_watching()
+        await session.wait_connected()
+        if not session.has_extensions:
+            await self._wait_at_zookeeper(segment, sequence)
+            return
+        before = session.last_zxid
+        stat = await self._client.exists(path)
+        if stat is not None and stat.version > sequence:
+            self._known_last = last_in(segment, stat)
+        else:
+            self._changes = ChangeStream(session, path, max(before, stat.mzxid if stat else 0), recursive=True)
+
+    async def _take_change_set(self, changes: ChangeStream, segment: int) -> None:
+        """Wait for the next transaction in a segment. If it appends the entry at `position`, keep that entry."""
+        try:
+            change_set = await anext(changes)
+        except HistoryCompacted:
+            self._stop_watching()
+            return
+        except BaseException:  # the caller may never use this reader again
+            self._stop_watching()
+            raise
+        for event in change_set.events:
+            if event.path == changes.path:
+                if event.stat is None:
+                    raise log_deleted(self._layout.path)
+                self._known_last = max(self._known_last, last_in(segment, event.stat))
+        # An entry is not in the change set if its ACL hides it. `_fetch` then raises the error.
+        if self._position <= self._known_last:
+            wanted = self._layout.entry_at(self._position)
+            for event in change_set.events:
+                if event.path == wanted and event.data is not None:
+                    self._fetched.append(LogEntry(self._position, event.data))
+                    return
+
+    async def _wait_at_zookeeper(self, segment: int, sequence: int) -> None:
+        stat, change = await self._client.exists_and_watch(self._layout.segment(segment))
+        try:
+            if stat is not None and stat.version > sequence:
+                self._known_last = last_in(segment, stat)
+            else:
+                await change.wait()
+        finally:
+            change.cancel()
+
+    def _stop_watching(self) -> None:
+        if self._changes is not None:
+            self._changes.close()
+            self._changes = None
+
+    async def _fetch(self) -> None:
+        """Read the next entries, up to the first entry that is missing."""
+        positions = range(self._position, min(self._position + READ_AHEAD, self._known_last + 1))
+        found: dict[int, bytes | CoordError] = {}
+
+        async def get(position: int) -> None:
+            try:
+                found[position] = (await self._client.get(self._layout.entry_at(position))).data
+            except CoordError as error:  # a task group would wrap the error in a group
+                found[position] = error
+
+        async with anyio.create_task_group() as tasks:
+            for position in positions:
+                tasks.start_soon(get, position)
+        for position in range(self._position, positions.stop):
+            data = found[position]
+            if isinstance(data, bytes):
+                self._fetched.append(LogEntry(position, data))
+            elif self._fetched:
+                return
+            elif isinstance(data, NoNode):
+                await read_current(self._client, self._layout.path, partial(self._require_entry, position))
+                return
+            else:
+                raise data
+
+    async def _require_entry(self, position: int) -> None:
+        """Raise an error unless an entry exists. It may have been missing only because the server was behind."""
+        path = self._layout.entry_at(position)
+        if await self._client.exists(path) is None and position == self._position:
+            first, _ = await read_first(self._client, self._layout.path)
+            if position < first:
+                raise LogTruncated(self._layout.path, position, first)
+            raise DataInconsistency(self._layout.path, f"the log is damaged: a client has deleted {path}")
+
+
+def log_deleted(path: str) -> DataInconsistency:
+    """Return the error for a log that has lost entries which this process has seen."""
+    return DataInconsistency(path, "the log was deleted, or restored from a backup; restart all processes that use it")
+
+
+async def read_first(client: BaseClient, path: str) -> tuple[int, int]:
+    """Return the first position that a log keeps, and the version of the log's znode."""
+    try:
+        data, stat = await client.get(path)
+    except NoNode:
+        return 1, 0
+    if data and not data.isdigit():
+        raise MarshallingError(path, "this znode is not a log, because its data is not a position; choose another path")
+    return int(data or b"1"), stat.version

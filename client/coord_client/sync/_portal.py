@@ -1,0 +1,391 @@
+"""The event loop that all threads share: they send calls to it, and wait for the results.
+
+    thread   Portal.call(function) ──► the queue of calls ──► the loop runs it, as a task if it has to wait
+             waits on a latch      ◄── result or error    ◄──
+
+The portal of a process starts at the first use and stops at the interpreter's exit. It closes all clients after
+the last thread that is not a daemon has ended, and after the atexit handlers that were registered after the import.
+
+anyio's portal does the same at nearly twice the cost per call: it creates a cancel scope, a `concurrent.futures.Future`
+and a wake-up for each call.
+
+An exception in a waiting thread (Ctrl-C, or one raised by a signal handler) cancels the call in the loop, and is raised
+when the call has cleaned up. A second exception is raised at once.
+
+Fork: a child process has a copy of its parent's memory, but not the thread with the loop; the sockets are shared. So
+the child does not use the parent's portal at all, nor its file descriptors: all calls raise `LocalProtocolError`, and
+the next `connect` in the child starts a new portal.
+"""
+
+from __future__ import annotations
+
+import atexit
+import multiprocessing
+import os
+import sys
+import threading
+from collections.abc import Awaitable, Callable, Sequence
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import Any, Final, Protocol
+
+import anyio
+
+from coord_client._runtime.blocks import Block, act_for_thread, current_blocks, forget_blocks
+from coord_client._runtime.event_loop import Event
+from coord_client._runtime.platform import call_in_forked_children
+from coord_client.sync._loop import AsyncioLoop, Loop
+from coord_protocol.errors import LocalProtocolError
+
+STOP_TIMEOUT: Final = 3.0  # seconds to close all clients at the interpreter's exit; more than `CLOSE_TIMEOUT`
+_FORKED: Final = (
+    "this client was made in process {}, before a fork, and its session belongs to that process; "
+    "call connect() again in this one"
+)
+_STOPPED: Final = (
+    "the interpreter is exiting, and all clients are closed; "
+    "to use a client in an atexit handler, import coord_client.sync before you register the handler"
+)
+_INSIDE: Final = (
+    "coord_client.sync was called from its own event loop's thread, by a callback or by `__del__`, where the call "
+    "would never return; call it in another thread"
+)
+
+
+class ScopeEnded(BaseException):
+    """A `with` around this call has ended, for example because a lock was lost.
+
+    Do not catch it: the `with` replaces it by the reason, such as `LockLost`, or swallows it if the scope was ended on
+    purpose. Like other cancellations, it is not an `Exception`, so that a loop that catches errors and continues does
+    not run forever.
+    """
+
+    block: Block
+    """The block whose `with` handles this exception."""
+
+
+class Interrupted(BaseException):
+    """A call was cancelled, by `Portal.interrupt` or by the end of the event loop."""
+
+
+class OpenScope(Protocol):
+    """A `with` block that a thread has entered, as the portal sees it. `coord_client.sync._scope` implements it."""
+
+    is_client: bool
+    """Whether this is the scope of `connect`."""
+    left: Event
+    """Set to make the scope run its exit."""
+    closed: Event
+    """Set when the scope's exit has finished, or its entry has failed."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Caller:
+    """A thread as the holder of locks. Callers are compared by identity."""
+
+    thread: int
+
+
+_caller: ContextVar[Caller | None] = ContextVar("coord_client.sync.caller", default=None)
+
+
+def current_caller() -> Caller:
+    """Return the identity of the current thread.
+
+    A web framework runs each request in a new context. A thread of its pool then gets a new identity, and so does not
+    count as the holder of a lock that it has taken for an earlier request.
+    """
+    caller = _caller.get()
+    if caller is None or caller.thread != threading.get_ident():
+        caller = Caller(threading.get_ident())
+        _caller.set(caller)
+    return caller
+
+
+class Call:
+    """One call from a thread to the loop. All methods but `wait` run in the loop."""
+
+    __slots__ = (
+        "_done",
+        "_portal",
+        "_start",
+        "blocks",
+        "caller",
+        "cancel_scope",
+        "ended",
+        "error",
+        "freed",
+        "is_begun",
+        "is_cancelled",
+        "is_done",
+        "leaves",
+        "result",
+    )
+
+    def __init__(self, portal: Portal, start: Callable[[Call], object], *, leaves: OpenScope | None = None) -> None:
+        """`start` is called in the loop. It finishes the call, or starts a task that does."""
+        self._portal = portal
+        self.caller = current_caller()
+        self.blocks = current_blocks()
+        """Blocks of grants around the call."""
+        self.freed: Sequence[Block] = ()
+        """Inherited blocks from which the call has freed the thread, by taking their lock."""
+        self.ended: ScopeEnded | None = None
+        """Error for the thread, if the call is cancelled because the grant of one of these blocks has ended."""
+        self.leaves = leaves
+        """Scope that this call leaves, if any. Such a call is started even if it is cancelled."""
+        self._start = start
+        self.cancel_scope: anyio.CancelScope | None = None
+        """Cancel scope of the task's work. Unlike `Task.cancel`, the scope respects shields, which protect clean-up."""
+        self.is_begun = False
+        self.is_cancelled = False
+        self.is_done = False
+        self.result: Any = None
+        self.error: BaseException | None = None
+        self._done = portal.loop.new_latch()
+
+    def begin(self) -> None:
+        """Start the call, unless it was started before."""
+        if not self.is_begun:
+            self.is_begun = True
+            try:
+                self.cancel_if_block_ended()
+                self._start(self)
+            except BaseException as error:
+                self.fail(error)
+
+    def finish(self, result: object) -> None:
+        """Wake the thread with a result."""
+        self.result = result
+        self.is_done = True
+        self._done.release()
+
+    def finish_task(self, result: object) -> None:
+        """Like `finish`, in the task that has acted for the thread."""
+        self.freed = [block for block in self.blocks if block not in current_blocks()]
+        self.finish(result)
+
+    def fail(self, error: BaseException) -> None:
+        """Wake the thread with an error. A cancellation is reported as the end of the scope that caused it."""
+        self.error = self._cancellation() if isinstance(error, anyio.get_cancelled_exc_class()) else error
+        self.is_done = True
+        self._done.release()
+
+    def cancel(self) -> None:
+        """Cancel the call. The thread continues to wait until the call has cleaned up."""
+        self.is_cancelled = True
+        if self.cancel_scope is not None:
+            self.cancel_scope.cancel()
+        elif not self.is_begun and self.leaves is None:
+            self.is_begun = True
+            self.fail(self._cancellation())
+
+    def cancel_if_block_ended(self) -> None:
+        """Cancel the call if the grant of a thread's block around it has ended, unless the call closes a client."""
+        for block in self.blocks:
+            if block in self._portal.blocks and block.ended is not None:
+                if self.leaves is None or not self.leaves.is_client:
+                    self.ended = ScopeEnded(
+                        f"{block.validity.subject}: {block.ended}, while the thread is still in the `with` block"
+                    )
+                    self.ended.block = block
+                    self.cancel()
+                return
+
+    def interrupt(self) -> None:
+        """Cancel the call after Ctrl-C, possibly before the call has reached the loop."""
+        if self.leaves is not None:
+            self.begin()
+        self.cancel()
+
+    def wait(self) -> None:
+        """Wait until the call is done. Only the thread that made the call may wait."""
+        self._done.acquire()
+
+    async def run(self, awaitable: Awaitable[Any]) -> None:
+        """Await `awaitable`, and report the outcome to the thread."""
+        act_for_thread(self.caller, self.blocks)
+        with anyio.CancelScope() as self.cancel_scope:
+            if self.is_cancelled:
+                self.cancel_scope.cancel()
+            try:
+                self.finish_task(await awaitable)
+            except BaseException as error:
+                self.fail(error)
+
+    def _cancellation(self) -> BaseException:
+        return self.ended or Interrupted()
+
+
+class Portal:
+    """Runs the calls of threads in an event loop, see the module's docstring."""
+
+    def __init__(self, loop: Loop) -> None:
+        self.loop = loop
+        self.scopes: dict[OpenScope, None] = {}
+        """All open scopes, in the order of entry."""
+        self.blocks: set[Block] = set()
+        """Blocks of grants that threads have entered and not left yet."""
+        self._refusal: str | None = None
+        """Reason why calls are refused; None while they are accepted."""
+        self._is_stopped = False
+        self._calls: dict[Call, None] = {}
+        """Calls that threads wait for. The threads add and remove them."""
+
+    # For threads.
+
+    def call(self, function: Callable[..., Any], *args: Any, **options: Any) -> Any:
+        """Call a function in the loop, and wait for its result. An awaitable result is awaited in the loop."""
+
+        def start(call: Call) -> None:
+            result = function(*args, **options)
+            if not hasattr(result, "__await__"):
+                call.finish(result)
+            else:
+                # A cancelled call runs until its first wait, as on trio. So `finally: lock.release()` has its effect.
+                self.loop.spawn(call.run, result)
+
+        return self.submit(Call(self, start))
+
+    def submit(self, call: Call) -> Any:
+        """Submit a call of the current thread, and wait for its result."""
+        self.check()
+        try:
+            self._calls[call] = None
+            self._submit_and_wait(call)
+            if call.error is not None:
+                if self._is_stopped:
+                    self.check()
+                raise call.error
+            if call.freed:
+                forget_blocks(call.freed)
+            return call.result
+        finally:
+            self._calls.pop(call, None)
+            del call  # its error's traceback refers to this frame
+
+    def check(self) -> None:
+        """Raise `LocalProtocolError` if this thread cannot use the portal.
+
+        At the interpreter's exit, daemon threads may still run: these threads get `SystemExit`, which ends them without
+        a message.
+        """
+        if self._is_stopped and threading.current_thread() is not threading.main_thread():
+            raise SystemExit(_STOPPED)
+        if self._refusal is not None:
+            raise LocalProtocolError(self._refusal)
+        if self.loop.is_current():
+            raise LocalProtocolError(_INSIDE)
+
+    def interrupt(self, thread: threading.Thread) -> None:
+        """Cancel the call that another thread waits for, if any."""
+        for call in self._calls.copy():
+            if call.caller.thread == thread.ident:
+                self.loop.post(call.cancel)
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether calls are accepted: False in a child process after a fork, and at the interpreter's exit."""
+        return self._refusal is None
+
+    def _submit_and_wait(self, call: Call) -> None:
+        try:
+            self.loop.post(call.begin)
+            call.wait()
+        except BaseException:
+            # Ctrl-C can come at any point here, also after the wait. Only `is_done` is reliable.
+            if not call.is_done:
+                self.loop.post(call.interrupt)
+                call.wait()
+            raise
+
+    # In the loop.
+
+    def cancel_calls_of_ended_blocks(self) -> None:
+        """Cancel the running calls from blocks whose grants have ended. Later calls check their blocks themselves."""
+        for call in self._calls.copy():
+            if call.is_begun and not call.is_done:
+                call.cancel_if_block_ended()
+
+    # Exit and fork.
+
+    def stop(self) -> None:
+        """Refuse all calls, at the interpreter's exit."""
+        self._refusal = _STOPPED
+        self._is_stopped = True
+
+    async def close_scopes(self) -> None:
+        """Close all clients, so that their sessions do not stay until their timeouts. Then end all other scopes."""
+        clients = [scope for scope in self.scopes if scope.is_client]
+        for scope in clients:
+            scope.left.set()
+        with anyio.move_on_after(STOP_TIMEOUT):
+            for scope in clients:
+                await scope.closed.wait()
+        for scope in self.scopes:
+            scope.left.set()
+
+    def abandon(self, process: int) -> None:
+        """Refuse all calls in a child process, after a fork of `process`."""
+        self._refusal = _FORKED.format(process)
+
+
+_portal: Portal | None = None
+_loop: AsyncioLoop  # the loop of `_portal`
+_process = os.getpid()
+_starting = threading.RLock()  # reentrant, as a signal handler may call it, too
+_abandoned: list[Portal] = []  # kept, as their garbage collection would close sockets of the parent
+
+
+def the_portal() -> Portal:
+    """Return the portal of this process, and start it if necessary."""
+    global _loop, _portal  # noqa: PLW0603  (one per process is the point)
+    with _starting:
+        if _portal is None:
+            if sys.is_finalizing():  # a new thread would never run
+                raise LocalProtocolError(_STOPPED)
+            _loop = AsyncioLoop()
+            _portal = Portal(_loop)
+            if (finalizers := sys.modules.get("multiprocessing.util")) is not None:
+                finalizers.Finalize(None, _stop_forked_process, exitpriority=0)
+        return _portal
+
+
+def _stop_forked_process() -> None:
+    """In a process that `multiprocessing` has forked, stop the portal when all threads but daemons have ended.
+
+    Such a process exits without `atexit`. It runs the finalizers of `multiprocessing`, and then waits for its threads.
+    """
+
+    def stop_last() -> None:
+        this = threading.current_thread()
+        while others := [one for one in threading.enumerate() if one.is_alive() and not one.daemon and one is not this]:
+            others[0].join()
+        _stop()
+
+    if multiprocessing.parent_process() is not None and multiprocessing.get_start_method() != "spawn":
+        threading.Thread(target=stop_last, name="coord_client.sync exit", daemon=False).start()
+
+
+def _stop() -> None:
+    """Close all clients, and stop the portal if it runs."""
+    # From Python 3.13 on, a process of `multiprocessing` calls this in two threads. Both must wait for the clients.
+    with _starting:
+        if _portal is not None and _portal.is_usable:
+            _portal.stop()
+            _loop.stop(_portal.close_scopes, 2 * STOP_TIMEOUT)
+
+
+def _after_fork_in_child() -> None:
+    global _portal, _process, _starting  # noqa: PLW0603  (as above)
+    if _portal is not None:
+        _portal.abandon(_process)
+        _abandoned.append(_portal)
+    _portal = None
+    _process = os.getpid()
+    _starting = threading.RLock()  # the old lock may be held by a thread that does not exist in the child
+
+
+call_in_forked_children(_after_fork_in_child)
+# Exit handlers run in reverse order, so each handler that the application registers after this import can use clients.
+atexit.register(_stop)

@@ -1,0 +1,159 @@
+"""Async context managers for threads: a task in the portal keeps the context open until the thread leaves it.
+
+A thread cannot be cancelled, but its blocking calls can. When a thread enters the scope of a grant, the grant's block
+is added to the thread's context variables (`coord_client._runtime.blocks`). After the end of the grant, all blocking
+calls from that context raise `ScopeEnded` at once, until the scope is left. The exit swallows `ScopeEnded`, as it would
+swallow a cancellation. Until the exit, the context manager stays open: a lock's znode is not deleted while its block
+still runs.
+"""
+
+from __future__ import annotations
+
+from contextlib import AbstractAsyncContextManager
+from typing import Any
+
+import anyio
+
+from coord_client._runtime.blocks import Block, act_for_thread, current_blocks
+from coord_client._runtime.event_loop import Event, new_event
+from coord_client.sync._portal import Call, Portal, ScopeEnded, current_caller
+
+
+class Scope:
+    """An async context manager that a thread has entered, see the module's docstring.
+
+    A client's context has no block: all threads may use the client, and any may close it.
+    """
+
+    left: Event
+    """Set when the thread leaves. Like `closed`, it is created in the loop."""
+    closed: Event
+    """Set when the context's exit has finished, or its entry has failed."""
+
+    def __init__(self, portal: Portal, manager: AbstractAsyncContextManager[Any], *, is_client: bool = False) -> None:
+        self.is_client = is_client
+        self.holder: object = current_caller()
+        """Thread that enters the scope."""
+        self._portal = portal
+        self._cancel_scope: anyio.CancelScope | None = None
+        self._manager = manager
+        self._block: Block | None = None
+        """Block for the thread's context; None if the manager holds no grant."""
+        self._error: BaseException | None = None
+        """Exception of the body with which the thread leaves the context, if any."""
+        self._leaving: Call | None = None
+        self._outcome: bool | BaseException = False
+        """Result of the context's exit: whether it swallowed the error, or a new error that replaces it."""
+
+    # For threads.
+
+    def enter(self) -> Any:
+        """Enter the context and return its value."""
+        entering = Call(self._portal, self._start)
+        try:
+            value = self._portal.submit(entering)
+            if self._block is not None:
+                self._block.__enter__()
+            return value
+        except BaseException:
+            if entering.is_done and entering.error is None:  # Ctrl-C came after the entry, but before this line
+                self._portal.loop.post(self.left.set)
+            raise
+
+    def leave(self, error: BaseException | None) -> bool:
+        """Leave the context, with the error of the body, if any. Return True if the context swallows the error.
+
+        Does nothing after a fork, where the context belongs to the parent, and at the interpreter's exit, where the
+        portal closes all contexts. In the loop's thread, where the garbage collector may close a generator or call
+        `__del__`, the call returns before the exit has run.
+        """
+        if self._block is not None:
+            self._block.__exit__()
+        if not self._portal.is_usable:
+            return False
+        if self._portal.loop.is_current():
+            self._error = error
+            self._portal.loop.post(self.left.set)
+            return False
+        is_ours = isinstance(error, ScopeEnded) and error.block is self._block
+        leaving = Call(self._portal, lambda call: self._leave(call, None if is_ours else error), leaves=self)
+        is_swallowed: bool = self._portal.submit(leaving)
+        return is_ours or is_swallowed
+
+    # In the loop.
+
+    def _start(self, entering: Call) -> None:
+        if entering.ended is not None:
+            raise entering.ended
+        self.left, self.closed = new_event(), new_event()
+        self._portal.scopes[self] = None
+        self._portal.loop.spawn(self._run, entering)
+
+    def _leave(self, leaving: Call, error: BaseException | None) -> None:
+        if self not in self._portal.scopes:
+            self._report_exit(leaving)
+            return
+        self._error = error
+        self._leaving = leaving
+        leaving.cancel_scope = self._cancel_scope
+        if leaving.is_cancelled:
+            leaving.cancel()
+        self.left.set()
+
+    async def _run(self, entering: Call) -> None:
+        act_for_thread(entering.caller, entering.blocks)
+        with anyio.CancelScope() as self._cancel_scope:
+            entering.cancel_scope = self._cancel_scope
+            if entering.is_cancelled:
+                self._cancel_scope.cancel()
+            try:
+                value = await self._manager.__aenter__()
+            except BaseException as error:
+                entering.fail(error)
+            else:
+                added = [block for block in current_blocks() if block not in entering.blocks]
+                if added:
+                    (block,) = added
+                    self._block = Block(block.validity, block.lock)
+                    self._portal.blocks.add(self._block)
+                entering.finish_task(value)
+                await self._wait_until_left()
+                if self._block is not None:
+                    self._portal.blocks.remove(self._block)
+                self._outcome = await self._exit(self._error)
+        del self._portal.scopes[self]
+        self.closed.set()
+        if self._leaving is not None:
+            self._report_exit(self._leaving)
+
+    async def _wait_until_left(self) -> None:
+        """Wait until the thread leaves; a client's context also ends when it is cancelled.
+
+        The end of a grant cancels this task, because the task is in the grant's block.
+        """
+        was_cancelled = False
+        while True:
+            try:
+                with anyio.CancelScope(shield=was_cancelled):
+                    await self.left.wait()
+                return
+            except anyio.get_cancelled_exc_class() as cancelled:
+                if self.is_client:
+                    self._error = cancelled
+                    return
+                was_cancelled = True
+                self._portal.cancel_calls_of_ended_blocks()
+
+    async def _exit(self, error: BaseException | None) -> bool | BaseException:
+        """Leave the context manager. Return whether it swallowed the error, or the new error that it raised."""
+        trace = None if error is None else error.__traceback__
+        try:
+            return bool(await self._manager.__aexit__(None if error is None else type(error), error, trace))
+        except BaseException as raised:
+            return False if raised is error else raised
+
+    def _report_exit(self, leaving: Call) -> None:
+        if isinstance(self._outcome, BaseException):
+            leaving.fail(self._outcome)
+        else:
+            leaving.finish(self._outcome)
