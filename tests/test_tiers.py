@@ -30,7 +30,7 @@ def test_terminal(): pass
 @pytest.mark.needs("tmux")
 def test_slow(): pass
 """
-FILE = "tests/raft/test_example.py"
+FILE = "tests/core/raft/test_example.py"
 
 
 @pytest.fixture

@@ -45,7 +45,7 @@ WITHOUT_IO: Final = (
 )
 """Directories of the quick tier: the tests of the packages without I/O, and the doctests of these packages."""
 
-LONGEST: Final = ("tests/suites/", "tests/e2e/", "tests/docs/", "tests/sim/", "tests/cli/")
+LONGEST: Final = ("tests/compatibility/suites/", "tests/e2e/", "tests/docs/", "tests/sim/", "tests/cli/")
 """Directories with the slowest tests. They run first, because otherwise one of several processes would still run them
 alone at the end."""
 

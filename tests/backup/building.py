@@ -18,7 +18,7 @@ from coord.server.storage.files import StoppedFiles
 from coord.server.storage.history import LogSummary
 from coord.server.storage.records import EMPTY_LOG_HASH, encode_batch
 from coord.server.storage.snapshot_format import END, END_DATA, HEAD, STATE, Head, encode_head, encode_piece
-from tests.tree.world import SEQUENTIAL, MachineWorld
+from tests.core.state.world import SEQUENTIAL, MachineWorld
 
 CLUSTER = 0xC0FFEE
 SECRET = bytes(range(32))

@@ -19,8 +19,8 @@ from coord.server.storage import RealFiles, Store
 from coord.server.storage.errors import DirectoryNotEmpty
 from coord.server.storage.files import StoppedFiles
 from tests.backup.building import BOOTSTRAP_MS, CLUSTER, MEMBERS, SECRET, History, new_member, opened
-from tests.tree.invariants import check_invariants
-from tests.tree.world import EPHEMERAL
+from tests.core.state.invariants import check_invariants
+from tests.core.state.world import EPHEMERAL
 
 
 @pytest.fixture(scope="module")

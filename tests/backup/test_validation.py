@@ -27,8 +27,8 @@ from coord.server.storage import RealFiles
 from coord.server.storage.files import StoppedFiles
 from coord_protocol.policies import POLICY_PATH
 from tests.backup.building import History, new_member, opened
-from tests.tree.invariants import check_invariants
-from tests.tree.world import CONTAINER, EPHEMERAL
+from tests.core.state.invariants import check_invariants
+from tests.core.state.world import CONTAINER, EPHEMERAL
 
 Forgery = Callable[[list[list[Any]]], object]
 """A function that changes the decoded pieces of a snapshot."""

@@ -43,7 +43,7 @@ from tests.bench.ensembles import Ensemble
 from tests.bench.snapshot_servers import TurnCoord, turns_file
 from tests.bench.trace.marks import Span
 from tests.bench.turns import Turns, quantile
-from tests.differential.wire import Wire
+from tests.compatibility.differential.wire import Wire
 
 SESSION_MS: Final = 60_000  # attackers do not ping, and some read for half a minute
 ANSWER_TIMEOUT: Final = 30.0  # seconds for one answer

@@ -20,10 +20,10 @@ from typing import Final
 import click
 
 from coord.testing.local.ports import LOOPBACK
+from tests.backup.zookeeper_import.writing import SnapshotFile, entry, log_file, set_data
 from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.kinds import Coord
 from tests.bench.machine import cpu_of, environment_with_bytecode
-from tests.zookeeper_import.writing import SnapshotFile, entry, log_file, set_data
 
 GOAL_SECONDS: Final = 3.0  # for 100,000 znodes
 SESSIONS: Final = 1000

@@ -21,9 +21,9 @@ from coord.cli import CONNECTION_OPTIONS, main
 from coord.testing.local.ports import free_ports
 from coord_client.sync import connect
 from tests.backup.building import History
+from tests.backup.zookeeper_import.sample_files import snapshot, written
 from tests.cli.commands import TEST_TIMEOUT, Ended, Shell
 from tests.cli.streams import Kind, Streams, run, signalling
-from tests.zookeeper_import.sample_files import snapshot, written
 
 LONG: Final = "/" + "long" * 50
 """A path that is wider than any default width."""

@@ -1,6 +1,6 @@
 """The real server without I/O, behind a network that tests can script.
 
-The server is one replica of `tests.replica.world`. It has no task: it serves each request within the client's `send`.
+The server is one replica of `tests.core.world`. It has no task: it serves each request within the client's `send`.
 So it works on trio and on asyncio, in real and in virtual time.
 
     server.on_request = …        decides for each request whether it is served, lost, delayed, or gets a `Reply`
@@ -41,8 +41,8 @@ from coord_protocol.requests import (
     OpCode,
     SetACLRequest,
 )
+from tests.core import world
 from tests.protocol.records import REQUESTS
-from tests.replica import world
 
 TICK: Final = 0.001
 """Seconds for which the server collects pings. Each ping advances its clock by as much, and is answered at once."""

@@ -24,7 +24,7 @@ from coord_protocol.requests import (
 )
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
-from tests.replica.world import Client, World
+from tests.core.world import Client, World
 
 WAIT_TIMEOUT: Final = 5.0
 """Seconds of virtual time within which each request must be answered. A session lasts 6 s without a request."""

@@ -4,7 +4,7 @@ from coord_protocol.records import ACL, Permission
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
-from tests.replica.audit_records import take_lines, take_records
+from tests.core.audit_records import take_lines, take_records
 
 
 def test_each_write_has_one_record_and_a_read_has_none(kind: Kind) -> None:

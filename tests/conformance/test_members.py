@@ -11,7 +11,7 @@ from coord_protocol.requests import OpCode
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
-from tests.replica.membership import address_of
+from tests.core.membership import address_of
 
 NEW = 4
 

@@ -21,10 +21,10 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
-from tests.chain.world import intercept
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Session, Stage
+from tests.core.backends.chain.world import intercept
 
 
 def test_client_reads_its_own_writes_and_all_members_agree(stage: Stage, kind: Kind) -> None:

@@ -17,13 +17,13 @@ from pathlib import Path
 import pytest
 from kazoo.client import KazooClient
 
+from tests.backup.zookeeper_import.applications import SESSION_SECONDS, WRITTEN
+from tests.backup.zookeeper_import.keeper import JVM_TIMEOUT, PROPERTIES, client_of, zookeeper
 from tests.bench.kinds import ZOOKEEPER_JAR
 from tests.cli.commands import Shell
 from tests.docs.reader import ROOT, blocks, in_background, run_script, shell_blocks, shell_environment
 from tests.java import SHORT_LIVED
 from tests.waiting import wait_until
-from tests.zookeeper_import.applications import SESSION_SECONDS, WRITTEN
-from tests.zookeeper_import.keeper import JVM_TIMEOUT, PROPERTIES, client_of, zookeeper
 
 pytestmark = [
     pytest.mark.e2e,
@@ -94,14 +94,21 @@ def operator(network: str, directory: Path) -> Iterator[Callable[[str], None]]:
 
 
 class Applications:
-    """The processes of `tests.zookeeper_import.applications`."""
+    """The processes of `tests.backup.zookeeper_import.applications`."""
 
     def __init__(self, servers: str, directory: Path, stack: ExitStack) -> None:
         self._directory = directory
         self._outputs = [directory / f"application-{number}" for number in range(len(KINDS))]
         self._processes = []
         for kind, output in zip(KINDS, self._outputs, strict=True):
-            command = [sys.executable, "-m", "tests.zookeeper_import.applications", kind, servers, str(directory)]
+            command = [
+                sys.executable,
+                "-m",
+                "tests.backup.zookeeper_import.applications",
+                kind,
+                servers,
+                str(directory),
+            ]
             process = subprocess.Popen(command, stdout=stack.enter_context(output.open("w")), cwd=ROOT)
             self._processes.append(stack.enter_context(process))
             stack.callback(process.kill)

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from coord_protocol.requests import GetDataRequest, OpCode, SetDataRequest
-from tests.replica.slow_world import SlowWorld
+from tests.core.slow_world import SlowWorld
 
 PAGE = Path(__file__).resolve().parents[2] / "coord/docs/concepts/raft.md"
 ROUND_TRIP, SYNC = 0.06, 0.002

@@ -11,8 +11,8 @@ from coord.core.state import acl, commands, leases, system
 from coord.server.network.admission import MAX_HANDSHAKES
 from coord.testing.local.ports import free_ports
 from coord_protocol import multi, paths, policies, records
+from tests.compatibility.foreign.clients import ZKCLI
 from tests.docs.reader import ROOT, Environment, in_background, run_script, shell_blocks, shell_environment
-from tests.foreign.clients import ZKCLI
 
 ROW = re.compile(r"^\|(?!-).*$(?!\n\|-)", re.MULTILINE)  # neither a table's head nor the line below it
 
@@ -125,7 +125,7 @@ def test_guide_protects_members_and_clients(network: str, tmp_path: Path) -> Non
 @pytest.mark.needs("zookeeper")
 @pytest.mark.timeout(180)
 def test_guide_requires_a_login_with_a_password(tmp_path: Path) -> None:
-    """`tests/logins/test_kerberos.py` runs the remaining blocks of the page."""
+    """`tests/server/security/logins/test_kerberos.py` runs the remaining blocks of the page."""
     serve, log_in, zkcli, keep_jaas = shell_blocks("coord/docs/guides/sasl.md")[:4]
     environment = one_server()
     (tmp_path / "zoo.cfg").write_text(

@@ -10,7 +10,7 @@ from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
 from coord_client import connect
 from coord_protocol.errors import QuotaExceeded
-from tests.admin.http_client import samples, scrape_until
+from tests.server.monitoring.http_client import samples, scrape_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 

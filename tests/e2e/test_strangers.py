@@ -22,9 +22,9 @@ from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import LENGTH, REQUEST_HEADER, frame
 from coord_protocol.policies import policy_path
 from coord_protocol.requests import AddWatchMode, AddWatchRequest, AuthPacket, ConnectRequest, OpCode
-from tests.admin.example import FixedSource
-from tests.admin.http_client import OPERATOR, SUPER_DIGEST, get
-from tests.replica.every_request import bodies_of
+from tests.core.every_request import bodies_of
+from tests.server.monitoring.example import FixedSource
+from tests.server.monitoring.http_client import OPERATOR, SUPER_DIGEST, get
 
 pytestmark = pytest.mark.e2e
 

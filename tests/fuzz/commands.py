@@ -27,8 +27,8 @@ from coord.core.state.members import Joining, MembersChange
 from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.watches import Watches
 from coord_protocol.errors import MarshallingError
-from tests.tree.invariants import check_invariants
-from tests.tree.world import batch_of
+from tests.core.state.invariants import check_invariants
+from tests.core.state.world import batch_of
 
 MEMBER: Final = MemberId(1)
 ROUNDS: Final = 40

@@ -16,9 +16,9 @@ from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import DataType
 from coord_protocol.records import ACL, AclsField, RequestAclsField
 from coord_protocol.requests import AuthPacket, ExistsRequest, OpCode, OptionalFlag
+from tests.core.world import Client, World
 from tests.fuzz.commands import Hostile
 from tests.protocol.records import REQUESTS
-from tests.replica.world import Client, World
 
 ROUNDS: Final = 40
 MAX_SECONDS: Final = 0.5

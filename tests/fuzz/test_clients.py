@@ -11,8 +11,8 @@ from coord_protocol.frames import REPLY_HEADER, frame
 from coord_protocol.multi import decode_multi_request, iterate_multi_read_request
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode, SyncRequest
+from tests.core.world import Client, World
 from tests.fuzz.damage import HANDSHAKES, NOISE, TALK, bodies, cut_up, damaged
-from tests.replica.world import Client, World
 
 pytestmark = pytest.mark.ci
 

@@ -15,10 +15,10 @@ from coord.core.state.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH, MAX
 from coord.core.state.commands import BODIES, HEAD, CommandKind
 from coord.core.state.members import Joining, MembersChange
 from coord_protocol.errors import MarshallingError
+from tests.core.state.history import History, encoded
+from tests.core.state.model import Model
 from tests.fuzz.commands import MEMBER, TwoMachines, admit_at_once, apply_hostile_commands, mutations, with_body
 from tests.fuzz.requests import serve_hostile_requests
-from tests.tree.history import History, encoded
-from tests.tree.model import Model
 
 
 def test_hostile_commands_are_refused_or_applied_in_time() -> None:

@@ -13,10 +13,10 @@ from coord.server.peers.codec import encode_frame
 from coord.server.peers.handshake import SUPPORTED_VERSIONS, LinkHello, Refusal, Steps, Versions, encode_verdict
 from coord_protocol.frames import frame
 from tests.fuzz.damage import NOISE, cut_up, damaged
-from tests.transport.frames import checked
-from tests.transport.handshakes import ONE, TWO, accepting, dialling, handshake_state
-from tests.transport.recording_hub import Hub
-from tests.transport.strategies import TALK
+from tests.server.peers.frames import checked
+from tests.server.peers.handshakes import ONE, TWO, accepting, dialling, handshake_state
+from tests.server.peers.recording_hub import Hub
+from tests.server.peers.strategies import TALK
 
 MAX_PIECE_BYTES = 65_535  # maximum of a two-byte length
 

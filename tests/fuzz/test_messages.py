@@ -36,8 +36,8 @@ from coord.core.replica.messages import (
     StateDigested,
 )
 from coord.server.peers.codec import decode_frame
-from tests.transport.frames import EXAMPLES, checked, example, transmitted
-from tests.transport.strategies import TALK
+from tests.server.peers.frames import EXAMPLES, checked, example, transmitted
+from tests.server.peers.strategies import TALK
 
 NUMBERS = [-(1 << 63), -1, 0, 1, 1 << 16, 1 << 32, MAX_NUMBER, MAX_NUMBER + 1, (1 << 64) - 1]
 OTHER_SCALARS = [None, True, False, 1.0, nan, inf, "", "\n\x1b", b"", bytes(17), msgpack.Ext(1, b"")]

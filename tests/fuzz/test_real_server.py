@@ -15,8 +15,8 @@ from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_protocol.address import Address
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.requests import ConnectRequest
-from tests.differential.play import play
-from tests.differential.steps import Ask, Connect, Step, read
+from tests.compatibility.differential.play import play
+from tests.compatibility.differential.steps import Ask, Connect, Step, read
 from tests.platform.processes import PROC
 from tests.servers import serving
 

@@ -11,8 +11,8 @@ from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateRequest, GetDataRequest, OpCode, SetDataRequest
-from tests.replica.world import World
-from tests.transport.packed import PACKED
+from tests.core.world import World
+from tests.server.peers.packed import PACKED
 
 
 def world_with_policies() -> World:

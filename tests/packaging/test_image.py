@@ -11,9 +11,9 @@ from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.configuration.zookeeper_data import require_import
 from coord_client.sync import connect
 from coord_protocol.address import Address
+from tests.backup.zookeeper_import.writing import SnapshotFile, create, entry, log_file
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.packaging.processes import finished, image_command, new_network, started
-from tests.zookeeper_import.writing import SnapshotFile, create, entry, log_file
 
 ENTRYPOINT = image_command("ENTRYPOINT")
 

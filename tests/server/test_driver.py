@@ -17,7 +17,7 @@ from coord.core.replica.messages import PeerMessage
 from coord.core.replica.replica import Replica
 from coord.server.driver import drive
 from coord_protocol.requests import OpCode, SetDataRequest
-from tests.replica.world import World
+from tests.core.world import World
 
 ME = MemberId(1)
 

@@ -10,8 +10,8 @@ from coord.server.configuration.settings import Settings
 from coord.server.server import serve
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_protocol.address import Address
-from tests.transport.handshakes import TWO
-from tests.transport.members import member, running
+from tests.server.peers.handshakes import TWO
+from tests.server.peers.members import member, running
 from tests.waiting import until
 
 

@@ -26,11 +26,11 @@ from coord.server.network.admission import Admission
 from coord.server.network.clients import ClientSockets
 from coord.server.network.hub import InputQueue, SocketHub
 from coord.server.network.sockets import ClientSocket
+from tests.core.listings import children_of, listed, parent
+from tests.core.state.world import MachineWorld
+from tests.core.world import World
 from tests.line_count import lines_of
-from tests.replica.listings import children_of, listed, parent
-from tests.replica.world import World
 from tests.server.stage import answer_word
-from tests.tree.world import MachineWorld
 
 
 def test_sessions_expire_one_after_another_with_linear_work() -> None:

@@ -6,7 +6,7 @@ from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode
-from tests.replica.world import World
+from tests.core.world import World
 from tests.sim.checks import bounds
 
 

@@ -21,7 +21,7 @@ from coord_protocol.paths import MAX_DEPTH
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, POLICY_PATH
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import AuthPacket, OpCode
-from tests.replica.world import Client, World
+from tests.core.world import Client, World
 
 REPEATS: Final = 20
 """Number of times that a probe repeats its work in one turn, so that the fixed cost of the turn hides nothing."""

@@ -1,7 +1,7 @@
 """Bugs of the chain (`coord.core.backends.chain`): its gates, its read leases and its stable index.
 
 The relay has no bugs here. If it fails, the next renewal of a lease makes the leader send the entries itself, so only
-time is lost. `tests.chain.test_relay` checks that time.
+time is lost. `tests.core.backends.chain.test_relay` checks that time.
 """
 
 from collections.abc import Callable

@@ -12,8 +12,8 @@ from coord.testing.sim.observer import Messages
 from coord.testing.sim.servers.server import Server
 from coord.testing.sim.timing.clock import RandomStopwatch
 from tests.sim.checks.bounds import TurnMeter, check_message
+from tests.sim.checks.deadlines import Waits
 from tests.sim.checks.invariants import Invariants
-from tests.sim.checks.patience import Waits
 from tests.sim.checks.views import ProcessView
 
 

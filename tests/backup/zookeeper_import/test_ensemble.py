@@ -1,0 +1,256 @@
+"""The import finds all acknowledged writes of an ensemble, follows running servers, and waits for their stop."""
+
+import os
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from coord.backup.zookeeper_import.conversion import cache_results
+from coord.backup.zookeeper_import.ensemble import Ensemble
+from coord.core.raft.types import MemberId
+from coord.server.storage.errors import UnfinishedImport
+from coord.server.storage.files import RealFiles
+from coord.server.storage.store import Store
+from tests.backup.zookeeper_import.damage import state_of
+from tests.backup.zookeeper_import.sample_files import BOB, CREATE, DELETE, SET_ACL, SET_DATA, snapshot, written
+from tests.backup.zookeeper_import.writing import acl, create, entry, log_file, set_data, text
+from tests.cli.commands import Ended, Shell
+from tests.waiting import wait_until
+
+EPOCH = 1 << 32
+
+
+def log_up_to(last: int, *more: bytes) -> bytes:
+    return log_file(*(entry(EPOCH + n, CREATE, create(f"/{n}", b"", n)) for n in range(1, last + 1)), *more)
+
+
+def server(parent: Path, number: int, last: int, epoch: int = 1, port: int = 1) -> Path:
+    """Write the dataDir of one of three voters, or of the observer 4. Its log creates the znodes /1 to /`last`."""
+    lines = [f"server.{n}=127.0.0.1:1:{port}:{'observer' if n == 4 else 'participant'}" for n in (1, 2, 3, 4)]
+    base = snapshot().znode("/zookeeper/config", "\n".join(lines).encode()).finished()
+    directory = parent / f"zk{number}"
+    directory.mkdir(exist_ok=True)
+    (directory / "myid").write_text(f"{number}\n")
+    return written(directory, {"snapshot.0": base, "log.100000001": log_up_to(last), "currentEpoch": b"%d" % epoch})
+
+
+def run_import(data: Path, *arguments: str | Path) -> Ended:
+    return Shell("127.0.0.1:1").ask("import", *map(str, arguments), "--data", str(data), "--json")
+
+
+def error_of(done: Ended) -> str:
+    assert done.code == 1
+    return " ".join((done.stderr + done.text).split())
+
+
+def following(*directories: Path) -> Ensemble:
+    ensemble = Ensemble([(directory, None) for directory in directories])
+    ensemble.read()
+    return ensemble
+
+
+def test_all_members_get_the_longest_log_in_any_order(tmp_path: Path) -> None:
+    one, two, three = server(tmp_path, 1, last=2), server(tmp_path, 2, last=4), server(tmp_path, 3, last=4)
+
+    first = run_import(tmp_path / "a", one, two, three)
+    second = run_import(tmp_path / "b", two, one, "--bootstrap-time", first.document["bootstrap_time"])
+
+    assert "up to zxid 0x100000004" in first.stderr
+    assert first.document["cluster"] == second.document["cluster"]
+
+
+def test_import_of_an_ensemble_without_members_warns(tmp_path: Path) -> None:
+    directories = [server(tmp_path, number, last=1) for number in (1, 2)]
+
+    assert "makes a single server" in run_import(tmp_path / "a", *directories).stderr
+    assert "Warning" not in run_import(tmp_path / "b", *directories, "--members", "1=a:1,2=b:1").stderr
+
+
+def test_higher_epoch_wins_over_longer_log(tmp_path: Path) -> None:
+    """The second leader has discarded the last transaction of the first, and clients have seen that."""
+    ensemble = following(server(tmp_path, 1, last=3), server(tmp_path, 2, last=2, epoch=2))
+
+    assert "/3" not in ensemble.newest.found.tree.znodes
+
+
+@pytest.mark.parametrize("numbers", [[1], [1, 1], [1, 4]], ids=["one", "the same twice", "an observer"])
+def test_minority_is_refused_without_force(tmp_path: Path, numbers: list[int]) -> None:
+    directories = [server(tmp_path, number, last=2) for number in numbers]
+
+    assert "only on ZooKeeper's other servers (2, 3)" in error_of(run_import(tmp_path / "new", *directories))
+    assert run_import(tmp_path / "new", *directories, "--force").code == 0
+
+
+def test_single_member_of_ensemble_of_unknown_size_is_refused(tmp_path: Path) -> None:
+    directory = written(server(tmp_path, 1, last=2), {"snapshot.0": snapshot().finished()})
+
+    assert "may lack acknowledged writes" in error_of(run_import(tmp_path / "new", directory))
+
+
+def test_copy_of_running_ensemble_is_refused(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as election:
+        port = election.getsockname()[1]
+        refused = run_import(tmp_path / "new", *(server(tmp_path, number, last=2, port=port) for number in (1, 2)))
+
+    assert f"still runs (its election port 127.0.0.1:{port}" in error_of(refused)
+
+
+@pytest.mark.needs_linux("file leases")
+def test_log_that_is_open_for_writing_is_refused(tmp_path: Path) -> None:
+    """This is the only sign of a standalone server in another container."""
+    log = written(tmp_path, {"snapshot.0": snapshot().finished(), "log.1": log_file()}) / "version-2" / "log.1"
+
+    with log.open("ab"):
+        assert "open for writing" in error_of(run_import(tmp_path / "new", tmp_path))
+    with log.open("rb"):
+        assert run_import(tmp_path / "new", tmp_path).code == 0
+
+
+def test_only_the_rest_of_the_log_is_read_again(tmp_path: Path) -> None:
+    """The first reading meets a transaction that is half written. The earlier parts are destroyed afterwards."""
+    directory = server(tmp_path, 1, last=2)
+    written(directory, {"log.100000001": log_up_to(2, entry(EPOCH + 3, CREATE, create("/3", b"", 3))[:30])})
+    ensemble = following(directory)
+    newer = log_file(entry(EPOCH + 5, CREATE, create("/5", b"", 5)))
+    written(directory, {"snapshot.0": b"", "log.100000001": bytes(40) + log_up_to(4)[40:], "log.100000005": newer})
+
+    ensemble.read()
+
+    found = ensemble.newest.found
+    assert {"/1", "/2", "/3", "/4", "/5"} < found.tree.znodes.keys()
+    assert (found.transactions, found.warnings) == (5, [])
+
+
+@pytest.mark.parametrize("epoch", [1, 2], ids=["currentEpoch is not copied yet", "new epoch"])
+def test_truncated_transaction_is_forgotten(tmp_path: Path, epoch: int) -> None:
+    ensemble = following(server(tmp_path, 1, last=3))
+    replaced = log_up_to(2, entry(2 * EPOCH + 1, CREATE, create("/other", b"", 3)))
+    written(server(tmp_path, 1, last=2, epoch=epoch), {"log.100000001": replaced})
+
+    ensemble.read()
+
+    assert {"/3", "/other"} & ensemble.newest.found.tree.znodes.keys() == {"/other"}
+
+
+def test_end_of_older_log_that_is_copied_late_is_read(tmp_path: Path) -> None:
+    directory = server(tmp_path, 1, last=2, epoch=2)
+    written(directory, {"log.200000001": log_file(entry(2 * EPOCH + 1, CREATE, create("/next", b"", 4)))})
+    os.utime(directory / "version-2" / "log.100000001", (0, 0))
+    ensemble = following(directory)
+    written(directory, {"log.100000001": log_up_to(3)})
+
+    ensemble.read()
+
+    assert {"/3", "/next"} < ensemble.newest.found.tree.znodes.keys()
+
+
+def test_snapshot_from_the_leader_replaces_the_prepared_tree(tmp_path: Path) -> None:
+    directory = server(tmp_path, 1, last=2)
+    ensemble = following(directory)
+    written(directory, {"snapshot.100000009": snapshot().znode("/sent").finished()})
+
+    ensemble.read()
+
+    assert "/sent" in ensemble.newest.found.tree.znodes
+
+
+def test_prepared_import_has_the_writes_until_the_stop(tmp_path: Path) -> None:
+    directories = [server(tmp_path, number, last=1) for number in (1, 2)]
+    stopped = tmp_path / "stopped"
+    with ThreadPoolExecutor() as pool:
+        prepared = pool.submit(run_import, tmp_path / "a", *directories, "--prepare-until", stopped)
+        try:
+            wait_until((tmp_path / "a").exists)
+            server(tmp_path, 1, last=3)
+            assert not prepared.done()
+        finally:
+            stopped.touch()
+    first = prepared.result().document
+
+    plain = run_import(tmp_path / "b", *directories, "--bootstrap-time", first["bootstrap_time"])
+
+    assert "up to zxid 0x100000003" in prepared.result().stderr
+    assert first["cluster"] == plain.document["cluster"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "body"),
+    [
+        (CREATE, create("/1/child", b"", 1)),
+        (DELETE, text("/2")),
+        (SET_DATA, set_data("/1", b"new", 1)),
+        (SET_ACL, text("/1") + acl(BOB) + bytes([0, 0, 0, 1])),
+    ],
+    ids=["create", "delete", "setData", "setACL"],
+)
+def test_cached_results_follow_later_transactions(tmp_path: Path, kind: int, body: bytes) -> None:
+    directory = server(tmp_path, 1, last=2)
+    prepared = following(directory)
+    cache_results(prepared.newest.found.tree)
+    written(directory, {"log.100000001": log_up_to(2, entry(EPOCH + 3, kind, body))})
+
+    prepared.read()
+
+    found, fresh = prepared.newest.found, following(directory).newest.found
+    assert (found.tree.digest(), state_of(found)) == (fresh.tree.digest(), state_of(fresh))
+
+
+def test_directory_that_holds_the_source_is_refused_untouched(tmp_path: Path) -> None:
+    directory = server(tmp_path, 1, last=1)
+    before = sorted(tmp_path.rglob("*"))
+
+    for data in directory, tmp_path:
+        refused = run_import(data, directory, "--force")
+        assert refused.code == 2
+        assert "holds ZooKeeper's files: name a new directory" in refused.stderr
+
+    assert sorted(tmp_path.rglob("*")) == before
+
+
+def test_no_server_starts_in_a_prepared_directory_until_an_import_has_succeeded(tmp_path: Path) -> None:
+    """An empty server would tell the clients that their sessions have expired, and grant their locks again."""
+    directories = [server(tmp_path, number, last=1) for number in (1, 2)]
+    data, stopped = tmp_path / "new", tmp_path / "stopped"
+    with ThreadPoolExecutor() as pool:
+        prepared = pool.submit(run_import, data, *directories, "--prepare-until", stopped)
+        try:
+            wait_until(data.exists)
+            (directories[1] / "myid").unlink()
+        finally:
+            stopped.touch()
+    assert "other servers" in error_of(prepared.result())
+
+    with pytest.raises(UnfinishedImport):
+        Store.open(RealFiles(str(data)), MemberId(1), repairs=True)
+
+    assert run_import(data, directories[0], server(tmp_path, 3, last=1)).code == 0
+    Store.open(RealFiles(str(data)), MemberId(1)).close()
+
+
+def test_myid_of_a_standalone_server_is_ignored(tmp_path: Path) -> None:
+    directory = written(tmp_path, {"snapshot.0": snapshot().finished(), "log.100000001": log_up_to(1)})
+    (directory / "myid").write_text("replace this text with the cluster-unique zookeeper's instance id (1-255)\n")
+
+    assert "/1" in following(directory).newest.found.tree.znodes
+
+
+def test_preparation_reports_problems_before_the_stop(tmp_path: Path) -> None:
+    directories = [server(tmp_path, number, last=1) for number in (1, 2)]
+    option = ("--prepare-until", str(tmp_path / "stopped"))
+    assert "other servers" in error_of(run_import(tmp_path / "new", directories[0], *option))
+    assert "not empty" in error_of(run_import(server(tmp_path, 3, last=1), *directories, *option))
+
+    written(directories[1], {"log.100000001": log_up_to(1, entry(EPOCH + 2, CREATE, create("/a\0", b"", 2)))})
+
+    assert "--drop-invalid" in error_of(run_import(tmp_path / "new", *directories, *option))
+
+
+def test_preparation_of_several_members_needs_their_common_time(tmp_path: Path) -> None:
+    """Otherwise the members would get different cluster ids, and the operator would learn that only after the stop."""
+    options = ("--prepare-until", str(tmp_path / "stopped"), "--members", "1=a:2281,2=b:2281,3=c:2281")
+
+    refused = run_import(tmp_path / "new", server(tmp_path, 1, last=1), *options)
+
+    assert "the same --bootstrap-time" in refused.stderr

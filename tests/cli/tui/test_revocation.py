@@ -1,0 +1,96 @@
+"""Tests of closing sessions and revoking leases from the screen."""
+
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from kazoo.client import KazooClient
+from kazoo.security import make_digest_acl_credential
+
+import coord
+from coord.cli.tui.revocation import end
+from coord.cli.tui.screen import Screen
+from coord.cli.tui.view import ScreenSize, view
+from coord_client import Client, LeaseInfo, connect
+from tests.cli.tui.scene import model
+from tests.cli.tui.tmux import terminal, watching
+
+
+@pytest.fixture
+def remote_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """Address of a server whose operator socket cannot be reached, as if it were on another machine."""
+    too_long = tmp_path / ("x" * 100)  # too long for the path of a Unix socket
+    too_long.mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(too_long))
+    with coord.embedded(super_digest=make_digest_acl_credential("super", "secret")) as server:
+        yield server.address
+
+
+async def granted(client: Client) -> tuple[LeaseInfo, str]:
+    """Grant the only lease. Return it and the id of the cluster."""
+    async with client.lease(600.0, name="maintenance") as lease:
+        lease.detach()
+    (info,) = await client.leases("lease")
+    return info, (await client.status()).cluster_id or ""
+
+
+async def test_lease_is_revoked_once(coord_address: str) -> None:
+    async with connect(coord_address) as client:
+        lease, cluster_id = await granted(client)
+
+        assert await end([client], lease, cluster_id) == f"revoked lease {lease.lease_id:#x}"
+        assert await client.leases("lease") == []
+        assert await end([client], lease, cluster_id) == f"lease {lease.lease_id:#x} has already ended"
+
+
+async def test_own_session_and_id_of_another_cluster_are_refused(coord_address: str) -> None:
+    async with connect(coord_address) as client:
+        lease, cluster_id = await granted(client)
+
+        assert "was not revoked: no server of its cluster" in await end([client], lease, "another")
+        assert "quit to close it" in await end([client], await client.lease_info(client.session_id), cluster_id)
+        assert len(await client.leases()) == 2
+
+
+async def test_missing_rights_give_the_remedy_unless_another_client_has_them(remote_address: str) -> None:
+    async with connect(remote_address) as client, connect(remote_address, auth=[("digest", "super:secret")]) as other:
+        lease, cluster_id = await granted(client)
+
+        notice = await end([client], lease, cluster_id)
+
+        assert "was not revoked: only for operators" in notice
+        assert "COORD_AUTH=digest:super:PASSWORD" in view(model(), Screen(notice=notice), ScreenSize(40, 10)).text
+        assert await end([client, other], lease, cluster_id) == f"revoked lease {lease.lease_id:#x}"
+
+
+@pytest.mark.needs("tmux", "ps")
+@pytest.mark.e2e
+async def test_confirmed_session_is_closed_although_the_lock_has_moved(remote_address: str) -> None:
+    """The terminal has 40 × 10 cells, and the operator follows the remedy for missing rights."""
+    first, second = KazooClient(remote_address), KazooClient(remote_address)
+    try:
+        first.start()
+        second.start()
+        session = first.client_id[0]
+        lock = first.Lock("/report", "worker-1")
+        lock.acquire()
+        second.Lock("/wide", "\u3164" * 300).acquire()  # 0 cells for rich, 600 for tmux
+        async with terminal(40, 10, COORD_AUTH="digest:super:secret") as window, watching(remote_address, window):
+            await window.until_shown("HELD 2", "/report", "worker-1", "/wide")
+            await window.press("x")
+            await window.until_shown(f"close session {session:#x}?", "worker-1", "deleted: 1")
+
+            lock.release()
+            second.Lock("/report", "worker-2").acquire()
+            await window.until_shown("no longer has the selected znode")
+            await window.enter("yes")
+
+            await window.until_shown(f"closed session {session:#x}", "worker-2")
+        async with connect(remote_address) as client:
+            assert session not in [lease.lease_id for lease in await client.leases()]
+        assert second.Lock("/report").contenders() == ["worker-2"]
+    finally:
+        for kazoo in (first, second):
+            kazoo.stop()
+            kazoo.close()

@@ -1,0 +1,120 @@
+"""Tests of the keys' effects on the screen."""
+
+import pytest
+
+from coord.cli.tui.holdings import Holding
+from coord.cli.tui.model import ClusterView
+from coord.cli.tui.screen import Screen, Sort, press, rows_of
+from tests.cli.tui.keystrokes import MODEL, after
+from tests.cli.tui.scene import LEASES, model
+
+HOLDINGS = MODEL.holdings
+
+
+def paths(screen: Screen) -> list[str]:
+    return [holding.path or holding.holders[0].name for holding in rows_of(HOLDINGS, screen)]
+
+
+def selected(screen: Screen) -> Holding:
+    return next(holding for holding in HOLDINGS if holding.id == screen.selected)
+
+
+def test_default_order_is_longest_queue_first() -> None:
+    assert paths(Screen())[:4] == ["/pool/leader", "/billing/invoice-run", "/catalogue", "/downloads"]
+
+
+def test_sort_key_cycles_through_orders() -> None:
+    orders = [after(*["s"] * times, start=Screen(sort=Sort.REMAINING)).sort for times in range(5)]
+
+    assert orders == [Sort.REMAINING, Sort.HOLDER, Sort.PATH, Sort.WAITING, Sort.REMAINING]
+
+
+@pytest.mark.parametrize(
+    ("sort", "first"),
+    [
+        (Sort.REMAINING, "/locks/reports/2026-11-25"),
+        (Sort.HOLDER, "/billing/invoice-run"),
+        (Sort.PATH, "/billing/invoice-run"),
+    ],
+)
+def test_first_row_of_each_order(sort: Sort, first: str) -> None:
+    assert paths(Screen(sort=sort))[0] == first
+
+
+def test_selection_stops_at_both_ends() -> None:
+    rows = rows_of(HOLDINGS, Screen())
+
+    assert selected(after("up", "k", "page-up")) is rows[0]
+    assert selected(after("end", "down", "j")) is rows[-1]
+    assert selected(after("down", "j", "up")) is rows[1]
+
+
+def test_selection_keeps_its_holding_after_sorting() -> None:
+    chosen = after("down", "down")
+
+    assert after("s", start=chosen).selected == chosen.selected
+
+
+def test_filter_receives_all_keys_until_enter() -> None:
+    screen = after("/", *"pool", "x", "backspace", "enter")
+
+    assert screen.filter == "pool"
+    assert not screen.is_typing
+    assert all(path.startswith("/pool") for path in paths(screen))
+
+
+def test_filter_matches_holder_names() -> None:
+    assert paths(Screen(filter="nightly")) == ["/locks/reports/2026-11-25"]
+
+
+def test_escape_clears_filter() -> None:
+    assert after("/", "a", "b", "esc") == Screen()
+    assert after("esc", start=Screen(filter="ab")) == Screen()
+
+
+def test_q_is_a_letter_in_the_filter() -> None:
+    assert after("/", "q").filter == "q"
+    assert after("q").is_done
+
+
+def test_enter_shows_details_and_escape_returns() -> None:
+    looking = after("down", "enter")
+
+    assert looking.opened_id == looking.selected == "/billing/invoice-run"
+    assert after("esc", start=looking).opened_id == ""
+    assert after("s", start=looking) == looking, "there is nothing to sort"
+
+
+def test_idle_sessions_are_shown_on_demand() -> None:
+    assert "watcher of nothing" not in paths(Screen())
+    assert "watcher of nothing" in paths(after("a"))
+
+
+def test_keys_without_rows_do_nothing() -> None:
+    for key in ("down", "enter", "end", "x"):
+        assert press(Screen(), key, ClusterView(0.0, 0)) == Screen()
+
+
+def confirmed(screen: Screen) -> str | None:
+    return screen.question.target.name if screen.question and screen.question.is_confirmed else None
+
+
+def test_question_keeps_its_target_when_the_list_changes() -> None:
+    assert confirmed(after(*"yes", "enter", start=after("x"), seen=model(leases=LEASES[1:]))) == "w1"
+
+
+@pytest.mark.parametrize("keys", ["x", "x y", "x y e s esc", "x y e s s", "x y e s backspace", "p r o x y"])
+def test_only_the_whole_answer_confirms(keys: str) -> None:
+    assert after(*keys.split(), "enter").question is None
+
+
+def test_one_of_several_holders_or_a_waiting_client_must_be_selected() -> None:
+    choosing = after("x", start=Screen(selected="/downloads"))
+
+    assert choosing.question is None
+    assert confirmed(after(*"jxyes", "enter", start=choosing)) == "loader 2"
+    assert confirmed(after(*"Gxyes", "enter", start=choosing)) == "loader 3"
+
+
+def test_filter_matches_znodes_of_a_group() -> None:
+    assert paths(Screen(filter="workers/w2")) == ["/pool/workers"]

@@ -1,0 +1,46 @@
+"""Tests of the stubs of `coord_client.sync`: up to date, and correct for a type checker."""
+
+from collections.abc import Iterator
+from contextlib import AbstractContextManager
+from typing import assert_type
+
+import pytest
+
+import coord_client.sync
+from coord_client.sync import Change, Client, Stat, Transaction, WatchStream, Znode
+from coord_client.sync.recipes import Contender, Held, Lock
+from tests.client.sync.sync_stubs import Stubs
+
+
+@pytest.mark.needs("ci group")
+def test_stubs_are_up_to_date() -> None:
+    stale = [path.name for path, text in Stubs().written().items() if not path.exists() or path.read_text() != text]
+
+    assert stale == [], "run `uv run python -m tests.client.sync.sync_stubs`"
+
+
+def test_declared_names_exist_at_run_time() -> None:
+    """Check names and function parameters at run time."""
+    for name in coord_client.sync.__all__:
+        assert getattr(coord_client.sync, name) is not None
+    for function in ("get", "create", "watch", "lock", "close"):
+        assert callable(getattr(Client, function))
+    assert Client.get.__doc__ == coord_client.Client.get.__doc__
+    assert Client.watch.__doc__
+    assert "async with" not in Client.watch.__doc__
+
+
+def what_a_type_checker_knows(client: Client, lock: Lock) -> None:
+    """Never called; checked by mypy."""
+    assert_type(client.get("/a"), Znode)
+    assert_type(client.create("/a"), str)
+    assert_type(client.create("/a", include_stat=True), tuple[str, Stat])
+    assert_type(client.get_and_watch("/a")[1], Change)
+    assert_type(client.watch("/a"), AbstractContextManager[WatchStream])
+    assert_type(client.transaction().set("/a", b""), Transaction)
+    assert_type(client.election("/a").watch_leader(), AbstractContextManager[Iterator[Contender | None]])
+    assert_type(lock.holder(), Contender | None)
+    assert_type(lock.name, str)
+    with lock as held:
+        assert_type(held, Held)
+        assert_type(held.token, int)

@@ -1,0 +1,68 @@
+"""A `World` with CRDT subtrees, and the requests of its clients."""
+
+from coord.core.raft.types import MemberId
+from coord.core.state.acl import OPEN
+from coord_protocol.errors import Code
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.requests import (
+    CreateRequest,
+    GetChildrenRequest,
+    GetChildrenResponse,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetDataRequest,
+)
+from tests.core.world import Client, World
+
+ADD_ONE = SetDataRequest("/m", b"+1", -1)
+
+
+def crdt_world(type_: str, size: int = 3) -> World:
+    """Return a cluster with a CRDT subtree /m."""
+    world = World(size)
+    client = joined(world, 1)
+    for path, data in (("/m", b""), (POLICY_PATH, b""), (f"{POLICY_PATH}/m", f"kind=crdt type={type_}".encode())):
+        assert client.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, 0))[0] == Code.OK
+    return world
+
+
+def joined(world: World, member: int, version: int = 0) -> Client:
+    client = world.client(member)
+    assert client.connect(version=version).session_id
+    return client
+
+
+def write(client: Client, data: bytes, path: str = "/m") -> int:
+    return client.ask(OpCode.SET_DATA, SetDataRequest(path, data, -1))[0]
+
+
+def names(client: Client) -> list[str]:
+    return client.call(OpCode.GET_CHILDREN, GetChildrenRequest("/m", False), GetChildrenResponse).children
+
+
+def read(client: Client, path: str = "/m") -> bytes | None:
+    return client.call(OpCode.GET_DATA, GetDataRequest(path, False), GetDataResponse).data
+
+
+def cut_off(world: World) -> tuple[Client, Client]:
+    """Separate a follower. Return clients of it and of another member. The first one expects no real session."""
+    alone = next(member for member in (1, 2, 3) if not world.replicas[MemberId(member)].raft.is_leader)
+    other = joined(world, next(member for member in (1, 2, 3) if member != alone))
+    world.cut_off.add(MemberId(alone))
+    world.pass_time(3.0)
+    client = world.client(alone)
+    assert client.connect(read_only=True).read_only
+    return client, other
+
+
+def reconnected(world: World) -> None:
+    world.cut_off.clear()
+    world.separated.clear()
+    world.pass_time(1.5)
+
+
+def agreed(world: World, path: str = "/m") -> set[bytes | None]:
+    """Return the data of a znode on all members, once the log has merged everything."""
+    assert not any(world.parts[one.member].deltas.unmerged for one in world.replicas.values())
+    return {one.machine.znodes[path].data for one in world.replicas.values()}

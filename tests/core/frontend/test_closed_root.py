@@ -1,0 +1,47 @@
+"""A new cluster can begin with a root and system znodes that only operators may change."""
+
+import pytest
+
+from coord.core.state.acl import OPEN
+from coord_protocol.errors import Code
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.requests import AuthPacket, CreateRequest, GetChildrenRequest, OpCode, SetACLRequest
+from tests.core.backends.chain.world import joined
+from tests.core.world import Client, World
+from tests.passwords import SUPER_DIGEST
+
+
+def create(client: Client, path: str, data: bytes = b"") -> int:
+    return client.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, 0))[0]
+
+
+def test_client_that_waits_for_the_first_election_finds_the_root_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(World, "run_until_led", lambda world: None)
+    world = World(3, closed_root=True)
+    clients = [world.client(member) for member in world.replicas]
+    for client in clients:
+        client.greet()
+        client.request(OpCode.SET_ACL, SetACLRequest("/", OPEN, -1))
+    assert all(replica.machine.cluster is None for replica in world.replicas.values())
+
+    world.pass_time(2.0)
+
+    for client in clients:
+        assert client.welcome().session_id
+        assert client.take()[2] == Code.NO_AUTH
+
+
+def test_tenant_of_a_closed_cluster_uses_its_subtree_but_no_system_znode() -> None:
+    """The tenant has ADMIN on its subtree, and still cannot make it a chain or CRDT subtree."""
+    world = World(closed_root=True, super_digest=SUPER_DIGEST)
+    superuser, tenant = joined(world, 1), joined(world, 1)
+    superuser.ask(OpCode.AUTH, AuthPacket(0, "digest", b"super:admin"), -4)
+    assert create(superuser, "/app") == create(superuser, POLICY_PATH) == Code.OK
+
+    assert create(tenant, f"{POLICY_PATH}/app", b"kind=chain") == Code.NO_AUTH
+    assert create(tenant, "/zookeeper/quota/app") == create(tenant, "/other") == Code.NO_AUTH
+    for path in "/zookeeper", "/zookeeper/quota", POLICY_PATH:
+        assert tenant.ask(OpCode.SET_ACL, SetACLRequest(path, OPEN, -1))[0] == Code.NO_AUTH
+        assert tenant.ask(OpCode.GET_CHILDREN, GetChildrenRequest(path, False))[0] == Code.NO_AUTH
+    assert tenant.ask(OpCode.GET_CHILDREN, GetChildrenRequest("/", False))[0] == Code.OK
+    assert create(tenant, "/app/mine") == Code.OK

@@ -1,0 +1,91 @@
+"""Operators end leases and sessions of other clients: permissions, effects, and notifications."""
+
+import pytest
+
+from coord_protocol.errors import Code
+from coord_protocol.extensions import (
+    CreateWithLeaseRequest,
+    EndLeaseRequest,
+    LeaseAndSecret,
+    LeaseGrantRequest,
+    LeaseGrantResponse,
+    LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse,
+)
+from coord_protocol.records import OPEN_ACL_UNSAFE, EventType, WatcherEvent
+from coord_protocol.requests import AuthPacket, Create2Response, CreateRequest, ExistsRequest, OpCode
+from tests.core.world import Client, World
+from tests.passwords import SUPER_DIGEST
+
+SUPER = AuthPacket(0, "digest", b"super:admin")
+AUTH_XID = -4
+
+SIZES = pytest.mark.parametrize("size", [1, 3])
+
+
+def connected(world: World, member: int = 1, *, is_operator: bool = False) -> tuple[Client, int]:
+    """Connect a client, and return it with its session id."""
+    client = world.client(member, is_operator=is_operator)
+    return client, client.connect().session_id
+
+
+def lease_with_key(client: Client) -> LeaseGrantResponse:
+    lease = client.call(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "backup", b"", 0), LeaseGrantResponse)
+    create = CreateWithLeaseRequest("/k", b"", OPEN_ACL_UNSAFE, 0, lease.lease_id, lease.secret)
+    client.call(OpCode.CREATE_WITH_LEASE, create, Create2Response)
+    return lease
+
+
+@SIZES
+def test_operator_revokes_a_lease(size: int) -> None:
+    world = World(size)
+    holder, _ = connected(world, size)
+    lease = lease_with_key(holder)
+    operator, _ = connected(world, is_operator=True)
+
+    assert operator.ask(OpCode.END_LEASE, EndLeaseRequest(lease.lease_id)) == (0, b"")
+
+    assert operator.ask(OpCode.EXISTS, ExistsRequest("/k", False))[0] == Code.NO_NODE
+    keep = LeaseKeepAliveRequest([LeaseAndSecret(lease.lease_id, lease.secret)])
+    assert holder.call(OpCode.LEASE_KEEP_ALIVE, keep, LeaseKeepAliveResponse).remaining_ms == [-1]
+    assert operator.ask(OpCode.END_LEASE, EndLeaseRequest(lease.lease_id))[0] == Code.NO_LEASE
+
+
+@SIZES
+def test_operator_ends_a_session(size: int) -> None:
+    """Same effects as closeSession: ephemeral znodes are deleted, watches fire, and the session cannot be resumed."""
+    world = World(size)
+    victim = world.client(size)
+    session = victim.connect()
+    victim.ask(OpCode.CREATE, CreateRequest("/e", b"", OPEN_ACL_UNSAFE, 1))
+    operator, _ = connected(world, is_operator=True)
+    operator.ask(OpCode.EXISTS, ExistsRequest("/e", True))
+
+    operator.request(OpCode.END_LEASE, EndLeaseRequest(session.session_id))
+    world.settle()
+
+    event = WatcherEvent.decode(operator.take()[3])
+    assert (event.type, event.path) == (EventType.DELETED, "/e")
+    assert operator.take()[2] == 0
+    assert victim.is_closed
+    assert world.client(size).connect(session.session_id, session.password).session_id == 0
+
+
+def test_operator_that_ends_its_own_session_gets_the_answer() -> None:
+    operator, session = connected(World(), is_operator=True)
+
+    assert operator.ask(OpCode.END_LEASE, EndLeaseRequest(session)) == (0, b"")
+    assert operator.is_closed
+
+
+def test_client_with_the_super_password_is_an_operator() -> None:
+    """The request may follow directly after the credentials, as after a reconnect."""
+    world = World(super_digest=SUPER_DIGEST)
+    _, session = connected(world)
+    operator, _ = connected(world)
+
+    operator.request(OpCode.AUTH, SUPER, AUTH_XID)
+    operator.request(OpCode.END_LEASE, EndLeaseRequest(session), 1)
+    world.settle()
+
+    assert [operator.take()[::2] for _ in range(2)] == [(AUTH_XID, 0), (1, 0)]

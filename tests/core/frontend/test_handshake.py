@@ -1,0 +1,42 @@
+"""Parameters that client and server negotiate in the handshake."""
+
+import pytest
+
+from coord_protocol.frames import frame
+from coord_protocol.requests import ConnectRequest, ConnectResponse
+from tests.core.world import World
+
+
+def greet(request: ConnectRequest) -> ConnectResponse:
+    world = World()
+    client = world.client()
+    client.send(frame(request.encode()))
+    world.settle()
+    return client.welcome()
+
+
+@pytest.mark.parametrize(
+    ("asked", "given"), [(-1, 2000), (0, 2000), (2001, 2001), (60_000, 60_000), (2**31 - 1, 60_000)]
+)
+def test_session_timeout_is_limited(asked: int, given: int) -> None:
+    assert greet(ConnectRequest(0, 0, asked, 0, bytes(16), False)).timeout_ms == given
+
+
+@pytest.mark.parametrize(("asked", "answered"), [(None, None), (False, False), (True, False)])
+def test_response_has_read_only_field_only_if_the_request_has_it(asked: bool | None, answered: bool | None) -> None:
+    """Clients up to 3.3 do not know the field `readOnly`, and would treat the byte as part of the next packet."""
+    assert greet(ConnectRequest(0, 0, 5000, 0, bytes(16), asked)).read_only is answered
+
+
+@pytest.mark.parametrize("version", [10, 12, 42, -1])
+def test_unknown_protocol_version_is_answered_with_zookeepers(version: int) -> None:
+    """ClickHouse's client uses such versions to request extensions from its own server."""
+    assert greet(ConnectRequest(version, 0, 5000, 0, bytes(16), False)).protocol_version == 0
+
+
+@pytest.mark.parametrize("password", [None, b"", bytes(100)])
+def test_password_is_ignored_without_a_session(password: bytes | None) -> None:
+    response = greet(ConnectRequest(0, 0, 5000, 0, password, False))
+    assert response.session_id > 0
+    assert response.password is not None
+    assert len(response.password) == 16

@@ -1,0 +1,431 @@
+"""Memory limits for clients. Each test reaches a limit and checks that its name is reported."""
+
+from math import inf
+
+import pytest
+
+from coord.core.config import MAX_BATCH_BYTES
+from coord.core.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
+from coord.core.frontend.events import LimitReached
+from coord.core.frontend.flow.intake import MAX_UNREAD_BYTES
+from coord.core.frontend.sessions.keep_alives import MAX_PINGS
+from coord.core.raft import Raft
+from coord.core.raft.types import Index, MemberId
+from coord.core.replica.replica import Replica
+from coord.core.state import commands
+from coord.core.state.acl import OPEN
+from coord.core.state.command_bodies import MAX_TTL_MS
+from coord.core.state.leases import LEASE_BYTES, MAX_IDENTITIES
+from coord.core.state.watches import WATCH_BYTES
+from coord_protocol.errors import Code
+from coord_protocol.extensions import (
+    EXTENSIONS_VERSION,
+    ExtensionFailure,
+    LeaseGrantRequest,
+    LeaseGrantResponse,
+    LeaseRevokeRequest,
+    NameSessionRequest,
+)
+from coord_protocol.frames import LENGTH, MAX_FRAME_BYTES, PING_XID
+from coord_protocol.jute import Record
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.records import ACL
+from coord_protocol.requests import (
+    AddWatchMode,
+    AddWatchRequest,
+    AuthPacket,
+    CreateMode,
+    CreateRequest,
+    ExistsRequest,
+    GetDataRequest,
+    GetEphemeralsRequest,
+    OpCode,
+    SetACLRequest,
+    SetDataRequest,
+    SyncRequest,
+)
+from tests.core.world import Client, World
+
+ACL_OF_256 = tuple(ACL(31, "ip", f"10.0.0.{number}") for number in range(256))
+
+
+def connected(world: World, member: int = 1, version: int = 0) -> Client:
+    client = world.client(member)
+    assert client.connect(version=version).session_id
+    return client
+
+
+def limits_reached(world: World) -> list[str]:
+    return [event.limit for event in world.events if isinstance(event, LimitReached)]
+
+
+@pytest.mark.parametrize("is_returning", [False, True])
+def test_clients_that_disconnect_without_a_leader_leave_no_state(is_returning: bool) -> None:
+    world = World(3)
+    known = world.client(3).connect() if is_returning else None
+    world.cut_off.update(world.replicas)
+    world.pass_time(2.0, step=0.1)
+    replica = world.replicas[MemberId(3)]
+    assert replica.raft.leader is None
+    commands = len(replica.core.command_queue.receivers)
+
+    for _ in range(20):
+        client = world.client(3)
+        client.greet(known.session_id, known.password) if known is not None else client.greet()
+        world.settle()
+        client.leave()
+    world.settle()
+
+    assert len(replica.core.command_queue.receivers) == commands
+    assert not replica.frontend.connections.without_leader
+    assert replica.core.read_index.next_deadline() == inf
+    assert len(replica.frontend.connections.table) == is_returning, "the first is still there"
+
+
+def test_clients_wait_until_there_is_a_leader() -> None:
+    world = World(3)
+    world.cut_off.update(world.replicas)
+    world.pass_time(2.0, step=0.1)
+    client = world.client(3)
+    client.greet()
+    client.request(OpCode.EXISTS, ExistsRequest("/", False))
+    world.pass_time(0.5, step=0.1)
+    assert not client.frames
+
+    world.cut_off.clear()
+    world.pass_time(3.0, step=0.1)
+
+    assert client.welcome().session_id
+    assert client.take()[::2] == (1, Code.OK)
+
+
+def test_requests_after_a_sync_are_limited() -> None:
+    """Further requests stay in the socket until the sync is answered. Then all are answered."""
+    world = World(3)
+    client = connected(world, 3)
+    world.cut_off.add(client.member)
+    client.request(OpCode.SYNC, SyncRequest("/"), 0)
+    sent = 0
+    while not client.is_stopped:
+        sent += 1
+        client.request(OpCode.EXISTS, ExistsRequest("/" + "a" * 100_000, False), sent)
+        world.settle()
+        assert sent < 100
+    connection = client.connection
+    assert connection.queue.weight <= MAX_QUEUED_BYTES
+    assert len(connection.inbox.unread) <= MAX_UNREAD_BYTES + 100_100
+
+    world.cut_off.clear()
+    world.pass_time(1.0, step=0.1)
+
+    assert [client.take()[0] for _ in range(sent + 1)] == list(range(sent + 1))
+    assert not client.is_stopped
+
+
+def test_waiting_and_incomplete_requests_have_a_common_limit() -> None:
+    """The clients with the most data are disconnected."""
+    world = World(3, max_waiting_bytes=1_000_000)
+    small, large, many = (connected(world, 3) for _ in range(3))
+    for client, size in (small, 100_000), (large, 800_000):
+        client.send(LENGTH.pack(900_000) + bytes(size))
+    world.settle()
+    assert not large.is_closed
+
+    world.cut_off.add(many.member)
+    many.request(OpCode.SYNC, SyncRequest("/"), 0)
+    for _ in range(4):
+        many.request(OpCode.EXISTS, ExistsRequest("/" + "a" * 100_000, False))
+    world.settle()
+
+    assert large.is_closed
+    assert not small.is_closed
+    assert not many.is_closed
+    assert limits_reached(world) == ["limits.max_waiting_bytes = 1000000"]
+
+
+def alone(world: World, count: int = 1) -> tuple[Replica, list[Client]]:
+    """Return a follower that is cut off from the others, and clients connected to it."""
+    follower = next(replica for replica in world.replicas.values() if not replica.raft.is_leader)
+    clients = [connected(world, follower.member) for _ in range(count)]
+    world.cut_off.add(follower.member)
+    return follower, clients
+
+
+def test_refused_requests_after_a_write_are_limited() -> None:
+    world = World(3)
+    _, (client,) = alone(world)
+    client.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1), 0)
+    sent = 0
+    while not client.is_stopped:
+        client.request(OpCode.SET_DATA, b"", sent := sent + 1)
+        if not sent % 100:
+            world.settle()
+        assert sent < 100_000
+    assert len(client.connection.queue.pending) <= MAX_QUEUED_BYTES // SLOT_BYTES + 2
+
+    world.cut_off.clear()
+    world.pass_time(2.0, step=0.1)
+
+    assert [client.take()[::2] for _ in range(sent + 1)][1:] == [
+        (xid, Code.MARSHALLING_ERROR) for xid in range(1, sent + 1)
+    ]
+
+
+def test_writes_after_syncs_have_a_common_limit() -> None:
+    world = World(3, max_waiting_bytes=1_000_000)
+    _, clients = alone(world, 30)
+    for client in clients:
+        client.request(OpCode.SYNC, SyncRequest("/"), 0)
+        for _ in range(100):
+            client.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1))
+    world.settle()
+
+    assert 0 < sum(client.is_closed for client in clients) < len(clients)
+    assert set(limits_reached(world)) == {"limits.max_waiting_bytes = 1000000"}
+
+
+def test_writes_released_together_are_split_into_batches(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Each write had waited for a sync. Members do not accept longer batches, and a new leader must not receive more at
+    once."""
+    sizes: list[int] = []
+    propose = Raft.propose
+
+    def spy(raft: Raft, data: bytes, count: int, now: float) -> Index:
+        sizes.append(len(data))
+        return propose(raft, data, count, now)
+
+    monkeypatch.setattr(Raft, "propose", spy)
+    window = 2_000_000
+    world = World(3, max_outstanding_bytes=window)
+    follower, clients = alone(world, 12)
+    for client in clients:
+        client.request(OpCode.SYNC, SyncRequest("/"), 0)
+        client.request(OpCode.SET_DATA, SetDataRequest("/", bytes(500_000), -1), 1)
+        client.request(OpCode.SET_DATA, SetDataRequest("/", bytes(400_000), -1), 2)
+    world.settle()
+
+    world.cut_off.clear()
+    most = 0
+    for _ in range(100):
+        world.pass_time(0.01)
+        most = max(most, follower.core.command_queue.outstanding_bytes)
+
+    assert max(sizes) < MAX_BATCH_BYTES + 500_000
+    assert window / 2 < most < window + MAX_BATCH_BYTES + 500_000
+    assert {client.take()[::2] for client in clients for _ in range(3)} == {(0, 0), (1, 0), (2, 0)}
+
+
+def test_number_of_answered_pings_per_tick_is_limited() -> None:
+    client = connected(world := World(), version=EXTENSIONS_VERSION)
+    for _ in range(10 * MAX_PINGS):
+        client.request(OpCode.PING, b"", PING_XID)
+    world.pass_time(0.2)
+
+    assert [client.take()[0] for _ in range(MAX_PINGS)] == [PING_XID] * MAX_PINGS
+    assert not client.frames
+
+
+def test_command_refused_by_the_leader_is_answered_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A leader of another release may not know the command (`coord.core.state.admission`). A refused keep-alive extends
+    no session."""
+    client = connected(World(), version=EXTENSIONS_VERSION)
+    monkeypatch.setattr(commands, "lease_grant", lambda session, epoch, *_: commands.refused(session, epoch))
+    assert granted(client) == Code.BAD_ARGUMENTS
+
+    monkeypatch.setattr(commands, "keep_alive", lambda touches: commands.refused(0, 0))
+    client.request(OpCode.PING, b"", PING_XID)
+    client.world.pass_time(0.3)
+    assert not client.frames
+
+
+def test_replies_without_a_quorum_are_limited() -> None:
+    """Replies are held back while the session may have expired, until the server disconnects the client."""
+    world = World(3, max_waiting_bytes=1_000_000)
+    follower, clients = alone(world, 3)
+    world.pass_time(2.55)
+    for xid in range(20_000):
+        clients[xid % 3].request(OpCode.EXISTS, ExistsRequest("/", False), xid)
+        if xid % 100 == 0:
+            world.turn(follower.member)
+    world.turn(follower.member)
+    world.turn(follower.member)
+
+    connections = follower.frontend.connections.table.values()
+    held = sum(len(reply) for connection in connections for reply in connection.outbox.frames)
+    assert held < 1_300_000
+    assert "limits.max_waiting_bytes = 1000000" in limits_reached(world)
+
+
+def test_events_for_silent_clients_are_limited() -> None:
+    """Events are held back while the session may have expired."""
+    world = World(max_waiting_bytes=1_000_000)
+    silent, writer = connected(world), connected(world)
+    path = "/" + "a" * 4000
+    assert writer.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0))[0] == Code.OK
+    assert silent.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))[0] == Code.OK
+    for _ in range(40):
+        world.pass_time(0.1)
+        writer.ask(OpCode.EXISTS, ExistsRequest("/", False))
+    events = 0
+    while not silent.is_closed:
+        assert writer.ask(OpCode.SET_DATA, SetDataRequest(path, b"", -1))[0] == Code.OK
+        assert (events := events + 1) < 1000
+
+    assert events > 200
+    assert limits_reached(world) == ["limits.max_waiting_bytes = 1000000"]
+
+
+def test_request_with_too_many_elements_is_refused() -> None:
+    client = connected(world := World())
+
+    assert client.ask(OpCode.SET_ACL, SetACLRequest("/", ACL_OF_256 * 2, -1))[0] == Code.MARSHALLING_ERROR
+    assert limits_reached(world) == ["MAX_ACL_ENTRIES = 256"]
+
+
+def test_too_long_request_closes_the_connection() -> None:
+    """The announced length is enough: the server does not wait for the request."""
+    world = World()
+    longest, too_long = connected(world), connected(world)
+
+    longest.send(LENGTH.pack(MAX_FRAME_BYTES))
+    too_long.send(LENGTH.pack(MAX_FRAME_BYTES + 1))
+    world.settle()
+
+    assert (longest.is_closed, too_long.is_closed) == (False, True)
+
+
+def test_watches_of_a_connection_are_limited() -> None:
+    """A watch of a missing znode stores its path, which may have a megabyte. A removed watch frees its memory."""
+    world = World(max_watch_bytes=3 * WATCH_BYTES + 100)
+    client, other = connected(world), connected(world)
+
+    def watch(path: str) -> int:
+        return client.ask(OpCode.EXISTS, ExistsRequest(path, True))[0]
+
+    assert watch("/" + "a" * 2000) == Code.BAD_ARGUMENTS
+    assert [watch(path) for path in ("/1", "/2", "/3", "/3", "/4")] == [Code.NO_NODE] * 4 + [Code.BAD_ARGUMENTS]
+    other.ask(OpCode.CREATE, CreateRequest("/1", b"", OPEN, 0))
+    client.frames.clear()  # remove the event
+    assert watch("/4") == Code.NO_NODE
+    assert other.ask(OpCode.EXISTS, ExistsRequest("/5", True))[0] == Code.NO_NODE, "it has none yet"
+
+
+def test_error_for_a_refused_watch_names_the_limit() -> None:
+    world = World(max_watch_bytes=WATCH_BYTES)
+
+    code, body = connected(world, version=EXTENSIONS_VERSION).ask(OpCode.EXISTS, ExistsRequest("/a", True))
+
+    assert code == Code.EXTENSION_ERROR
+    assert f"limits.max_watch_bytes = {WATCH_BYTES}" in ExtensionFailure.decode(body).text
+    assert limits_reached(world) == [f"limits.max_watch_bytes = {WATCH_BYTES}"]
+
+
+def requests_with_long_answers() -> dict[OpCode, Record | bytes]:
+    read = (OpCode.GET_DATA, GetDataRequest("/large", False))
+    return {
+        OpCode.MULTI_READ: encode_multi_request([read] * 1000),
+        OpCode.GET_EPHEMERALS: GetEphemeralsRequest("/"),
+    }
+
+
+@pytest.mark.parametrize("opcode", requests_with_long_answers())
+def test_request_with_a_too_long_answer_is_refused(opcode: OpCode) -> None:
+    world = World()
+    client = connected(world)
+    client.ask(OpCode.CREATE, CreateRequest("/large", bytes(100_000), OPEN, 0))
+    for number in range(300):
+        client.ask(OpCode.CREATE, CreateRequest(f"/{number}{'a' * 4000}", b"", OPEN, CreateMode.EPHEMERAL))
+
+    assert client.ask(opcode, requests_with_long_answers()[opcode])[0] == Code.BAD_ARGUMENTS
+    assert limits_reached(world) == [f"limits.max_frame_bytes = {MAX_FRAME_BYTES}"]
+
+
+LIMITS = "coord.core.state.leases"
+
+
+def granted(client: Client, name: str = "", meta: bytes = b"") -> int:
+    return client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, meta, 0))[0]
+
+
+def test_memory_of_leases_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Sessions have a separate limit. A lease that ends frees its memory."""
+    client = connected(World(), version=EXTENSIONS_VERSION)
+    monkeypatch.setattr(f"{LIMITS}.MAX_LEASES_BYTES", 2 * LEASE_BYTES + 1000)
+
+    code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "", b"", 0))
+    assert code == Code.OK
+    first = LeaseGrantResponse.decode(body)
+    assert granted(client, meta=bytes(100)) == Code.OK
+    code, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, "a" * 200, b"", 0))
+    assert code == Code.EXTENSION_ERROR
+    assert "MAX_LEASES_BYTES" in ExtensionFailure.decode(body).text
+    assert client.ask(OpCode.LEASE_REVOKE, LeaseRevokeRequest(first.lease_id, first.secret))[0] == Code.OK
+    assert granted(client, "a" * 200) == Code.OK
+
+
+def test_ttl_of_a_lease_is_limited() -> None:
+    client = connected(World(), version=EXTENSIONS_VERSION)
+
+    assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_TTL_MS, "", b"", 0))[0] == Code.OK
+    _, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_TTL_MS + 1, "", b"", 0))
+    assert f"to {MAX_TTL_MS} milliseconds" in ExtensionFailure.decode(body).text
+
+
+def test_large_metadata_leaves_memory_for_other_leases(monkeypatch: pytest.MonkeyPatch) -> None:
+    client = connected(World())
+    monkeypatch.setattr(f"{LIMITS}.MAX_LEASES_BYTES", 100_000)
+    codes = [granted(client, meta=bytes(10_000)) for _ in range(10)]
+    assert codes == [Code.OK] * 4 + [Code.EXTENSION_ERROR] * 6
+
+    assert {granted(client) for _ in range(50)} == {Code.OK}
+
+
+@pytest.mark.parametrize("is_operator", [False, True])
+def test_memory_of_sessions_is_limited(monkeypatch: pytest.MonkeyPatch, is_operator: bool) -> None:
+    """The connection is closed without an answer, so that the client tries another server, or tries again later."""
+    world = World()
+    client = connected(world, version=EXTENSIONS_VERSION)
+    monkeypatch.setattr(f"{LIMITS}.MAX_SESSIONS_BYTES", world.leader.machine.leases.bytes_by_kind["session"] + 100)
+
+    assert client.ask(OpCode.NAME_SESSION, NameSessionRequest("a" * 50))[0] == Code.QUOTA_EXCEEDED
+    newcomer = world.client(is_operator=is_operator)
+    newcomer.greet()
+    world.settle()
+
+    assert newcomer.is_closed
+    assert not newcomer.frames
+    assert "MAX_SESSIONS_BYTES" in limits_reached(world)[0]
+    assert client.ask(OpCode.NAME_SESSION, NameSessionRequest("a"))[0] == Code.OK
+
+
+def test_operator_can_use_the_last_room_for_a_session(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World()
+    connected(world)
+    monkeypatch.setattr(f"{LIMITS}.MAX_SESSIONS_BYTES", 2 * world.leader.machine.leases.bytes_by_kind["session"])
+
+    assert world.client(is_operator=True).connect().session_id
+
+
+def test_identities_of_a_session_are_limited() -> None:
+    world = World()
+    client = connected(world)
+    for number in range(MAX_IDENTITIES - 1):  # one identity is its address
+        assert client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"%d:a" % number), -4)[0] == Code.OK
+    assert client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"0:a"), -4)[0] == Code.OK, "it has that one"
+
+    client.request(OpCode.AUTH, AuthPacket(0, "digest", b"one more:a"), -4)
+    world.settle()
+
+    assert client.is_closed
+    assert "MAX_IDENTITIES = 16" in limits_reached(world)[0]
+
+
+@pytest.mark.parametrize("credentials", [b"a" * 2000, b"\xff" * 1000, b"a" * 100_000 + b":b"])
+def test_too_long_identity_is_refused(credentials: bytes) -> None:
+    """Each byte that is not valid UTF-8 becomes one character."""
+    client = connected(World())
+
+    assert client.ask(OpCode.AUTH, AuthPacket(0, "digest", credentials + b":password"), -4)[0] == Code.MARSHALLING_ERROR
+    assert client.ask(OpCode.EXISTS, ExistsRequest("/", False))[0] == Code.OK

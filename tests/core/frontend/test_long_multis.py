@@ -1,0 +1,124 @@
+"""Only its size limits a multi or a multiRead, and no turn does all the work for it."""
+
+from itertools import count
+
+import pytest
+
+from coord.core.frontend.router import Route, Router
+from coord.core.replica import command_sender
+from coord.core.state import admission
+from coord_protocol.errors import Code
+from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.multi import Operation, culprit_of, decode_multi_response, encode_multi_request
+from coord_protocol.policies import POLICY_PATH, policy_path
+from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
+from coord_protocol.requests import CheckVersionRequest, CreateRequest, GetDataRequest, GetDataResponse, OpCode
+from tests.core.world import Client, World
+
+
+def connected(world: World, member: int = 1) -> Client:
+    client = world.client(member, is_operator=True)
+    client.connect()
+    return client
+
+
+def create(client: Client, path: str, data: bytes = b"") -> None:
+    assert client.ask(OpCode.CREATE, CreateRequest(path, data, OPEN_ACL_UNSAFE, 0))[0] == Code.OK
+
+
+def creates_with_long_acls(number: int) -> list[Operation]:
+    acl = tuple(ACL(31, "sasl", f"user{user}") for user in range(256))
+    return [(OpCode.CREATE, CreateRequest(f"/{name}", b"", acl, 0)) for name in range(number)]
+
+
+@pytest.mark.parametrize(
+    ("opcode", "operations"),
+    [
+        (OpCode.MULTI, [(OpCode.CHECK, CheckVersionRequest("/", -1))] * 12_000),
+        (OpCode.MULTI, creates_with_long_acls(45)),
+        (OpCode.MULTI_READ, [(OpCode.GET_DATA, GetDataRequest("/", False))] * 12_000),
+    ],
+    ids=["operations", "entries of ACLs", "reads"],
+)
+def test_number_of_operations_is_not_limited(opcode: OpCode, operations: list[Operation]) -> None:
+    code, body = connected(World()).ask(opcode, encode_multi_request(operations))
+
+    results = decode_multi_response(body, 0)
+    assert (code, len(results), culprit_of(results)) == (Code.OK, len(operations), None)
+
+
+def test_stats_do_not_count_for_the_length_of_a_multi_read_reply(monkeypatch: pytest.MonkeyPatch) -> None:
+    client = connected(World())
+    create(client, "/a", bytes(MAX_FRAME_BYTES // 1000))
+    replies: list[bytes] = []
+    monkeypatch.setattr(client, "hear", replies.append)  # its own splitter refuses long frames, as Java's client does
+
+    client.request(OpCode.MULTI_READ, encode_multi_request([(OpCode.GET_DATA, GetDataRequest("/a", False))] * 1000))
+    client.world.settle()
+
+    assert len(replies[0]) > MAX_FRAME_BYTES
+
+
+def test_leader_checks_a_forwarded_multi_over_several_turns_and_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(2, stopwatch=count().__next__)
+    follower = 3 - world.leader.member
+    client, other = connected(world, follower), connected(world, follower)
+    turns: list[int] = []
+    monkeypatch.setattr(admission, "STEP_BYTES", 1000)
+    client.request(OpCode.MULTI, encode_multi_request(creates_with_long_acls(5)))
+
+    for turn in range(200):
+        world.take_turns(1)
+        if world.leader.core.sender.next_deadline() <= world.now:
+            turns.append(turn)
+            if len(turns) == 1:
+                other.request(OpCode.CREATE, CreateRequest("/4/later", b"", OPEN_ACL_UNSAFE, 0))
+
+    assert len(turns) >= 2
+    assert (client.take()[2], other.take()[2]) == (Code.OK, Code.OK)
+
+
+def test_blocks_that_cannot_wait_for_their_check_are_sent_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(2, stopwatch=count().__next__)
+    follower = 3 - world.leader.member
+    clients = [connected(world, follower) for _ in range(3)]
+    monkeypatch.setattr(admission, "STEP_BYTES", 1)
+    monkeypatch.setattr(command_sender, "MAX_UNCHECKED_BYTES", 1)
+
+    for client in clients:
+        client.request(OpCode.MULTI, encode_multi_request([(OpCode.CHECK, CheckVersionRequest("/", -1))] * 20))
+        world.take_turns(1)
+    world.settle()
+    assert not clients[2].frames
+    world.pass_time(2.5, step=0.05)
+
+    assert [client.take()[2] for client in clients] == [Code.OK] * 3
+
+
+def test_long_multi_read_is_routed_once_and_over_several_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its last path is linearizable, so the read is served a second time after a quorum round."""
+    world = World(stopwatch=count().__next__)
+    client = connected(world)
+    create(client, "/a", b"data")
+    create(client, POLICY_PATH)
+    create(client, policy_path("/a"), b"reads=linearizable")
+    paths = [*(f"/{number}" for number in range(2000)), "/a"]
+    routed: list[str] = []
+    route = Router.route
+
+    def counted(router: Router, path: str) -> Route | None:
+        routed.append(path)
+        return route(router, path)
+
+    monkeypatch.setattr(Router, "route", counted)
+    reads = [(OpCode.GET_DATA, GetDataRequest(path, False)) for path in paths]
+
+    client.request(OpCode.MULTI_READ, encode_multi_request(reads))
+    world.take_turns(3)
+    assert 0 < len(routed) < 500
+    world.settle()
+
+    assert routed == paths
+    last = decode_multi_response(client.take()[3], 0)[-1][1]
+    assert isinstance(last, GetDataResponse)
+    assert last.data == b"data"

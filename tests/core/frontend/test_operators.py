@@ -1,0 +1,69 @@
+"""Requests that only operators may send. For `reconfig` see `test_reconfig`."""
+
+from typing import Final
+
+import pytest
+
+from coord_protocol.errors import Code
+from coord_protocol.extensions import ExtensionFailure
+from coord_protocol.records import ACL
+from coord_protocol.requests import AuthPacket, GetDataRequest, OpCode, SetACLRequest
+from tests.core.world import World
+
+FOR_ALL: Final = {
+    OpCode.STATUS,
+    OpCode.LEASE_GRANT,
+    OpCode.LEASE_KEEP_ALIVE,
+    OpCode.LEASE_REVOKE,
+    OpCode.LEASE_INFO,
+    OpCode.LEASE_LIST,
+    OpCode.CREATE_WITH_LEASE,
+    OpCode.NAME_SESSION,
+    OpCode.HISTORY,
+    OpCode.CRDT,
+    OpCode.FRESHNESS,
+    OpCode.CHILDREN_PAGE,
+    OpCode.READ_CHANGES,
+}
+"""Extensions that any client may use. A new one requires operator rights unless it is listed here."""
+
+FOR_OPERATORS: Final = [opcode for opcode in OpCode if opcode >= OpCode.STATUS and opcode not in FOR_ALL]
+
+
+@pytest.mark.parametrize("super_digest", ["", "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="], ids=["no digest", "digest"])
+@pytest.mark.parametrize("opcode", FOR_OPERATORS, ids=lambda opcode: opcode.name)
+def test_loopback_client_is_not_an_operator(opcode: OpCode, super_digest: str) -> None:
+    """A wrong password does not help either. The error text is sent before the request is decoded."""
+    client = World(super_digest=super_digest).client(address="127.0.0.1")
+    client.connect()
+    client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"super:guess"), -4)
+
+    code, body = client.ask(opcode)
+
+    assert code == Code.NOT_OPERATOR
+    assert "as the server's user or as root, or use the credentials" in ExtensionFailure.decode(body).text
+
+
+@pytest.mark.parametrize("opcode", FOR_OPERATORS, ids=lambda opcode: opcode.name)
+def test_client_of_the_operator_socket_is_an_operator(opcode: OpCode) -> None:
+    client = World().client(is_operator=True)
+    client.connect()
+
+    assert client.ask(opcode)[0] != Code.NOT_OPERATOR
+
+
+def test_client_of_the_operator_socket_passes_every_acl_until_its_session_moves() -> None:
+    world = World()
+    operator = world.client(is_operator=True)
+    session = operator.connect()
+    close_root = SetACLRequest("/", (ACL(31, "sasl", "ann"),), -1)
+    assert operator.ask(OpCode.SET_ACL, close_root)[0] == Code.OK
+
+    assert operator.ask(OpCode.GET_DATA, GetDataRequest("/", False))[0] == Code.OK
+    assert operator.ask(OpCode.SET_ACL, close_root)[0] == Code.OK
+
+    successor = world.client(address="127.0.0.1")
+    assert successor.connect(session.session_id, session.password).session_id == session.session_id
+    assert successor.ask(OpCode.GET_DATA, GetDataRequest("/", False))[0] == Code.NO_AUTH
+    assert successor.ask(OpCode.SET_ACL, close_root)[0] == Code.NO_AUTH
+    assert successor.ask(OpCode.SNAPSHOT)[0] == Code.NOT_OPERATOR

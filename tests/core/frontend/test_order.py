@@ -1,0 +1,139 @@
+"""Requests of one connection are answered in order, and each sees the state that its predecessors left."""
+
+from random import Random
+
+import pytest
+
+from coord.core.frontend.events import LimitReached
+from coord.core.state.acl import OPEN
+from coord.testing.sim.timing.clock import RandomStopwatch
+from coord_protocol.frames import REQUEST_HEADER, frame
+from coord_protocol.jute import Record
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.requests import (
+    CreateRequest,
+    GetChildrenRequest,
+    GetChildrenResponse,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetDataRequest,
+    SyncRequest,
+    SyncResponse,
+)
+from tests.core.world import Client, World
+from tests.tiers import seeds
+
+LARGE = 300_000
+"""Bytes. Four such answers are more than a client is sent before it must read them."""
+
+
+class Pipeline:
+    """Random requests of one client below its own path, with the expected answers."""
+
+    def __init__(self, client: Client, root: str, rng: Random) -> None:
+        self.client = client
+        self.root = root
+        self.rng = rng
+        self.values = {"a": b"", "b": b""}
+        self.children: list[str] = []
+        self.data = b""
+        self.expected: list[object] = []
+
+    def add(self, opcode: OpCode, request: Record | bytes, answer: object) -> None:
+        body = request if isinstance(request, bytes) else request.encode()
+        self.data += frame(REQUEST_HEADER.pack(len(self.expected), opcode) + body)
+        self.expected.append(answer)
+
+    def set(self, name: str) -> SetDataRequest:
+        length = LARGE if self.rng.random() < 0.1 else 1
+        self.values[name] = str(len(self.expected)).encode().ljust(length)
+        return SetDataRequest(f"{self.root}/{name}", self.values[name], -1)
+
+    def grow(self) -> None:
+        match self.rng.randrange(8):
+            case 0 | 1:
+                self.add(OpCode.SET_DATA, self.set("a"), None)
+            case 2:
+                self.add(
+                    OpCode.MULTI,
+                    encode_multi_request([(OpCode.SET_DATA, self.set("a")), (OpCode.SET_DATA, self.set("b"))]),
+                    None,
+                )
+            case 3:
+                self.add(OpCode.SYNC, SyncRequest(self.root), self.root)
+            case 4:
+                name = f"c{len(self.children)}"
+                self.children.append(name)
+                self.add(OpCode.CREATE, CreateRequest(f"{self.root}/c/{name}", b"", OPEN, 0), None)
+            case 5:
+                self.add(OpCode.GET_CHILDREN, GetChildrenRequest(f"{self.root}/c", False), sorted(self.children))
+            case _:
+                name = self.rng.choice("ab")
+                self.add(OpCode.GET_DATA, GetDataRequest(f"{self.root}/{name}", False), self.values[name])
+
+    def send_some(self) -> None:
+        if not self.client.is_stopped:
+            size = self.rng.choice((1, 100, 1000, 1_000_000))
+            self.client.send(self.data[:size])
+            self.data = self.data[size:]
+
+    def check(self) -> None:
+        for xid, expected in enumerate(self.expected):
+            got, _, code, body = self.client.take()
+            assert (got, code) == (xid, 0)
+            match expected:
+                case bytes():
+                    data = GetDataResponse.decode(body).data
+                    assert data == expected, f"request {xid}: {data and data[:9]!r} instead of {expected[:9]!r}"
+                case str():
+                    assert SyncResponse.decode(body).path == expected
+                case list():
+                    assert GetChildrenResponse.decode(body).children == expected, f"request {xid}"
+        assert not self.client.frames
+
+
+@pytest.mark.parametrize("size", [1, 3])
+@pytest.mark.parametrize("seed", seeds(range(8), default=3))
+def test_pipelined_requests_see_only_earlier_writes(seed: int, size: int) -> None:
+    rng = Random(seed)
+    world = World(size, stopwatch=RandomStopwatch(seed))
+    pipelines = []
+    for number in range(3):
+        client = world.client(rng.randint(1, size))
+        client.connect()
+        for path in (f"/{number}", f"/{number}/a", f"/{number}/b", f"/{number}/c"):
+            client.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0))
+        pipelines.append(Pipeline(client, f"/{number}", rng))
+    for pipeline in pipelines:
+        for _ in range(rng.randrange(150)):
+            pipeline.grow()
+
+    while any(pipeline.data for pipeline in pipelines):
+        for pipeline in pipelines:
+            pipeline.send_some()
+        world.take_turns(rng.randrange(6))
+    world.pass_time(0.5, step=0.1)
+
+    for pipeline in pipelines:
+        pipeline.check()
+
+
+def test_client_with_too_large_queued_reads_is_disconnected() -> None:
+    """Reads after a write are answered when it is applied, even if another client has enlarged the znode since."""
+    world = World()
+    reader, writer = world.client(), world.client()
+    reader.connect()
+    writer.connect()
+    writer.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN, 0))
+
+    writer.request(OpCode.SET_DATA, SetDataRequest("/a", bytes(1_000_000), -1))
+    reader.request(OpCode.SET_DATA, SetDataRequest("/", b"", -1))
+    for xid in range(100):
+        reader.request(OpCode.GET_DATA, GetDataRequest("/a", False), xid)
+    world.settle()
+
+    assert reader.is_closed
+    assert not reader.frames
+    (event,) = [event for event in world.events if isinstance(event, LimitReached)]
+    assert event.limit.startswith("MAX_ANSWERED_BYTES = 4194304")

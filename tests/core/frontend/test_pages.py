@@ -1,0 +1,123 @@
+"""Lists that clients can grow are sent in pages, and no reply of an extension is longer than clients accept."""
+
+from random import Random
+from typing import Final
+
+import pytest
+
+from coord.core.frontend import pages, visibility
+from coord.core.replica.event_log import KEPT
+from coord.core.replica.status import MAX_SUBTREES
+from coord.core.state.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH
+from coord_protocol.errors import Code
+from coord_protocol.extensions import (
+    FIRST_EXTENSION,
+    ChildrenPage,
+    ChildrenPageRequest,
+    LeaseGrantRequest,
+    LeaseInfo,
+    LeaseInfoRequest,
+    LeaseListRequest,
+    LeaseListResponse,
+    NameSessionRequest,
+)
+from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.requests import CreateMode, DeleteRequest, OpCode, SetDataRequest
+from tests.core.every_request import bodies_of
+from tests.core.users import connected, create
+from tests.core.world import World
+
+WIDE_NAME: Final = "\U0001f600" * MAX_NAME_LENGTH
+WIDE_COMPONENT: Final = "\u4e00" * 4000
+
+NOT_LISTS: Final = {OpCode.READ_LOG, OpCode.READ_SNAPSHOT, OpCode.END_LEASE}
+"""The first two return as many bytes as the request asks for. The third would end the test's state."""
+
+
+def test_no_reply_of_an_extension_is_longer_than_clients_accept() -> None:
+    """If a new request fails here, answer it with a `Page`."""
+    world = World()
+    owner = connected(world)
+    create(owner, POLICY_PATH)
+    for number in range(MAX_SUBTREES):
+        create(owner, f"{POLICY_PATH}/{number}{WIDE_COMPONENT[:500]}")
+        owner.ask(OpCode.SET_DATA, SetDataRequest(f"{POLICY_PATH}/{number}{WIDE_COMPONENT[:500]}", b"reads=any", -1))
+        owner.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, WIDE_NAME, bytes(MAX_META_BYTES), 0))
+    for number in range(KEPT):
+        ended = connected(world)
+        ended.ask(OpCode.NAME_SESSION, NameSessionRequest(WIDE_NAME))
+        for prefix in "ab":
+            create(ended, f"/{prefix}{WIDE_COMPONENT}", mode=CreateMode.EPHEMERAL)
+            create(owner, f"/{prefix}{number}{WIDE_COMPONENT}", mode=CreateMode.EPHEMERAL)
+        ended.ask(OpCode.CLOSE_SESSION)
+    operator = connected(world, is_operator=True)
+
+    for opcode in sorted({opcode for opcode in OpCode if opcode >= FIRST_EXTENSION} - NOT_LISTS):
+        for body in bodies_of(opcode, ["", "/"], [0, owner.connection.caller.session]):
+            assert len(operator.ask(opcode, body)[1]) < MAX_FRAME_BYTES, opcode.name
+
+    assert not [event for event in world.events if "max_frame_bytes" in str(event)], "no request was refused instead"
+
+
+@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("opcode", [OpCode.CHILDREN_PAGE, OpCode.LEASE_INFO], ids=lambda opcode: opcode.name)
+def test_pages_skip_no_path_while_other_paths_come_and_go(
+    opcode: OpCode, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 4)
+    client, random = connected(World()), Random(seed)
+    create(client, "/a")
+    staying = [f"/a/{number}" for number in range(30)]
+    for path in staying:
+        create(client, path, mode=CreateMode.EPHEMERAL)
+
+    listed, before = set[str](), 0
+    for number in range(30):
+        if opcode is OpCode.CHILDREN_PAGE:
+            page = client.call(opcode, ChildrenPageRequest("/a", before), ChildrenPage)
+            paths, before = [f"/a/{name}" for name in page.names], page.older
+        else:
+            info = client.call(opcode, LeaseInfoRequest(client.connection.caller.session, before, False), LeaseInfo)
+            paths, before = info.znodes, info.older_znodes
+        assert len(paths) <= 4
+        listed.update(paths)
+        if not before:
+            break
+        client.ask(OpCode.DELETE, DeleteRequest(staying.pop(random.randrange(len(staying))), -1))
+        create(client, f"/a/new-{number}", mode=CreateMode.EPHEMERAL)
+
+    assert not before
+    assert listed >= set(staying)
+
+
+def test_list_of_leases_continues_after_the_last_id(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 2)
+    world = World()
+    for name in "abc":
+        client = connected(world)
+        assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, name, b"", 0))[0] == Code.OK
+
+    first = client.call(OpCode.LEASE_LIST, LeaseListRequest("lease", 0, False), LeaseListResponse)
+    after = first.leases[-1].lease_id
+    second = client.call(OpCode.LEASE_LIST, LeaseListRequest("lease", after, False), LeaseListResponse)
+
+    assert [([info.name for info in page.leases], page.has_more) for page in (first, second)] == [
+        (["a", "b"], True),
+        (["c"], False),
+    ]
+
+
+def test_page_ends_when_its_acl_checks_become_expensive(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(visibility, "MAX_CHECKED_ENTRIES", 6)
+    world = World()
+    owner = connected(world)
+    for number in range(10):
+        create(owner, f"/{number}")
+        create(owner, f"/{number}/a", mode=CreateMode.EPHEMERAL)
+
+    info = connected(world).call(
+        OpCode.LEASE_INFO, LeaseInfoRequest(owner.connection.caller.session, 0, False), LeaseInfo
+    )
+
+    assert (info.znodes, info.older_znodes) == (["/7/a", "/8/a", "/9/a"], 7)

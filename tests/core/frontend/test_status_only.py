@@ -1,0 +1,56 @@
+"""Status-only connections: they need no leader and no session, and get nothing but the status."""
+
+import pytest
+
+from coord.core.state.acl import OPEN
+from coord_protocol.errors import Code
+from coord_protocol.extensions import STATUS_ONLY_VERSION, StatusRequest, StatusResponse
+from coord_protocol.policies import POLICY_PATH, policy_path
+from coord_protocol.requests import CreateRequest, GetDataRequest, OpCode
+from coord_protocol.status import ServerStatus, decode_status
+from tests.core.outages import alone, write
+from tests.core.world import Client, World
+
+
+def status_only(world: World, member: int) -> Client:
+    client = world.client(member)
+    assert client.connect(version=STATUS_ONLY_VERSION).read_only
+    return client
+
+
+def status_of(client: Client) -> ServerStatus:
+    return decode_status(client.call(OpCode.STATUS, StatusRequest(), StatusResponse).json)
+
+
+@pytest.mark.parametrize("has_leader", [True, False])
+def test_connection_gets_the_status_and_no_znode(has_leader: bool) -> None:
+    world = World(3)
+    member = 1 if has_leader else alone(world)
+    client = status_only(world, member)
+
+    status = status_of(client)
+
+    assert (status.member, status.leader is not None, status.sessions) == (member, has_leader, 0)
+    assert client.ask(OpCode.GET_DATA, GetDataRequest("/", False))[0] == Code.NOT_READ_ONLY
+    assert client.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN, 0))[0] == Code.NOT_READ_ONLY
+
+
+def test_server_without_a_leader_shows_no_path() -> None:
+    """The other members may have changed the ACLs."""
+    world = World(3)
+    for path, data in ("/app", b""), (POLICY_PATH, b""), (policy_path("/app"), b"reads=linearizable"):
+        write(world, path, data)
+    assert status_of(status_only(world, 1)).subtrees
+
+    status = status_of(status_only(world, alone(world)))
+
+    assert (status.subtrees, status.more_subtrees, status.is_filtered) == ((), 1, True)
+
+
+def test_connection_is_closed_after_the_deadline_of_handshakes() -> None:
+    world = World(1)
+    client = status_only(world, 1)
+
+    world.pass_time(world.leader.config.handshake_deadline + 1, step=0.5)
+
+    assert client.is_closed

@@ -1,0 +1,142 @@
+"""Which paths and names a client sees in lists and in the status. `e2e/test_strangers.py` sends every request."""
+
+from typing import Final
+
+from coord.core.state.acl import OPEN, digest_of
+from coord_protocol.errors import Code
+from coord_protocol.extensions import LeaseInfo, LeaseInfoRequest, NameSessionRequest, StatusRequest, StatusResponse
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.records import ACL, WatcherEvent
+from coord_protocol.requests import (
+    AddWatchMode,
+    AddWatchRequest,
+    CreateMode,
+    CreateRequest,
+    DeleteRequest,
+    ExistsRequest,
+    OpCode,
+    SetACLRequest,
+)
+from coord_protocol.status import ServerStatus, decode_status
+from tests.core.every_request import bodies_of
+from tests.core.users import connected, create
+from tests.core.world import Client, World
+
+CLOSED: Final = (ACL(31, "digest", digest_of(b"ann:a")),)
+PATHS: Final = ["/open/a", "/closed/secret", "/closed/secret-open/b"]
+
+
+def owner_of_paths(world: World) -> Client:
+    """Return a client named "payroll" whose session owns `PATHS`. Only /closed has an ACL."""
+    owner = connected(world, b"ann:a")
+    owner.ask(OpCode.NAME_SESSION, NameSessionRequest("payroll"))
+    create(owner, "/open")
+    create(owner, "/closed", CLOSED)
+    create(owner, "/closed/secret-open")
+    for path in PATHS:
+        create(owner, path, mode=CreateMode.EPHEMERAL)
+    return owner
+
+
+def info_of(owner: Client, viewer: Client) -> LeaseInfo:
+    return viewer.call(OpCode.LEASE_INFO, LeaseInfoRequest(owner.connection.caller.session, 0, False), LeaseInfo)
+
+
+def status_at(viewer: Client) -> ServerStatus:
+    return decode_status(viewer.call(OpCode.STATUS, StatusRequest(), StatusResponse).json)
+
+
+def test_client_sees_a_path_if_it_may_list_all_ancestors() -> None:
+    world = World()
+    owner = owner_of_paths(world)
+
+    stranger, colleague = info_of(owner, connected(world)), info_of(owner, connected(world, b"ann:a"))
+
+    assert (stranger.name, stranger.znodes, stranger.znode_count, stranger.is_filtered) == (
+        "payroll",
+        PATHS[:1],
+        3,
+        True,
+    )
+    assert (colleague.znodes, colleague.is_filtered) == (PATHS, False)
+
+
+def test_closed_root_hides_a_session_from_all_but_its_client_and_operators() -> None:
+    world = World()
+    owner = owner_of_paths(world)
+    owner.ask(OpCode.SET_ACL, SetACLRequest("/", (ACL(31, "digest", "bob:hash"),), -1))
+
+    other = info_of(owner, connected(world, b"ann:a"))
+
+    assert (other.name, other.address, other.znodes, other.is_filtered) == ("", "", [], True)
+    for viewer in (owner, connected(world, is_operator=True)):
+        info = info_of(owner, viewer)
+        assert (info.name, info.znodes, info.is_filtered) == ("payroll", PATHS, False)
+
+
+def test_event_hides_paths_also_after_their_acl_is_replaced() -> None:
+    world = World()
+    owner, colleague = connected(world, b"ann:a"), connected(world, b"ann:a")
+    create(owner, "/closed", CLOSED)
+    create(owner, "/closed/secret", mode=CreateMode.EPHEMERAL)
+    owner.ask(OpCode.CLOSE_SESSION)
+    colleague.ask(OpCode.DELETE, DeleteRequest("/closed", -1))
+    stranger = connected(world)
+    create(stranger, "/closed")
+
+    filtered, whole = status_at(stranger), status_at(connected(world, is_operator=True))
+
+    assert filtered.events[-1].text.endswith("closed, deleting 1 znode")
+    assert whole.events[-1].text.endswith("closed, deleting /closed/secret")
+    assert (filtered.is_filtered, whole.is_filtered) == (True, False)
+
+
+def test_status_omits_a_policy_whose_znode_the_client_may_not_read() -> None:
+    world = World()
+    owner = connected(world, b"ann:a")
+    create(owner, POLICY_PATH)
+    for subtree in ("/open", "/closed"):
+        owner.ask(OpCode.CREATE, CreateRequest(POLICY_PATH + subtree, b"reads=linearizable", OPEN, 0))
+    assert owner.ask(OpCode.SET_ACL, SetACLRequest(f"{POLICY_PATH}/closed", CLOSED, -1))[0] == Code.OK
+
+    status = status_at(connected(world))
+
+    assert ([subtree.path for subtree in status.subtrees], status.more_subtrees) == (["/open"], 1)
+
+
+def test_server_without_a_quorum_shows_no_protected_path() -> None:
+    world = World(3, read_only_mode=True)
+    session = owner_of_paths(world).connection.caller.session
+    world.cut_off |= set(world.replicas)
+    world.pass_time(4, step=0.1)
+
+    for opcode in OpCode:
+        for body in bodies_of(opcode, ["", "/closed"], [session]):
+            stranger = world.client()
+            assert stranger.connect(read_only=True).read_only
+            stranger.request(opcode, body)
+            world.settle()
+            assert stranger.frames, opcode.name
+            assert b"secret" not in b"".join(stranger.frames), opcode.name
+
+
+def test_guessed_path_is_confirmed_as_in_zookeeper() -> None:
+    world = World()
+    create(owner_of_paths(world), "/closed/protected", CLOSED)
+    stranger = connected(world)
+
+    codes = [stranger.ask(OpCode.EXISTS, ExistsRequest(f"/closed/{name}", False))[0] for name in ("protected", "other")]
+
+    assert codes == [Code.NO_AUTH, Code.NO_NODE]
+
+
+def test_recursive_watch_reports_open_znodes_below_a_closed_parent_as_in_zookeeper() -> None:
+    world = World()
+    owner, stranger = owner_of_paths(world), connected(world)
+    stranger.ask(OpCode.ADD_WATCH, AddWatchRequest("/", AddWatchMode.PERSISTENT_RECURSIVE))
+
+    create(owner, "/closed/protected", CLOSED)
+    create(owner, "/closed/open")
+
+    assert WatcherEvent.decode(stranger.take()[3]).path == "/closed/open"
+    assert not stranger.frames

@@ -1,0 +1,53 @@
+"""Change the members of a `World`, as an operator does."""
+
+from coord.core.raft.types import MemberId
+from coord_protocol.errors import Code
+from coord_protocol.extensions import ChangeMembersRequest, ExtensionFailure, JoiningMember
+from coord_protocol.requests import OpCode
+from tests.core.world import Client, World
+
+SECONDS = 2.0  # enough for a change whose new members are running
+
+
+def operator(world: World, member: int = 1) -> Client:
+    client = world.client(member, is_operator=True)
+    client.connect()
+    return client
+
+
+def change(client: Client, *joining: tuple[int, str] | tuple[int, str, bool], leaving: tuple[int, ...] = ()) -> str:
+    """Request a change. Return the reason if it is refused, or ""."""
+    request = ChangeMembersRequest(
+        [JoiningMember(*one, *[False] * (3 - len(one))) for one in joining], list(leaving), -1, True
+    )
+    code, body = client.ask(OpCode.CHANGE_MEMBERS, request)
+    if code == Code.CHANGE_REFUSED:
+        return str(ExtensionFailure.decode(body).text)
+    assert code == 0
+    return ""
+
+
+def address_of(member: int) -> str:
+    return f"host{member}:2281"
+
+
+def parts(world: World, member: int = 1) -> tuple[list[int], list[int]]:
+    """Return the voters and learners that a member has applied."""
+    configuration = world.replicas[MemberId(member)].machine.members.membership.configuration
+    assert not configuration.is_joint
+    return list(configuration.voters), list(configuration.learners)
+
+
+def failure(world: World, member: int = 1) -> str:
+    return world.replicas[MemberId(member)].machine.members.failure
+
+
+def has_settled(world: World) -> bool:
+    digests = {replica.machine.digest() for replica in world.replicas.values()}
+    return len(digests) == 1
+
+
+def change_members(world: World, joining: list[JoiningMember], leaving: list[int]) -> None:
+    operator = world.client(world.leader.member, is_operator=True)
+    operator.connect()
+    assert operator.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest(joining, leaving, -1, False))[0] == Code.OK

@@ -1,0 +1,34 @@
+"""Fill a `World` with znodes, and cut off one of its members from the quorum."""
+
+from coord.core.frontend.sessions.deadlines import OUTAGE_ELECTION_TIMEOUTS
+from coord.core.raft.types import MemberId
+from coord.core.state.acl import OPEN
+from coord_protocol.requests import CreateRequest, CreateResponse, OpCode
+from tests.core.world import Client, World
+
+ELECTION = 0.5  # seconds, as in `World`
+SILENCE = 2 * ELECTION  # seconds after which followers elect another leader, at the latest
+
+
+def write(world: World, path: str, data: bytes = b"", flags: int = 0, member: int = 1) -> Client:
+    client = world.client(member)
+    assert client.connect().session_id
+    client.call(OpCode.CREATE, CreateRequest(path, data, OPEN, flags), CreateResponse)
+    return client
+
+
+def leaderless(world: World, has_led: bool = False) -> MemberId:
+    """Cut off a member, and wait until it knows no leader. Return its id."""
+    member = next(member for member, replica in world.replicas.items() if replica.raft.is_leader is has_led)
+    world.cut_off.add(member)
+    world.pass_time(SILENCE)
+    assert not world.replicas[member].is_serving
+    return member
+
+
+def alone(world: World, has_led: bool = False) -> MemberId:
+    """Cut off a member until it is in read-only mode. Return its id."""
+    member = leaderless(world, has_led)
+    assert not world.replicas[member].frontend.read_only.is_on
+    world.pass_time(OUTAGE_ELECTION_TIMEOUTS * ELECTION)
+    return member

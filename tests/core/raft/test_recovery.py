@@ -1,0 +1,323 @@
+"""Members that lost votes or acknowledged entries: their replies do not count until the leader has restored them."""
+
+import pytest
+
+from coord.core.raft import Config, MemberId, Raft
+from coord.core.raft.membership import ChangeUnderWay, Configuration
+from coord.core.raft.messages import (
+    AppendRejected,
+    AppendReply,
+    PreVoteReply,
+    ReadIndex,
+    ReadIndexReply,
+    RecoveringReply,
+    Reply,
+    RequestPreVote,
+    SetIntegrity,
+    VoteReply,
+)
+from coord.core.raft.ready import IntegrityChanged
+from coord.core.raft.recovery import VOTE_EXPIRY_ELECTION_TIMEOUTS
+from coord.core.raft.types import Index, Integrity, Round, Term
+from tests.core.raft.network_profile import NetworkProfile
+from tests.core.raft.storm import Storm, run_storm
+from tests.core.raft.texts import (
+    append,
+    disk,
+    follower,
+    half,
+    leader,
+    member,
+    save,
+    save_and_take_messages,
+    take_messages,
+)
+from tests.tiers import seeds
+
+ONE, TWO, THREE = (MemberId(number) for number in (1, 2, 3))
+LOST, UNSURE, INTACT = Integrity.LOST, Integrity.UNSURE, Integrity.INTACT
+TIMEOUT = Config(member=ONE, voters=(ONE,), incarnation=1).election_timeout
+
+AMNESIA = NetworkProfile(
+    loss=0.02, delay=0.02, turn=0.002, disk=0.02, crashes=4.0, cuts=2.0, coups=2.0, pauses=0.5, losses=0.7
+)
+
+
+def recovering(reply: Reply, integrity: Integrity = LOST, incarnation: int = 7) -> RecoveringReply:
+    return RecoveringReply(integrity, incarnation, reply)
+
+
+def forgetful(log: str = "", integrity: Integrity = LOST, voters: tuple[int, ...] = (1, 2, 3)) -> Raft:
+    """Return a member that starts without some of its data, at time 0."""
+    config = Config(member=ONE, voters=tuple(MemberId(voter) for voter in voters), incarnation=7)
+    stored = disk(log)
+    return Raft(config, type(stored)(stored.hard_state, stored.batches, integrity=integrity), 0.0, half)
+
+
+def beat(raft: Raft, until: float) -> list[str]:
+    """Let the leader send heartbeats that only member 2 answers, until this time. Return its last messages."""
+    now = raft.now
+    lines: list[str] = []
+    while now < until:
+        now = raft.next_deadline()
+        raft.advance_time(now)
+        lines = take_messages(raft)
+        raft.step(TWO, AppendReply(raft.term, raft.role.round, raft.last_index), now)  # type: ignore[union-attr]
+    return lines
+
+
+@pytest.mark.parametrize("seed", seeds(range(12), default=3))
+def test_no_committed_entry_is_lost_with_data_of_minority(seed: int) -> None:
+    """Members crash and come back with old copies of their disks. `python -m tests.core.raft.soak` runs more seeds."""
+    storm = Storm(seed, 5 if seed % 3 == 0 else 3, AMNESIA)
+
+    run_storm(seed, 5.0, storm)
+
+    assert storm.losses
+
+
+# Votes.
+
+
+@pytest.mark.parametrize("integrity", [LOST, UNSURE])
+def test_vote_of_recovering_member_counts_only_with_all_others(integrity: Integrity) -> None:
+    raft = member("1/1")
+    raft.advance_time(raft.next_deadline())
+    raft.step(TWO, recovering(PreVoteReply(Term(2), True), integrity), raft.now)
+    assert raft.term == 1, "two of three, but one of them has lost data"
+
+    raft.step(THREE, PreVoteReply(Term(2), True), raft.now)
+    save(raft)
+    raft.step(THREE, recovering(VoteReply(Term(2), True), integrity), raft.now)
+    assert not raft.is_leader
+    raft.step(TWO, VoteReply(Term(2), True), raft.now)
+
+    assert raft.is_leader
+
+
+def test_members_that_lost_data_do_not_outvote_intact_one() -> None:
+    """The two may have acknowledged entries that the third never had."""
+    raft = member("1/1")
+    raft.advance_time(raft.next_deadline())
+
+    for peer in (TWO, THREE):
+        raft.step(peer, recovering(PreVoteReply(Term(2), True)), raft.now)
+
+    assert raft.term == 1
+
+
+def test_cluster_of_copied_directories_elects_leader_with_all_votes() -> None:
+    """An operator has moved the data of all members to new disks."""
+    raft = forgetful("1/1", UNSURE)
+    raft.advance_time(raft.next_deadline())
+    for peer in (TWO, THREE):
+        raft.step(peer, recovering(PreVoteReply(Term(2), True), UNSURE), raft.now)
+    save(raft)
+    for peer in (TWO, THREE):
+        raft.step(peer, recovering(VoteReply(Term(2), True), UNSURE), raft.now)
+
+    assert raft.is_leader
+    assert raft.take_ready().persist.integrity is INTACT  # type: ignore[union-attr]
+
+
+def test_candidate_that_lost_data_needs_all_votes() -> None:
+    """It may have voted for another candidate of this term, and that vote may still arrive."""
+    raft = forgetful("1/1", voters=(1, 2, 3, 4, 5))
+    raft.advance_time(raft.next_deadline())
+    for peer in (2, 3, 4):
+        raft.step(MemberId(peer), PreVoteReply(Term(2), True), raft.now)
+    assert raft.term == 1
+
+    raft.step(MemberId(5), PreVoteReply(Term(2), True), raft.now)
+
+    assert raft.term == 2
+
+
+def test_single_server_that_lost_data_does_not_serve() -> None:
+    raft = forgetful("1/1", LOST, voters=(1,))
+    for _ in range(5):
+        raft.advance_time(raft.next_deadline())
+        save(raft)
+
+    assert not raft.is_leader
+
+
+def test_vote_after_timeout_does_not_count() -> None:
+    """The voter may have lost its disk since, and have voted for another candidate of this term."""
+    raft = member("1/1")
+    raft.advance_time(raft.next_deadline())
+    raft.step(TWO, PreVoteReply(Term(2), True), raft.now)
+    save(raft)
+
+    raft.step(TWO, VoteReply(Term(2), True), raft.role.deadline)
+
+    assert not raft.is_leader
+
+
+# The leader.
+
+
+def test_leader_forgets_acknowledgements_of_recovering_member() -> None:
+    raft = leader()
+    raft.propose(b"x", 1, 0.0)
+    save(raft)
+    raft.step(THREE, AppendReply(Term(1), Round(1), Index(1)), 0.0)
+
+    raft.step(THREE, recovering(AppendReply(Term(1), Round(1), Index(2))), 0.0)
+    assert raft.role.progress[THREE].match_index == 0  # type: ignore[union-attr]
+    save(raft)
+    assert raft.commit_index == 0, "an acknowledgement that counts comes from an intact member"
+    raft.step(TWO, AppendReply(Term(1), Round(1), Index(2)), 0.0)
+    save(raft)
+
+    assert raft.commit_index == 2
+
+
+@pytest.mark.parametrize("rejected", [1, 3])
+def test_leader_finds_member_that_lacks_acknowledged_entry(rejected: int) -> None:
+    """Its disk had reported a write that it did not store. It answers only the last Append of a turn, which may follow
+    the entry that it lacks. The leader then sent the same entries again for ever (simulator, seed 103209)."""
+    raft = leader()
+    raft.step(THREE, AppendReply(Term(1), Round(1), Index(1)), 0.0)
+    raft.step(TWO, AppendReply(Term(1), Round(1), Index(1)), 0.0)
+    save(raft)
+    raft.advance_time(raft.next_deadline())
+    save(raft)
+
+    raft.propose(b"a", 1, raft.now)
+    raft.propose(b"b", 1, raft.now)
+    save(raft)
+
+    raft.step(THREE, AppendRejected(Term(1), Round(2), Index(rejected), Index(0), Term(0)), raft.now)
+    raft.advance_time(raft.next_deadline())
+
+    assert "3: you-are lost t1 #0" in take_messages(raft)
+
+
+def test_lagging_member_elects_no_leader_without_committed_entries() -> None:
+    """Member 3 had acknowledged entries that its disk did not store. The leader, which could tell, is gone."""
+    raft = follower("1/1 1/2", leader=1, me=2)
+    raft.step(ONE, append("1/8", commit=8, round_=2), 0.1)
+    assert save_and_take_messages(raft) == ["1: rejected t1 at 8, try 1/2 r2"]
+
+    raft.peer_lost(ONE, 0.2)
+    raft.advance_time(30.0)
+    assert save_and_take_messages(raft) == [], "it does not ask for votes, as it has too little itself"
+    for index, term, granted in ((7, 1, False), (8, 1, True), (3, 2, True)):
+        raft.step(THREE, RequestPreVote(Term(9), Index(index), Term(term)), 30.0)
+        assert raft.take_ready().messages == [(THREE, PreVoteReply(Term(9 if granted else 1), granted))]
+
+
+def test_late_rejection_is_no_loss() -> None:
+    """The member rejected an Append that overtook the one before it, and has both entries since."""
+    raft = leader()
+    raft.step(TWO, AppendReply(Term(1), Round(1), Index(1)), 0.0)
+    save(raft)
+    raft.advance_time(raft.next_deadline())
+    save(raft)
+    raft.step(THREE, AppendReply(Term(1), Round(2), Index(1)), raft.now)
+
+    raft.step(THREE, AppendRejected(Term(1), Round(2), Index(1), Index(0), Term(0)), raft.now)
+
+    assert raft.role.progress[THREE].recovery is None  # type: ignore[union-attr]
+
+
+def test_leader_restores_member_that_has_all_entries() -> None:
+    """Not before candidates have forgotten its lost votes, and not before a quorum has confirmed the leader since."""
+    raft = leader()
+    raft.step(THREE, recovering(AppendReply(Term(1), Round(1), Index(0))), 0.0)
+    peer = raft.role.progress[THREE]  # type: ignore[union-attr]
+
+    lines = beat(raft, VOTE_EXPIRY_ELECTION_TIMEOUTS * TIMEOUT)
+    assert peer.recovery is not None
+    assert peer.recovery.goal is not None
+    raft.step(THREE, recovering(AppendReply(Term(1), raft.role.round, Index(0))), raft.now)  # type: ignore[union-attr]
+    lines += beat(raft, raft.now + 0.2)
+    assert not [line for line in lines if "you-are" in line], "it lacks index 1"
+
+    raft.step(THREE, recovering(AppendReply(Term(1), raft.role.round, Index(1))), raft.now)  # type: ignore[union-attr]
+    assert "3: you-are intact t1 #7" in beat(raft, raft.now + 0.05)
+    raft.step(THREE, AppendReply(Term(1), raft.role.round, Index(1)), raft.now)  # type: ignore[union-attr]
+
+    assert peer.recovery is None
+
+
+def test_leader_restores_member_that_loses_data_again_while_it_runs() -> None:
+    raft = leader()
+
+    def reply() -> AppendReply:
+        return AppendReply(Term(1), raft.role.round, Index(1))  # type: ignore[union-attr]
+
+    raft.step(THREE, recovering(reply()), 0.0)
+    beat(raft, VOTE_EXPIRY_ELECTION_TIMEOUTS * TIMEOUT)
+    raft.step(THREE, recovering(reply()), raft.now)
+    beat(raft, raft.now + 0.1)
+    raft.step(THREE, reply(), raft.now)
+    assert raft.role.progress[THREE].recovery is None  # type: ignore[union-attr]
+
+    raft.step(THREE, recovering(reply()), raft.now)
+
+    assert raft.role.progress[THREE].recovery is not None  # type: ignore[union-attr]
+
+
+def test_leader_does_not_make_recovering_members_the_majority() -> None:
+    """They could not elect a leader until they are restored."""
+    raft = leader()
+    raft.step(TWO, AppendReply(Term(1), Round(1), Index(1)), 0.0)
+    save(raft)
+    raft.step(THREE, recovering(AppendReply(Term(1), Round(1), Index(0))), 0.0)
+
+    with pytest.raises(ChangeUnderWay):
+        raft.change_members(Configuration((THREE,)), 0.0)
+    raft.change_members(Configuration((ONE, TWO)), 0.0)
+
+
+# The member.
+
+
+def test_recovering_member_says_so_in_each_reply() -> None:
+    raft = forgetful("1/1")
+    raft.step(TWO, append("1/1", "1/2"), 0.0)
+
+    assert save_and_take_messages(raft)[-1] == "2: lost #7: appended t1 m2 r1"
+
+
+def test_member_takes_leaders_word() -> None:
+    """It has lost data without noticing. When it is restored, it has voted in this term."""
+    raft = follower("1/1")
+    raft.step(ONE, SetIntegrity(Term(1), LOST, 0), 0.0)
+    ready = save(raft)
+    assert IntegrityChanged(LOST) in ready.events
+    assert ready.persist is not None
+    assert ready.persist.integrity is LOST
+
+    raft.step(ONE, SetIntegrity(Term(1), INTACT, 99), 0.0)
+    assert raft.integrity is LOST, "the word was for another process of this member"
+    raft.step(ONE, SetIntegrity(Term(1), INTACT, 1), 0.0)
+    ready = save(raft)
+
+    assert raft.integrity is INTACT
+    assert ready.persist is not None
+    assert ready.persist.hard_state is not None
+    assert (ready.persist.hard_state.voted_for, ready.persist.integrity) == (ONE, INTACT)
+
+
+def test_follower_does_not_confirm_its_read_when_majority_has_lost_data() -> None:
+    """Both followers may have forgotten a later leader."""
+    raft = leader()
+    raft.step(TWO, AppendReply(raft.term, Round(1), raft.last_index), 0.0)
+    save(raft)
+    for peer in (TWO, THREE):
+        raft.step(peer, recovering(AppendReply(raft.term, Round(1), Index(0))), 0.0)
+
+    raft.step(TWO, ReadIndex(raft.term, 1), 0.0)
+
+    assert not any(isinstance(message, ReadIndexReply) for _, message in raft.take_ready().messages)
+
+
+def test_leader_that_lost_data_steps_down() -> None:
+    raft = leader()
+
+    raft.lose_data(LOST, 0.0)
+
+    assert not raft.is_leader

@@ -1,0 +1,119 @@
+"""Members compare their states, and one that differs from the majority starts again without its data."""
+
+from typing import TypeVar
+
+import pytest
+from msgspec.structs import replace
+
+from coord.core.raft.types import Index, LogId, MemberId, Term
+from coord.core.replica.inputs import FromPeer
+from coord.core.replica.integrity.log_comparison import LogComparison
+from coord.core.replica.integrity.state_comparison import StateComparison
+from coord.core.replica.messages import LogHashed, StateDiffers
+from coord.core.replica.replica import Replica
+from coord.core.replica.restart import StateDiverged
+from coord_protocol.records import OPEN_ACL_UNSAFE
+from coord_protocol.requests import CreateRequest, OpCode, SetDataRequest
+from tests.core.world import World
+
+INTERVAL = 300.0
+
+C = TypeVar("C", StateComparison, LogComparison)
+
+
+def comparison_of(replica: Replica, kind: type[C]) -> C:
+    return next(subsystem for subsystem in replica._subsystems._all if isinstance(subsystem, kind))
+
+
+def written(world: World) -> None:
+    """Write something in each second until the next comparison is over."""
+    client = world.client(world.leader.member)
+    client.connect()
+    for _ in range(int(INTERVAL) + 5):
+        client.ask(OpCode.SET_DATA, SetDataRequest("/a", b"y", -1))
+        world.pass_time(1.0, step=0.5)
+
+
+@pytest.fixture
+def world() -> World:
+    world = World(3)
+    client = world.client(1)
+    client.connect()
+    for path in ("/a", "/b"):
+        client.ask(OpCode.CREATE, CreateRequest(path, b"x", OPEN_ACL_UNSAFE, 0))
+    return world
+
+
+def test_equal_members_go_on(world: World) -> None:
+    written(world)
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_member_that_differs_is_found(world: World, is_leader: bool) -> None:
+    """A bit in its memory has changed."""
+    leader = world.leader.member
+    victim = leader if is_leader else MemberId(leader % 3 + 1)
+    znodes = world.replicas[victim].machine.znodes
+    znodes["/b"] = replace(znodes["/b"], data=b"y")
+
+    with pytest.raises(StateDiverged, match="the data of this member differs from the others' data at index"):
+        written(world)
+
+
+def test_new_leader_does_not_mix_the_comparison_with_its_last_one(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Digests of different indexes differ, and no member may lose its data for that."""
+    monkeypatch.setattr("coord.core.replica.integrity.state_comparison.ROWS", 1)
+    first = world.leader.member
+    client = world.client(first)
+    client.connect()
+    second = MemberId(first % 3 + 1)
+    for leader, other in ((first, second), (second, first)):
+        for replica in world.replicas.values():
+            comparison_of(replica, StateComparison)._compare_at = world.now
+        world.settle()  # the comparison begins, and waits for the next entry
+        client.request(OpCode.SET_DATA, SetDataRequest("/a", b"z", -1))
+        world.pass_time(0.2 if leader == first else 0.004)
+        assert comparison_of(world.replicas[leader], StateComparison)._digests or leader == second
+        world.replicas[leader].raft.transfer_leadership(world.now, other)
+        world.pass_time(0.2)
+
+    world.pass_time(1.0)
+
+
+def test_only_the_leader_is_believed(world: World) -> None:
+    """And only about an index for which this member has sent a digest."""
+    leader = world.leader.member
+    follower, differs = world.replicas[MemberId(leader % 3 + 1)], StateDiffers(Index(1))
+
+    follower.handle(FromPeer(leader, [differs]))
+    comparison_of(follower, StateComparison)._digested = Index(1)
+    follower.handle(FromPeer(MemberId((leader + 1) % 3 + 1), [differs]))
+    with pytest.raises(StateDiverged):
+        follower.handle(FromPeer(leader, [differs]))
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_member_with_another_log_is_found(world: World, is_leader: bool) -> None:
+    """Its memory has changed an entry before it was written. Found within seconds."""
+    world.pass_time(3.0, step=0.1)
+    leader = world.leader.member
+    victim = leader if is_leader else MemberId(leader % 3 + 1)
+    world.disks[victim].log_hash = bytes([1]) * 16
+
+    with pytest.raises(StateDiverged, match="the data of this member differs from the others' data at index"):
+        world.pass_time(3.0, step=0.1)
+
+
+def test_leader_without_a_comparable_log_finds_no_difference(world: World) -> None:
+    """Members that differ from it would restore the same log from it again and again."""
+    leader = world.leader
+    comparison_of(leader, LogComparison)._target = LogId(Index(1), Term(1))
+    others = [member for member in world.replicas if member != leader.member]
+
+    for member in others:
+        leader.handle(FromPeer(member, [LogHashed(Index(1), bytes(16))]))
+    leader.handle(FromPeer(MemberId(9), [LogHashed(Index(1), bytes([1]) * 16)]))
+
+    assert leader.core.outbox.messages == []

@@ -1,0 +1,41 @@
+"""Full disks: writes that need space are refused as long as a majority has no room, and everything else goes on."""
+
+from coord.core.replica.events import DiskFull
+from coord.core.replica.inputs import DiskRoom
+from coord_protocol.errors import Code
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.records import OPEN_ACL_UNSAFE
+from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode, SetDataRequest
+from tests.core.world import World
+
+
+def create(path: str) -> CreateRequest:
+    return CreateRequest(path, b"x", OPEN_ACL_UNSAFE, 0)
+
+
+def test_growth_is_refused_without_majority_that_has_room() -> None:
+    world = World(3)
+    clients = [world.client(member) for member in (1, 2, 3)]
+    for client in clients:
+        client.connect()
+    assert clients[0].ask(OpCode.CREATE, create("/a"))[0] == 0
+
+    world.give(2, DiskRoom(False))  # type: ignore[arg-type]
+    world.pass_time(0.1)
+    assert clients[1].ask(OpCode.CREATE, create("/b"))[0] == 0, "two of three have room"
+    world.give(3, DiskRoom(False))  # type: ignore[arg-type]
+    world.pass_time(0.1)
+
+    for client in clients:
+        assert client.ask(OpCode.CREATE, create("/c"))[0] == Code.QUOTA_EXCEEDED
+        assert client.ask(OpCode.SET_DATA, SetDataRequest("/a", b"y", -1))[0] == Code.QUOTA_EXCEEDED
+    growing = encode_multi_request([(OpCode.DELETE, DeleteRequest("/b", -1)), (OpCode.CREATE, create("/c"))])
+    assert clients[0].ask(OpCode.MULTI, growing)[0] == Code.QUOTA_EXCEEDED
+    assert clients[0].ask(OpCode.MULTI, encode_multi_request([(OpCode.DELETE, DeleteRequest("/b", -1))]))[0] == 0
+    assert clients[1].ask(OpCode.DELETE, DeleteRequest("/a", -1))[0] == 0
+    world.client(2).connect()
+
+    world.give(3, DiskRoom(True))  # type: ignore[arg-type]
+    world.pass_time(5.0)
+    assert clients[2].ask(OpCode.CREATE, create("/c"))[0] == 0
+    assert [event.members for event in world.events if isinstance(event, DiskFull)] == [[2, 3], []]

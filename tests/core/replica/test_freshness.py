@@ -1,0 +1,165 @@
+"""Requests that check the server before a read: its age, its role, and everything committed before."""
+
+from dataclasses import replace
+
+import pytest
+
+from coord.core.raft.types import MemberId
+from coord_protocol.errors import Code
+from coord_protocol.extensions import (
+    ConsistencyCheck,
+    ExtensionFailure,
+    Freshness,
+    FreshnessRequest,
+    JoiningMember,
+    TransferLeadershipRequest,
+)
+from coord_protocol.records import OPEN_ACL_UNSAFE
+from coord_protocol.requests import (
+    CreateMode,
+    CreateRequest,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetDataRequest,
+)
+from tests.core.membership import change_members
+from tests.core.world import Client, World
+
+
+@pytest.fixture
+def world() -> World:
+    world = World(3)
+    client = connected(world, world.leader.member)
+    assert client.ask(OpCode.CREATE, CreateRequest("/a", b"old", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))[0] == 0
+    world.pass_time(0.5)
+    return world
+
+
+def connected(world: World, member: int, *, read_only: bool = False) -> Client:
+    client = world.client(member)
+    client.connect(read_only=read_only)
+    return client
+
+
+def follower_of(world: World) -> MemberId:
+    return next(member for member in world.replicas if member != world.leader.member)
+
+
+def check(client: Client, consistency: ConsistencyCheck = ConsistencyCheck.ANY, max_age_ms: int = -1) -> Freshness:
+    return client.call(OpCode.FRESHNESS, FreshnessRequest(consistency, max_age_ms), Freshness)
+
+
+def test_age_is_the_time_since_the_last_message_of_the_leader(world: World) -> None:
+    follower = follower_of(world)
+    client = connected(world, follower)
+    found = check(client)
+    assert found.member == follower
+    assert 0 <= found.age_ms <= 100  # heartbeats come every 0.05 s
+    world.cut_off.update(world.replicas)
+    world.pass_time(0.3)
+    assert 300 <= check(client).age_ms <= 400
+    code, body = client.ask(OpCode.FRESHNESS, FreshnessRequest(ConsistencyCheck.ANY, 200))
+    assert code == Code.STALE_STATE
+    assert f"the state of server {follower} is 3" in ExtensionFailure.decode(body).text
+    assert check(client, max_age_ms=1000).member == follower
+
+
+def test_age_includes_the_time_for_which_the_process_was_suspended(world: World) -> None:
+    client = connected(world, follower_of(world))
+    world.now += 5.0
+    assert check(client).age_ms >= 5000
+
+
+def test_age_of_a_leader_counts_from_the_last_answer_of_a_majority(world: World) -> None:
+    leader = world.leader
+    client = connected(world, leader.member)
+    assert check(client).age_ms <= 100
+    world.cut_off.add(leader.member)
+    world.pass_time(0.3)
+    assert leader.raft.is_leader
+    assert 300 <= check(client).age_ms <= 400
+    world.pass_time(0.3)
+    assert not leader.raft.is_leader
+    assert 600 <= check(client).age_ms <= 700
+
+
+@pytest.mark.parametrize("role", ["leader", "follower", "learner"])
+def test_age_covers_a_write_that_only_a_follower_knows_to_be_committed(world: World, role: str) -> None:
+    """The third member answers the leader, but its disk is stalled. So the leader stays, and cannot commit."""
+    leader = world.leader.member
+    writing, stalled = (member for member in world.replicas if member != leader)
+    world.join(4)
+    change_members(world, [JoiningMember(4, "host4:2281", True)], [])
+    world.pass_time(1.0)
+    reader = connected(world, {"leader": leader, "follower": stalled, "learner": 4}[role])
+    writer = connected(world, writing)
+    world.stalled.add(stalled)
+    writer.request(OpCode.SET_DATA, SetDataRequest("/a", b"new", -1))
+    world.turn(writing)
+    world.unheard.add(writing)
+    world.settle()
+    assert writer.take()[2] == Code.OK
+
+    world.pass_time(0.4)
+
+    assert reader.call(OpCode.GET_DATA, GetDataRequest("/a", False), GetDataResponse).data == b"old"
+    assert 400 <= check(reader).age_ms <= 500
+
+
+def test_age_of_a_follower_that_hears_the_leader_but_lacks_committed_entries(world: World) -> None:
+    follower, leader = follower_of(world), world.leader
+    reader, writer = connected(world, follower), connected(world, leader.member)
+    leader.raft.config = replace(leader.raft.config, max_inflight_appends=1)
+    world.stalled.add(follower)
+    for data in b"sent", b"not sent":
+        assert writer.ask(OpCode.SET_DATA, SetDataRequest("/a", data, -1))[0] == 0
+
+    world.pass_time(0.4)
+
+    assert reader.call(OpCode.GET_DATA, GetDataRequest("/a", False), GetDataResponse).data != b"not sent"
+    assert 350 <= check(reader).age_ms <= 500
+
+
+def test_age_stays_low_while_the_leader_always_has_uncommitted_entries(world: World) -> None:
+    leader = world.leader
+    reader, writer = connected(world, leader.member), connected(world, leader.member)
+    for _ in range(50):
+        writer.request(OpCode.SET_DATA, SetDataRequest("/a", b"new", -1))
+        world.now += 0.01
+        world.take_turns(1)
+    world.unheard = set(world.replicas) - {leader.member}
+    writer.request(OpCode.SET_DATA, SetDataRequest("/a", b"new", -1))
+
+    assert check(reader).age_ms <= 150
+
+
+def test_only_the_leader_accepts_the_level_leader(world: World) -> None:
+    leader = world.leader.member
+    assert check(connected(world, leader), ConsistencyCheck.LEADER).member == leader
+    code, body = connected(world, follower_of(world)).ask(
+        OpCode.FRESHNESS, FreshnessRequest(ConsistencyCheck.LEADER, -1)
+    )
+    assert code == Code.NOT_LEADER
+    failure = ExtensionFailure.decode(body)
+    assert failure.leader_hint == f"host{leader}:2181"
+    assert failure.text == f"member {leader} leads: ask host{leader}:2181"
+    operator = world.client(follower_of(world), is_operator=True)
+    operator.connect()
+    code, body = operator.ask(OpCode.TRANSFER_LEADERSHIP, TransferLeadershipRequest(0))
+    assert (code, ExtensionFailure.decode(body).leader_hint) == (Code.NOT_LEADER, f"host{leader}:2181")
+
+
+def test_linearizable_read_waits_for_what_the_server_lacks(world: World) -> None:
+    follower = follower_of(world)
+    reader, writer = connected(world, follower), connected(world, world.leader.member)
+    world.cut_off.add(follower)
+    assert writer.ask(OpCode.SET_DATA, SetDataRequest("/a", b"new", -1))[0] == 0
+    reader.request(OpCode.FRESHNESS, FreshnessRequest(ConsistencyCheck.LINEARIZABLE, -1), 1)
+    reader.request(OpCode.GET_DATA, GetDataRequest("/a", False), 2)
+    world.settle()
+    assert not reader.frames
+    world.cut_off.clear()
+    world.pass_time(1.0)
+    assert Freshness.decode(reader.take()[3]).member == follower
+    assert GetDataResponse.decode(reader.take()[3]).data == b"new"

@@ -1,0 +1,134 @@
+"""Reads after a sync are linearizable on every member."""
+
+from coord.core.frontend.connection import Pause
+from coord.core.frontend.handlers.reads import MAX_QUEUED_CHILDREN
+from coord.core.raft.types import MemberId
+from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
+from coord_protocol.policies import POLICY_PATH, policy_path
+from coord_protocol.records import OPEN_ACL_UNSAFE
+from coord_protocol.requests import (
+    CreateMode,
+    CreateRequest,
+    GetChildren2Response,
+    GetChildrenRequest,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetDataRequest,
+    SyncRequest,
+)
+from tests.core.world import Client, World
+
+
+def grown() -> World:
+    """Create a cluster with three voters, and member 4 as a learner."""
+    world = World(3)
+    world.join(4)
+    client = world.client(is_operator=True)
+    client.connect()
+    client.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, "host4:2281", True)], [], -1, True))
+    client.ask(OpCode.CREATE, CreateRequest("/a", b"old", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
+    world.pass_time(2.0)
+    assert world.leader.raft.configuration.learners == (4,)
+    return world
+
+
+def connected(world: World, member: int) -> Client:
+    client = world.client(member)
+    client.connect()
+    return client
+
+
+def test_read_after_sync_is_linearizable_on_every_member() -> None:
+    world = grown()
+    clients = {member: connected(world, member) for member in (1, 2, 3, 4)}
+    for number, reader in clients.items():
+        value = str(number).encode()
+        assert clients[1].ask(OpCode.SET_DATA, SetDataRequest("/a", value, -1))[0] == 0
+        reader.request(OpCode.SYNC, SyncRequest("/a"), 8)
+        reader.request(OpCode.GET_DATA, GetDataRequest("/a", False), 9)
+        world.settle()
+        assert reader.take()[0] == 8
+        xid, _, code, body = reader.take()
+        assert (xid, code) == (9, 0)
+        assert GetDataResponse.decode(body).data == value
+
+
+def test_leader_does_not_answer_sync_without_a_quorum() -> None:
+    world = World(3)
+    client = connected(world, world.leader.member)
+    client.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
+    world.pass_time(0.1)
+    world.cut_off.update(MemberId(member) for member in (1, 2, 3) if member != world.leader.member)
+    client.request(OpCode.SYNC, SyncRequest("/a"), 8)
+    world.settle()
+    assert not client.frames
+
+
+# -- the policy of a subtree
+
+
+def with_policy() -> tuple[World, Client, MemberId]:
+    """Create a cluster in which /a has linearizable reads, and /b has not. Return a client of a follower, too."""
+    world = World(3)
+    writer = connected(world, world.leader.member)
+    znodes = {"/a": b"old", "/b": b"old", POLICY_PATH: b"", policy_path("/a"): b"reads=linearizable"}
+    for path, data in znodes.items():
+        assert writer.ask(OpCode.CREATE, CreateRequest(path, data, OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))[0] == 0
+    world.pass_time(0.1)
+    follower = next(member for member in world.replicas if member != world.leader.member)
+    return world, connected(world, follower), follower
+
+
+def test_policy_makes_reads_of_its_subtree_linearizable() -> None:
+    """The follower lacks the newest write. It answers a read of /b at once, and one of /a when it has caught up."""
+    world, reader, follower = with_policy()
+    writer = connected(world, world.leader.member)
+    world.cut_off.add(follower)
+    for path in ("/a", "/b"):
+        assert writer.ask(OpCode.SET_DATA, SetDataRequest(path, b"new", -1))[0] == 0
+
+    assert GetDataResponse.decode(reader.ask(OpCode.GET_DATA, GetDataRequest("/b", False))[1]).data == b"old"
+    reader.request(OpCode.GET_DATA, GetDataRequest("/a", False), 7)
+    reader.request(OpCode.GET_DATA, GetDataRequest("/b", False), 8)
+    world.settle()
+    assert not reader.frames
+    world.cut_off.clear()
+    world.pass_time(1.0)
+
+    for xid in (7, 8):
+        answered, _, code, body = reader.take()
+        assert (answered, code, GetDataResponse.decode(body).data) == (xid, 0, b"new")
+
+
+def test_long_read_waits_only_once_for_its_policy() -> None:
+    """A listing that is too long to wait behind another request is served again when nothing is pending."""
+    world, reader, follower = with_policy()
+    writer = connected(world, world.leader.member)
+    for number in range(MAX_QUEUED_CHILDREN + 1):
+        request = CreateRequest(f"/a/{number}", b"", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT)
+        writer.request(OpCode.CREATE, request, number)
+    world.settle()
+    connection = reader.connection
+    before = connection.outbox.sent
+    for _ in range(2):
+        code, body = reader.ask(OpCode.GET_CHILDREN2, GetChildrenRequest("/a", False))
+        assert code == 0
+        assert len(GetChildren2Response.decode(body).children) == MAX_QUEUED_CHILDREN + 1
+    assert connection.outbox.sent - before == 2
+
+    world.cut_off.add(follower)
+    reader.request(OpCode.GET_CHILDREN2, GetChildrenRequest("/a", False))
+    world.settle()
+    assert Pause.BLOCKED in connection.pauses, "a long answer is not encoded in the middle of a turn"
+
+
+def test_requests_behind_a_linearizable_read_keep_their_order() -> None:
+    world, reader, _ = with_policy()
+    reader.request(OpCode.GET_DATA, GetDataRequest("/a", False), 1)
+    reader.request(OpCode.SET_DATA, SetDataRequest("/a", b"mine", -1), 2)
+    reader.request(OpCode.GET_DATA, GetDataRequest("/a", False), 3)
+    world.settle()
+    found = [reader.take() for _ in range(3)]
+    assert [xid for xid, *_ in found] == [1, 2, 3]
+    assert [GetDataResponse.decode(found[number][3]).data for number in (0, 2)] == [b"old", b"mine"]

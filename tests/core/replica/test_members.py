@@ -1,0 +1,483 @@
+"""Membership changes while the cluster serves clients. Replicas run in simulated turns; an empty directory is a new
+replica."""
+
+import pytest
+from msgspec.structs import replace
+
+from coord.core.raft.leader import Leader
+from coord.core.raft.types import MemberId
+from coord.core.replica.events import MembersKnown
+from coord.core.replica.leadership.membership_changes import CATCH_UP_TIMEOUT_FACTOR
+from coord.core.replica.restart import AddedAgain
+from coord_protocol.errors import Code
+from coord_protocol.extensions import (
+    ExtensionFailure,
+    TransferLeadershipRequest,
+)
+from coord_protocol.records import OPEN_ACL_UNSAFE
+from coord_protocol.requests import (
+    CreateMode,
+    CreateRequest,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetDataRequest,
+)
+from tests.core.membership import SECONDS, address_of, change, failure, has_settled, operator, parts
+from tests.core.world import MEMBER_CHANGE_TIMEOUT, World
+
+
+def follower(world: World) -> int:
+    return next(member for member in world.replicas if member != world.leader.member)
+
+
+# Present members
+
+
+def test_configuration_lists_the_directories_of_initial_members() -> None:
+    world = World(3)
+    world.pass_time(0.5)
+    infos = world.leader.raft.configuration.infos
+    assert [(info.member, info.address, info.directory) for info in infos] == [
+        (1, "host1:2281", 1),
+        (2, "host2:2281", 2),
+        (3, "host3:2281", 3),
+    ]
+    assert world.leader.raft.log.memberships[-1].index == world.leader.machine.members.membership.index > 0
+
+
+def test_unchanged_configuration_is_not_written_again() -> None:
+    world = World(3)
+    world.pass_time(0.5)
+    before = world.leader.machine.members.membership.index
+    world.pass_time(5.0)
+    assert world.leader.machine.members.membership.index == before
+
+
+# Adding members
+
+
+def test_added_member_catches_up_and_becomes_a_voter() -> None:
+    world = World(3)
+    client = operator(world)
+    client.ask(OpCode.CREATE, CreateRequest("/a", b"x", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
+    world.join(4)
+    assert change(client, (4, address_of(4))) == ""
+    world.pass_time(SECONDS)
+    assert parts(world) == ([1, 2, 3, 4], [])
+    newcomer = world.client(4)
+    newcomer.connect()
+    assert newcomer.call(OpCode.GET_DATA, GetDataRequest("/a", False), GetDataResponse).data == b"x"
+    assert has_settled(world)
+
+
+def test_added_member_may_start_later() -> None:
+    world = World(3)
+    client = operator(world)
+    change(client, (4, address_of(4)))
+    world.pass_time(MEMBER_CHANGE_TIMEOUT / 2)
+    assert parts(world) == ([1, 2, 3], [4]), "it waits as a learner"
+    world.join(4)
+    world.pass_time(SECONDS)
+    assert parts(world) == ([1, 2, 3, 4], [])
+
+
+def test_cluster_of_one_grows_to_three() -> None:
+    world = World(1)
+    client = operator(world)
+    client.ask(OpCode.CREATE, CreateRequest("/a", b"x", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
+    for member in (2, 3):
+        world.join(member)
+        assert change(client, (member, address_of(member))) == ""
+        world.pass_time(SECONDS)
+    world.cut_off.add(MemberId(1))
+    world.pass_time(SECONDS)
+    other = world.client(2)
+    other.connect()
+    assert other.call(OpCode.GET_DATA, GetDataRequest("/a", False), GetDataResponse).data == b"x"
+
+
+def test_several_members_are_added_at_once() -> None:
+    world = World(1)
+    client = operator(world)
+    for member in (2, 3):
+        world.join(member)
+    change(client, (2, address_of(2)), (3, address_of(3)))
+    world.pass_time(SECONDS)
+    assert parts(world) == ([1, 2, 3], [])
+
+
+def test_learner_serves_clients_but_never_votes() -> None:
+    world = World(3)
+    client = operator(world)
+    world.join(4)
+    change(client, (4, address_of(4), True))
+    world.pass_time(SECONDS)
+    assert parts(world) == ([1, 2, 3], [4])
+    at_learner = world.client(4)
+    at_learner.connect()
+    code, _ = at_learner.ask(OpCode.CREATE, CreateRequest("/l", b"y", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
+    assert code == 0
+    assert client.call(OpCode.GET_DATA, GetDataRequest("/l", False), GetDataResponse).data == b"y"
+    voters = [MemberId(member) for member in (1, 2, 3) if member != world.leader.member]
+    world.cut_off.update(voters)
+    world.pass_time(SECONDS)
+    assert not any(replica.raft.is_leader for replica in world.replicas.values()), "the learner made no majority"
+
+
+def test_learner_becomes_a_voter_and_back() -> None:
+    world = World(3)
+    client = operator(world)
+    world.join(4)
+    change(client, (4, address_of(4), True))
+    world.pass_time(SECONDS)
+    assert change(client, (4, "")) == ""
+    world.pass_time(SECONDS)
+    assert parts(world) == ([1, 2, 3, 4], [])
+    assert change(client, (4, "", True)) == ""
+    world.pass_time(SECONDS)
+    assert parts(world) == ([1, 2, 3], [4])
+
+
+def test_member_that_never_starts_is_given_up() -> None:
+    """A wrong address does not reduce availability."""
+    world = World(3)
+    client = operator(world)
+    change(client, (4, "no-such-host:2281"))
+    world.pass_time(MEMBER_CHANGE_TIMEOUT + SECONDS)
+    assert parts(world) == ([1, 2, 3], [])
+    assert "member 4 did not answer at no-such-host:2281 within" in failure(world)
+    assert "coord serve --id 4 --join" in failure(world)
+    assert change(operator(world), (5, address_of(5))) == "", "the next change may begin"
+    assert failure(world) == ""
+
+
+def test_change_that_is_given_up_does_not_affect_other_members() -> None:
+    """The other members keep their votes and addresses until the new member is ready."""
+    world = World(3)
+    client = operator(world)
+    world.join(5)
+    change(client, (5, address_of(5), True))
+    world.pass_time(SECONDS)
+    before = world.leader.raft.configuration
+    assert change(client, (4, "nowhere:1"), (2, "moved:9"), leaving=(5,)) == ""
+    world.pass_time(MEMBER_CHANGE_TIMEOUT + SECONDS)
+    assert "member 4 did not answer" in failure(world)
+    assert world.leader.raft.configuration == before
+
+
+def test_learner_that_cannot_be_promoted_stays_a_learner() -> None:
+    world = World(3)
+    client = operator(world)
+    world.join(4)
+    change(client, (4, address_of(4), True))
+    world.pass_time(SECONDS)
+    world.cut_off.add(MemberId(4))
+    client.ask(OpCode.CREATE, CreateRequest("/a", b"x", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
+    assert change(client, (4, "")) == ""
+    world.pass_time(MEMBER_CHANGE_TIMEOUT + SECONDS)
+    assert "member 4 did not" in failure(world)
+    assert parts(world) == ([1, 2, 3], [4])
+
+
+def test_member_that_stops_is_given_up_with_its_progress() -> None:
+    world = World(3)
+    client = operator(world)
+    world.join(4)
+    change(client, (4, address_of(4)))
+    role = world.leader.raft.role
+    assert isinstance(role, Leader)
+    while MemberId(4) not in role.progress or not role.progress[MemberId(4)].match_index:
+        world.pass_time(0.001, step=0.001)
+    world.cut_off.add(MemberId(4))
+    client.ask(OpCode.CREATE, CreateRequest("/a", b"x", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
+    world.pass_time(MEMBER_CHANGE_TIMEOUT + SECONDS)
+    assert parts(world) == ([1, 2, 3], [])
+    assert "member 4 did not catch up within" in failure(world)
+    assert "entries; see its log" in failure(world)
+
+
+def test_member_that_never_catches_up_is_given_up() -> None:
+    """The member makes progress all the time, but never catches up."""
+    world = World(3)
+    client = operator(world)
+    world.join(4)
+    change(client, (4, address_of(4)))
+    role = world.leader.raft.role
+    assert isinstance(role, Leader)
+    proposer = world.leader.core.sender.proposer
+    assert proposer is not None
+    world.cut_off.add(MemberId(4))
+    world.pass_time(1.0)
+    newcomer = proposer._changes._newcomers[MemberId(4)]
+    for _ in range(3 * CATCH_UP_TIMEOUT_FACTOR):
+        newcomer.moved_at = world.now
+        world.pass_time(MEMBER_CHANGE_TIMEOUT / 2)
+    assert parts(world) == ([1, 2, 3], [])
+    assert failure(world)
+
+
+def test_new_leader_continues_a_change() -> None:
+    world = World(3)
+    first = world.leader.member
+    client = operator(world, follower(world))
+    change(client, (4, address_of(4)))
+    world.pass_time(0.2)
+    world.cut_off.add(first)
+    world.join(4)
+    world.pass_time(SECONDS)
+    assert world.leader.member != first
+    assert parts(world, world.leader.member) == ([1, 2, 3, 4], [])
+
+
+# Removing members
+
+
+def test_removed_member_neither_votes_nor_serves() -> None:
+    world = World(3)
+    gone = follower(world)
+    client = operator(world, world.leader.member)
+    assert change(client, leaving=(gone,)) == ""
+    world.pass_time(SECONDS)
+    assert parts(world, world.leader.member) == ([one for one in (1, 2, 3) if one != gone], [])
+    before = world.leader.raft.term
+    world.pass_time(5.0)
+    assert world.leader.raft.term == before, "it does not disturb the others"
+    late = world.client(gone)
+    late.greet()
+    world.pass_time(SECONDS)
+    assert not late.frames, "it serves no clients"
+
+
+def test_removed_leader_transfers_leadership_first() -> None:
+    world = World(3)
+    first = world.leader.member
+    client = operator(world, follower(world))
+    change(client, leaving=(first,))
+    world.pass_time(SECONDS)
+    assert world.leader.member != first
+    assert parts(world, world.leader.member)[0] == [one for one in (1, 2, 3) if one != first]
+    assert client.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))[0] == 0
+
+
+def test_leader_without_vote_leaves_the_next_change_to_its_successor(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Regression test (seed 260): it steps down with its next heartbeat, which is held up here. Until then, it took
+    itself for a new member whose progress it had to measure, and stopped with a KeyError."""
+    monkeypatch.setattr("coord.core.replica.leadership.membership_changes.LEADERSHIP_TRANSFER_ATTEMPTS", 0)
+    leave = Leader._leave
+    monkeypatch.setattr(Leader, "_leave", lambda self, raft, now: setattr(self, "deadline", now + 0.1))
+    world = World(3)
+    first = world.leader.member
+    client = operator(world, first)
+    assert change(client, (first, "", True)) == ""
+    while first in world.leader.raft.configuration.voters or world.leader.raft.configuration.is_joint:
+        world.pass_time(0.01)
+    assert world.leader.member == first
+
+    assert change(client, (first, "")) == ""
+    world.pass_time(0.2)
+    monkeypatch.setattr(Leader, "_leave", leave)
+    world.pass_time(2 * SECONDS)
+
+    assert world.leader.member != first
+    assert parts(world, first) == ([1, 2, 3], [])
+
+
+def test_last_voter_cannot_be_removed() -> None:
+    world = World(1)
+    assert "no voter" in change(operator(world), leaving=(1,))
+
+
+def test_removed_member_may_return_with_an_empty_directory() -> None:
+    """The new process numbers its commands from 1 again, as the first one did."""
+    world = World(3)
+    gone = follower(world)
+    for member in world.replicas:
+        world.client(member).connect()
+    client = operator(world, world.leader.member)
+    change(client, leaving=(gone,))
+    world.pass_time(SECONDS)
+    world.join(gone)
+    change(client, (gone, address_of(gone)))
+    world.pass_time(SECONDS)
+    assert parts(world, world.leader.member) == ([1, 2, 3], [])
+    info = world.leader.raft.configuration.info_of(MemberId(gone))
+    assert info is not None
+    assert info.directory == 4, "the new one"
+    again = world.client(gone)
+    again.connect()
+    assert again.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))[0] == 0
+    assert has_settled(world)
+
+
+def test_member_that_is_added_again_needs_a_restart() -> None:
+    """The other members expect its commands to be numbered from 1 again, which needs a restart."""
+    world = World(3)
+    gone = follower(world)
+    for member in world.replicas:
+        world.client(member).connect()
+    client = operator(world, world.leader.member)
+    change(client, leaving=(gone,))
+    world.pass_time(SECONDS)
+    change(client, (gone, address_of(gone)))
+    with pytest.raises(AddedAgain, match=f"member {gone} was removed and has been added again"):
+        world.pass_time(SECONDS)
+
+
+# Replacing members
+
+
+def test_member_is_replaced_in_one_change() -> None:
+    world = World(3)
+    lost = follower(world)
+    client = operator(world, world.leader.member)
+    world.cut_off.add(MemberId(lost))
+    world.join(4)
+    assert change(client, (4, address_of(4)), leaving=(lost,)) == ""
+    seen: set[tuple[int, ...]] = set()
+    for _ in range(100):
+        world.pass_time(0.02)
+        seen.add(world.leader.machine.members.membership.configuration.voters)
+    survivors = [member for member in (1, 2, 3) if member != lost]
+    assert seen == {(1, 2, 3), (*survivors, 4)}, "never two, never four"
+
+
+def test_all_members_are_replaced_at_once() -> None:
+    world = World(3)
+    client = operator(world)
+    for member in (4, 5, 6):
+        world.join(member)
+    new = [(member, address_of(member)) for member in (4, 5, 6)]
+    assert change(client, *new, leaving=(1, 2, 3)) == ""
+    world.pass_time(3 * SECONDS)
+    assert world.leader.member in (4, 5, 6)
+    assert parts(world, 4) == ([4, 5, 6], [])
+
+
+def test_address_of_a_member_can_be_changed() -> None:
+    world = World(3)
+    client = operator(world)
+    index = world.leader.machine.members.membership.index
+    assert change(client, (2, "moved:9")) == ""
+    world.pass_time(SECONDS)
+    info = world.leader.raft.configuration.info_of(MemberId(2))
+    assert info is not None
+    assert (info.address, info.directory) == ("moved:9", 2)
+    assert len(world.leader.raft.log.memberships) == 1 or index < world.leader.machine.members.membership.index
+    assert parts(world) == ([1, 2, 3], [])
+
+
+# Refused changes
+
+
+def test_second_change_at_the_same_time_is_refused() -> None:
+    world = World(3)
+    client = operator(world)
+    change(client, (4, address_of(4)))
+    assert change(client, (5, address_of(5))) == "one change at a time, and adding 4"
+    assert change(client, leaving=(2,)) == "one change at a time, and adding 4"
+
+
+@pytest.mark.parametrize(
+    ("joining", "leaving", "why"),
+    [
+        ([], (7,), "member 7 does not exist; the members are 1, 2, 3"),
+        ([(4, "")], (), "member 4 joins without an address"),
+        ([(2, "a:1")], (2,), "joins and leaves"),
+        ([(4, "a:1"), (4, "b:1")], (), "unique"),
+        ([(0, "a:1")], (), "ids must be positive"),
+        ([(4, "host2:2281")], (), "host2:2281 is the address of member 2"),
+        ([], (1, 2, 3), "no voter"),
+    ],
+)
+def test_invalid_change_is_refused_with_the_reason(
+    joining: list[tuple[int, str]], leaving: tuple[int, ...], why: str
+) -> None:
+    world = World(3)
+    world.pass_time(0.5)
+    assert why in change(operator(world), *joining, leaving=leaving)
+
+
+# Leadership
+
+
+def test_leadership_is_transferred_to_the_requested_member() -> None:
+    world = World(3)
+    target = follower(world)
+    client = operator(world, world.leader.member)
+    assert client.ask(OpCode.TRANSFER_LEADERSHIP, TransferLeadershipRequest(target))[0] == 0
+    world.pass_time(SECONDS)
+    assert world.leader.member == target
+
+
+def test_transfer_is_refused_by_followers_and_to_learners() -> None:
+    world = World(3)
+    leader = world.leader.member
+    code, body = operator(world, follower(world)).ask(OpCode.TRANSFER_LEADERSHIP, TransferLeadershipRequest(0))
+    assert code == Code.NOT_LEADER
+    assert f"member {leader} leads" in str(ExtensionFailure.decode(body).text)
+    for target in (7, leader):
+        code, _ = operator(world, leader).ask(OpCode.TRANSFER_LEADERSHIP, TransferLeadershipRequest(target))
+        assert code == Code.CHANGE_REFUSED
+
+
+def test_snapshot_contains_members_and_the_current_change() -> None:
+    """A lagging member receives all of this in a snapshot."""
+    world = World(3, snapshot_log_bytes=1000)
+    client = operator(world)
+    laggard = MemberId(follower(world))
+    client = operator(world, world.leader.member)
+    world.cut_off.add(laggard)
+    change(client, (4, address_of(4)))
+    client.ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
+    for _ in range(60):
+        client.ask(OpCode.SET_DATA, SetDataRequest("/a", bytes(50), -1))
+    world.cut_off.clear()
+    world.pass_time(1.0)
+    machine = world.replicas[laggard].machine
+    assert machine.members.membership.configuration.learners == (4,)
+    assert machine.members.doing() == "adding 4"
+    assert world.replicas[laggard].raft.configuration == machine.members.membership.configuration, (
+        "the configuration in force"
+    )
+    assert machine.digest() == world.leader.machine.digest()
+
+
+def test_every_server_knows_its_role() -> None:
+    world = World(3)
+    client = operator(world)
+    for member in (4, 5):
+        world.join(member)
+    assert world.replicas[MemberId(5)].status().role == "joining"
+    change(client, (4, address_of(4), True))
+    world.pass_time(SECONDS)
+    gone = follower(world)
+    change(operator(world, world.leader.member), leaving=(gone,))
+    world.pass_time(SECONDS)
+    roles = {member: replica.status().role for member, replica in world.replicas.items()}
+    assert roles[MemberId(4)] == "learner"
+    assert roles[MemberId(gone)] in ("removed", "candidate"), "if the last entry that it was sent told it"
+    assert sorted(roles[member] for member in world.leader.raft.configuration.voters) == ["follower", "leader"]
+
+
+def test_each_new_configuration_is_reported() -> None:
+    """Reported at the start, and when an uncommitted configuration is replaced."""
+    world = World(3)
+    world.pass_time(1.0)
+    first = next(event for event in world.events if isinstance(event, MembersKnown))
+    assert (first.membership.index, first.membership.configuration.voters) == (0, (1, 2, 3))
+    leader = world.leader
+    decided = leader.raft.log.memberships[-1]
+    assert MembersKnown(decided) in world.events
+
+    world.cut_off.add(leader.member)
+    leader.raft.change_members(replace(decided.configuration, learners=(MemberId(9),)), world.now)
+    undecided = leader.raft.log.memberships[-1]
+    world.pass_time(3.0)
+    assert MembersKnown(undecided) in world.events
+    world.events.clear()
+    world.cut_off.clear()
+    world.pass_time(3.0)
+
+    assert MembersKnown(decided) in world.events
+    assert MembersKnown(undecided) not in world.events

@@ -1,0 +1,281 @@
+"""Everything that a client stores is counted: by hard quotas, and by the limit of the state.
+
+The tests measure the real memory of a machine with `tracemalloc`, so they also notice memory that no code counts.
+"""
+
+import gc
+import tracemalloc
+from collections.abc import Callable
+from itertools import count
+
+import pytest
+
+from coord.core.state import commands, quotas
+from coord.core.state.acl import MAX_ID_LENGTH, SUPER
+from coord.core.state.alerts import WritesRefused
+from coord.core.state.commands import CommandKind
+from coord.core.state.machine import Machine
+from coord.core.state.outcomes import Created, MultiDone
+from coord.core.state.quotas import parse_quota
+from coord.core.state.snapshots import freeze
+from coord.core.state.znode import Znode
+from coord_protocol.errors import Code
+from tests.core.state.world import ANYONE, EPHEMERAL, TTL, AclList, Client, MachineWorld, creating, deleting
+
+LIMIT = 200_000
+LIMITS = "/zookeeper/quota/t/zookeeper_limits"
+STATS = "/zookeeper/quota/t/zookeeper_stats"
+
+Store = Callable[[Client, str], list[bytes]]
+"""Returns commands that store something under a new path."""
+
+
+def create(
+    client: Client, path: str, data: bytes = b"", acl: AclList = ANYONE, mode: int = 0, lease: int = 0, ttl_ms: int = 0
+) -> bytes:
+    return commands.create(client.session, client.epoch, path, data, acl, mode, lease, ttl_ms=ttl_ms)
+
+
+def multi(client: Client, *operations: bytes) -> bytes:
+    return commands.multi(client.session, client.epoch, [(0, operation) for operation in operations])
+
+
+def acl_of(path: str, entries: int, padding: str = "") -> AclList:
+    """Return an ACL that no other znode shares."""
+    return [*ANYONE, *[(1, "digest", f"{path}{number}:{padding}x") for number in range(entries)]]
+
+
+def children(path: str) -> list[str]:
+    return [f"{path}/{number}" for number in range(100)]
+
+
+STORES: dict[str, tuple[CommandKind, Store]] = {
+    "empty znodes": (CommandKind.CREATE, lambda client, path: [create(client, path)]),
+    "data": (CommandKind.CREATE, lambda client, path: [create(client, path, bytes(4000))]),
+    "long names": (CommandKind.CREATE, lambda client, path: [create(client, path + "x" * 4000)]),
+    "wide names": (CommandKind.CREATE, lambda client, path: [create(client, path + "ᴥ" * 4000)]),
+    "parents": (CommandKind.CREATE, lambda client, path: [create(client, path + "/x" * n) for n in range(20)]),
+    "parents with long names": (
+        CommandKind.CREATE,
+        lambda client, path: [create(client, path + "x" * 3000 + "/x" * n) for n in range(10)],
+    ),
+    "ephemeral znodes": (CommandKind.CREATE, lambda client, path: [create(client, path, mode=EPHEMERAL)]),
+    "znodes with a TTL": (CommandKind.CREATE, lambda client, path: [create(client, path, mode=TTL, ttl_ms=10**9)]),
+    "short ACLs": (CommandKind.CREATE, lambda client, path: [create(client, path, acl=acl_of(path, 1))]),
+    "long ACLs": (CommandKind.CREATE, lambda client, path: [create(client, path, acl=acl_of(path, 50))]),
+    "wide ids": (CommandKind.CREATE, lambda client, path: [create(client, path, acl=acl_of(path, 1, "😀" * 1000))]),
+    "ids of the session": (
+        CommandKind.CREATE,
+        lambda client, path: [create(client, path, acl=[*ANYONE, *[(perms, "auth", "") for perms in range(30)]])],
+    ),
+    "later ACLs": (
+        CommandKind.SET_ACL,
+        lambda client, path: [
+            create(client, path),
+            commands.set_acl(client.session, client.epoch, path, acl_of(path, 20, "x" * 1000), -1),
+        ],
+    ),
+    "later data": (
+        CommandKind.SET_DATA,
+        lambda client, path: [
+            create(client, path),
+            commands.set_data(client.session, client.epoch, path, bytes(20_000), -1),
+        ],
+    ),
+    "deleted children": (
+        CommandKind.MULTI,
+        lambda client, path: [
+            multi(client, creating(path), creating(f"{path}/kept")),
+            multi(client, *map(creating, children(path)), *map(deleting, children(path))),
+        ],
+    ),
+    "refused children": (
+        CommandKind.MULTI,
+        lambda client, path: [
+            multi(client, creating(path), creating(f"{path}/kept")),
+            multi(client, *map(creating, children(path)), deleting("/none")),
+        ],
+    ),
+}
+
+OUTSIDE_OF_QUOTAS: dict[str, tuple[CommandKind, Store]] = {
+    "inherited ACLs": (
+        CommandKind.CREATE,
+        lambda client, path: [
+            commands.set_acl(client.session, client.epoch, "/zookeeper/quota", acl_of(path, 20, "x" * 500), -1),
+            create(client, f"/zookeeper/quota{path.replace('/t/', '/')}"),
+        ],
+    ),
+    "leases": (
+        CommandKind.LEASE_GRANT,
+        lambda client, path: [commands.lease_grant(client.session, client.epoch, 9000, "😀" * 500, bytes(1000))],
+    ),
+}
+
+LIMITED_ELSEWHERE = {CommandKind.ADD_AUTH, CommandKind.NAME_SESSION, CommandKind.CHANGE_MEMBERS}
+"""Commands whose memory has a limit of its own: that of sessions (`test_sessions.py`), or of members."""
+
+STORE_NOTHING = {
+    *(CommandKind.DELETE, CommandKind.CHECK, CommandKind.CLOSE_SESSION),
+    *(CommandKind.LEASE_KEEP_ALIVE, CommandKind.LEASE_REVOKE, CommandKind.END_LEASE),
+}
+
+
+@pytest.fixture
+def world() -> MachineWorld:
+    world = MachineWorld()
+    world.machine.history.max_bytes = 0  # the history has a limit of its own: see `test_change_history.py`
+    return world
+
+
+@pytest.fixture
+def client(world: MachineWorld) -> Client:
+    client = world.session()
+    client.add_auth("digest", "x" * (MAX_ID_LENGTH - 2) + ":x")
+    client.create("/t")
+    return client
+
+
+def fill(world: MachineWorld, client: Client, store: Store) -> int:
+    """Store until the counted memory stops growing, then read and save everything. Return the real memory."""
+    machine = world.machine
+    tracemalloc.start()
+    try:
+        for number in count():
+            counted = machine.state_bytes
+            assert counted < 10 * LIMIT, "nothing is refused"
+            for _ in world.steps(*store(client, f"/t/{number}")):
+                pass
+            if machine.state_bytes == counted:
+                break
+        for znode in machine.znodes.values():
+            znode.get_data_body()
+        machine.tree.sizes.propagate()
+        frozen = freeze(machine)  # encoding a text outside ASCII leaves a copy of it in memory
+        while frozen.next_piece(100, 1 << 20):
+            pass
+        del frozen
+        gc.collect(0)
+        return tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+
+
+def test_each_command_of_a_client_that_stores_something_is_tried() -> None:
+    """If this fails, add the new command to `STORES`, or to one of the other sets."""
+    of_clients = {kind for kind in CommandKind if kind < commands.FIRST_WITHOUT_SESSION}
+
+    assert of_clients == {kind for kind, _ in (STORES | OUTSIDE_OF_QUOTAS).values()} | LIMITED_ELSEWHERE | STORE_NOTHING
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("name", STORES | OUTSIDE_OF_QUOTAS)
+def test_real_memory_is_at_most_twice_the_limit_of_the_state(world: MachineWorld, client: Client, name: str) -> None:
+    world.do(commands.limit_state(LIMIT))
+
+    memory = fill(world, client, (STORES | OUTSIDE_OF_QUOTAS)[name][1])
+
+    assert LIMIT // 5 < world.machine.state_bytes <= LIMIT
+    assert memory < 2 * LIMIT
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("limits", [b"byteHardLimit=50000", b"countHardLimit=20"])
+@pytest.mark.parametrize("name", STORES)
+def test_hard_quota_bounds_memory_whichever_field_carries_the_bytes(
+    world: MachineWorld, client: Client, monkeypatch: pytest.MonkeyPatch, name: str, limits: bytes
+) -> None:
+    monkeypatch.setattr(quotas, "BASE_OVERHEAD_BYTES", 100_000)
+    client.create(LIMITS, limits)
+    client.create(STATS)
+
+    memory = fill(world, client, STORES[name][1])
+
+    below = [znode for path, znode in world.machine.znodes.items() if path.startswith("/t")]
+    data_bytes = sum(len(znode.data or b"") for znode in below)
+    assert memory < 2 * (data_bytes + parse_quota(limits).max_overhead_bytes)
+    assert world.znode(STATS).data == b"count=%d,bytes=%d" % (len(below), data_bytes), "as in ZooKeeper"
+
+
+def test_quota_allows_its_number_of_ordinary_znodes(
+    world: MachineWorld, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An ordinary znode has a path of up to 200 characters, and up to four entries in its ACL."""
+    monkeypatch.setattr(quotas, "BASE_OVERHEAD_BYTES", 0)
+    client.create(LIMITS, b"countHardLimit=20")
+    acl = [(31, "digest", f"application-{number}:{'x' * 28}") for number in range(4)]
+
+    outcomes = [client.create(f"/t/{number:197}", acl=acl) for number in range(19)]
+
+    assert all(isinstance(outcome, Created) for outcome in outcomes)
+
+
+def test_refusal_for_overhead_is_reported_once_a_minute(world: MachineWorld, client: Client) -> None:
+    client.create(LIMITS, b"byteHardLimit=0")
+    acl = acl_of("", 250, "x" * 1000)
+
+    outcomes = [client.create(f"/t/{number}", acl=acl) for number in range(5)]
+
+    assert outcomes[3:] == [Code.QUOTA_EXCEEDED] * 2
+    assert world.machine.tree.alerts == [WritesRefused("/t", quotas.BASE_OVERHEAD_BYTES)]
+
+
+def test_sessions_releases_and_deletions_go_on_at_the_limit(world: MachineWorld, client: Client) -> None:
+    lease = client.grant()
+    client.create("/t/data", b"12345")
+    client.create("/t/lock", mode=EPHEMERAL)
+    client.create("/t/leased", lease=lease)
+    world.do(commands.limit_state(1))
+
+    assert client.create("/t/new") == client.set_data("/t/data", b"123456") == Code.QUOTA_EXCEEDED
+    assert client.set_acl("/t/data", acl_of("", 1)) == Code.QUOTA_EXCEEDED
+    assert world.machine.tree.alerts == [WritesRefused("/", 1)]
+    assert isinstance(client.set_data("/t/data", b"54321"), Znode)
+    assert world.session(name="new").add_auth("digest", "ann:x") is None
+    assert client.keep_lease_alive(lease) == [5000]
+    assert isinstance(client.multi(deleting("/t/lock"), deleting("/t/data")), MultiDone)
+    assert client.revoke(lease) is None
+    assert world.children("/t") == []
+
+
+def test_operator_can_set_quotas_and_acls_at_the_limit(world: MachineWorld, client: Client) -> None:
+    client.add_auth(*SUPER)
+    world.do(commands.limit_state(1))
+
+    assert isinstance(client.create(LIMITS, b"countHardLimit=1"), Created)
+    assert isinstance(client.set_acl("/t", acl_of("", 1)), Znode)
+
+
+def test_leases_alone_cannot_fill_the_state(world: MachineWorld, client: Client) -> None:
+    """No ACL keeps a stranger from granting leases."""
+    world.do(commands.limit_state(LIMIT))
+
+    fill(world, client, OUTSIDE_OF_QUOTAS["leases"][1])
+
+    assert isinstance(client.create("/t/data", bytes(LIMIT // 2)), Created)
+
+
+def test_lease_and_tree_share_their_paths_after_a_snapshot(world: MachineWorld, client: Client) -> None:
+    client.create("/t/lock", mode=EPHEMERAL)
+
+    world.restart_from_snapshot()
+
+    (path,) = world.machine.leases.table[client.session].znodes
+    assert any(path is other for other in world.machine.znodes)
+
+
+def test_member_that_loaded_a_snapshot_refuses_the_same_writes(world: MachineWorld, client: Client) -> None:
+    def figures(machine: Machine) -> tuple[object, ...]:
+        assert machine.tree.quotas is not None
+        return machine.state_bytes, machine.tree.max_bytes, machine.tree.quotas.usage("/t"), machine.digest()
+
+    world.do(commands.limit_state(10 * LIMIT))
+    client.create(LIMITS, b"countHardLimit=1000")
+    client.create(STATS)
+    for number, (_, store) in enumerate((STORES | OUTSIDE_OF_QUOTAS).values()):
+        world.apply(*store(client, f"/t/{number}"))
+    before = figures(world.machine)
+
+    world.restart_from_snapshot()
+
+    assert figures(world.machine) == before

@@ -1,0 +1,146 @@
+"""Containers and znodes with a TTL: the cluster deletes them, with the same result on each member."""
+
+import pytest
+
+from coord.core.state import commands
+from coord.core.state.machine import Created, Machine
+from coord.core.state.snapshots import Loader, freeze
+from coord.core.state.watches import Watches
+from coord_protocol.errors import Code
+from coord_protocol.records import EventType
+from tests.core.state.world import CONTAINER, SEQUENTIAL_TTL, TTL, Client, MachineWorld, creating
+
+
+@pytest.fixture
+def world() -> MachineWorld:
+    return MachineWorld()
+
+
+@pytest.fixture
+def client(world: MachineWorld) -> Client:
+    return world.session()
+
+
+def test_container_is_deleted_after_last_child(world: MachineWorld, client: Client) -> None:
+    client.create("/locks", mode=CONTAINER)
+    client.create("/locks/one")
+    world.do(commands.prune(["/locks"]))
+    assert world.exists("/locks")
+
+    client.delete("/locks/one")
+    world.do(commands.prune(["/locks"]))
+
+    assert not world.exists("/locks")
+
+
+def test_container_without_earlier_child_is_kept(world: MachineWorld, client: Client) -> None:
+    """The client that created it is about to create a child."""
+    client.create("/locks", mode=CONTAINER)
+
+    world.do(commands.prune(["/locks"]))
+
+    assert world.exists("/locks")
+
+
+def test_znode_is_deleted_after_its_ttl(world: MachineWorld, client: Client) -> None:
+    client.create("/t", mode=TTL, ttl_ms=1_000)
+    world.clock_ms += 900
+    client.set_data("/t")
+    world.clock_ms += 1_000
+    world.do(commands.prune(["/t"]))
+    assert world.exists("/t")
+
+    world.clock_ms += 1
+    world.do(commands.prune(["/t"]))
+
+    assert not world.exists("/t")
+
+
+def test_step_of_wall_clock_deletes_nothing(world: MachineWorld, client: Client) -> None:
+    """TTLs are counted by the lease clock."""
+    client.create("/t", mode=TTL, ttl_ms=3_600_000)
+    world.wall_ms += 86_400_000
+
+    world.do(commands.prune(["/t"]))
+
+    assert world.exists("/t")
+
+
+def test_znode_with_ttl_is_kept_while_it_has_children(world: MachineWorld, client: Client) -> None:
+    client.create("/t", mode=TTL, ttl_ms=1)
+    client.create("/t/child")
+    world.clock_ms += 100
+
+    world.do(commands.prune(["/t"]))
+
+    assert world.exists("/t/child")
+
+
+def test_prune_ignores_other_znodes(world: MachineWorld, client: Client) -> None:
+    """A prune command that is late or wrong must not delete ordinary znodes."""
+    client.create("/plain")
+    client.create("/mine", mode=1)
+    world.clock_ms += 100
+
+    assert world.do(commands.prune(["/plain", "/mine", "/gone", "/"])) is None
+
+    assert world.exists("/plain")
+    assert world.exists("/mine")
+
+
+def test_prune_fires_watches(world: MachineWorld, client: Client) -> None:
+    """The events are those of a delete."""
+    client.create("/p")
+    client.create("/p/t", mode=TTL, ttl_ms=1)
+    world.watches.add_data(1, "/p/t")
+    world.watches.add_child(1, "/p")
+    world.clock_ms += 2
+
+    world.do(commands.prune(["/p/t"]))
+
+    assert world.take_events() == [(1, EventType.DELETED, "/p/t"), (1, EventType.CHILDREN_CHANGED, "/p")]
+    assert world.stat("/p").pzxid == world.zxid
+
+
+def test_stat_shows_no_owner(world: MachineWorld, client: Client) -> None:
+    """Curator takes a znode with any other ephemeral_owner for ephemeral."""
+    client.create("/c", mode=CONTAINER)
+    client.create("/t", mode=TTL, ttl_ms=5_000)
+
+    assert world.stat("/c").ephemeral_owner == world.stat("/t").ephemeral_owner == 0
+
+
+def test_znode_with_ttl_can_be_sequential(world: MachineWorld, client: Client) -> None:
+    outcome = client.create("/t-", mode=SEQUENTIAL_TTL, ttl_ms=5_000)
+
+    assert isinstance(outcome, Created)
+    assert outcome.path == "/t-0000000000"
+
+
+@pytest.mark.parametrize("ttl_ms", [0, -1, 2**40])
+def test_invalid_ttl_is_bad_argument(world: MachineWorld, client: Client, ttl_ms: int) -> None:
+    assert client.create("/t", mode=TTL, ttl_ms=ttl_ms) == Code.BAD_ARGUMENTS
+
+
+def test_refused_multi_reverts_prune_index(world: MachineWorld, client: Client) -> None:
+    """The invariants check this index after each entry batch."""
+    client.create("/c", mode=CONTAINER)
+
+    client.multi(creating("/d", mode=CONTAINER), commands.delete(0, 0, "/c", -1), commands.delete(0, 0, "/none", -1))
+
+    assert list(world.machine.tree.expirable) == ["/c"]
+
+
+def test_snapshot_restores_prune_index(world: MachineWorld, client: Client) -> None:
+    client.create("/c", mode=CONTAINER)
+    client.create("/t", mode=TTL, ttl_ms=5_000)
+    client.create("/plain")
+    frozen, loader = freeze(world.machine), Loader()
+    while (piece := frozen.next_piece(2, 1 << 20)) is not None:
+        loader.add(piece)
+    machine = Machine(Watches(lambda *event: None))
+
+    machine.adopt(loader.finish())
+
+    assert set(machine.tree.expirable) == {"/c", "/t"}
+    assert machine.digest() == world.machine.digest()

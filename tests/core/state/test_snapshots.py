@@ -1,0 +1,213 @@
+"""A state that is loaded from its pieces has the same digest, and behaves the same afterwards."""
+
+import re
+from random import Random
+
+import pytest
+
+from coord.core.raft.types import EntryBatch, MemberId
+from coord.core.state import commands, snapshots
+from coord.core.state.acl import OPEN
+from coord.core.state.leases import Lease
+from coord.core.state.machine import Machine, Origin, Outcome
+from coord.core.state.snapshots import DamagedState, Frozen, Loader, freeze
+from coord.core.state.watches import Watches
+from tests.core.state.history import History, encoded
+from tests.core.state.model import Model
+from tests.core.state.world import ANYONE, MachineWorld, batch_of, creating, deleting
+
+ORIGIN = Origin(MemberId(1), 1)
+
+
+def pieces_of(frozen: Frozen, znodes: int = 1, size: int = 1) -> list[bytes]:
+    pieces = []
+    while (piece := frozen.next_piece(znodes, size)) is not None:
+        pieces.append(piece)
+    return pieces
+
+
+def loaded(pieces: list[bytes]) -> Machine:
+    loader = Loader()
+    for piece in pieces:
+        loader.add(piece)
+    machine = Machine(Watches(lambda *event: None))
+    machine.adopt(loader.finish())
+    return machine
+
+
+def shown(outcome: Outcome) -> str:
+    """Return an outcome as text, without the children, whose order is not visible to clients."""
+    return re.sub(r"children=\{[^}]*\}", "", repr(outcome))
+
+
+class Twins:
+    """Two machines that apply the same entry batches."""
+
+    def __init__(self, one: Machine, other: Machine) -> None:
+        self.machines = one, other
+
+    def apply(self, run: EntryBatch) -> list[tuple[int, str]]:
+        heard = []
+        for machine in self.machines:
+            outcomes: list[tuple[int, str]] = []
+            machine.apply(run, ORIGIN, lambda zxid, outcome, into=outcomes: into.append((zxid, shown(outcome))))  # type: ignore[misc]
+            heard.append(outcomes)
+        assert heard[0] == heard[1]
+        return heard[0]
+
+
+def commands_of(random: Random, sessions: list[tuple[int, int]]) -> bytes:
+    """Return a random command of any kind. It uses few paths, so that commands affect each other."""
+    session, epoch = random.choice(sessions[-4:])
+    path = random.choice(["/a", "/b", "/a/x", "/b/x", "/a/x/y", "/s-"])
+    data = random.choice([None, b"", b"data"])
+    match random.randrange(12):
+        case 0 | 1 | 2:
+            acl = random.choice([ANYONE, ANYONE, [(31, "digest", "bob:hash")], [(1, "ip", "10.0.0.1")]])
+            return commands.create(session, epoch, path, data, acl, random.choice([0, 0, 1, 2, 3]))
+        case 3:
+            return commands.delete(session, epoch, path, -1)
+        case 4:
+            return commands.set_data(session, epoch, path, data, -1)
+        case 5:
+            return commands.set_acl(session, epoch, path, ANYONE, -1)
+        case 6:
+            return commands.create_session(random.choice([500, 3000]), "10.0.0.1", "name")
+        case 7:
+            return commands.attach_session(session, 1000, "10.0.0.2")
+        case 8:
+            return commands.lease_grant(session, epoch, 900, "lease", b"meta")
+        case 9:
+            return commands.add_auth(session, epoch, "digest", "bob:hash")
+        case 10:
+            return commands.announce(random.randrange(1, 4), "host:1", "host:2", random.randrange(3))
+        case _:
+            made = [creating("/m-", mode=3), creating("/m-", mode=3), random.choice([creating("/a"), deleting("/b")])]
+            return commands.multi(session, epoch, [(0, one) for one in made])
+
+
+@pytest.mark.parametrize("seed", range(25))
+def test_loaded_state_behaves_like_original(seed: int) -> None:
+    random = Random(seed)
+    machine = Machine(Watches(lambda *event: None))
+    sessions = [(0, 0)]
+    clock_ms = seq = 1
+
+    def hear(zxid: int, outcome: Outcome) -> None:
+        if isinstance(outcome, Lease) and outcome.epoch:
+            sessions.append((outcome.id, outcome.epoch))
+
+    def next_batch() -> EntryBatch:
+        nonlocal clock_ms, seq
+        clock_ms += random.choice([0, 1, 100, 400])
+        batch = [commands_of(random, sessions) for _ in range(random.randrange(1, 6))]
+        run = batch_of(machine.applied_index + 1, len(batch), clock_ms, clock_ms, [commands.block(1, 1, seq, batch)])
+        seq += len(batch)
+        return run
+
+    first = [commands.init_cluster(7, b"secret"), commands.create_session(5000, "10.0.0.1")]
+    machine.apply(batch_of(1, 2, 1, 1, [commands.block(1, 1, seq, first)]), ORIGIN, hear)
+    seq += 2
+    for _ in range(random.randrange(1, 80)):
+        machine.apply(next_batch(), ORIGIN, hear)
+    frozen, digest = freeze(machine), machine.digest()
+    twin = loaded(pieces_of(freeze(machine), random.choice([1, 3, 1000]), random.choice([1, 100, 1 << 20])))
+    assert twin.digest() == digest
+    twins = Twins(machine, twin)
+    for _ in range(40):
+        twins.apply(next_batch())
+        assert machine.digest() == twin.digest()
+    assert loaded(pieces_of(frozen)).digest() == digest, "what was done since does not show in the view"
+
+
+def test_random_histories_survive_snapshot() -> None:
+    """The histories include versions that wrap, and all other features of the model."""
+    for seed in range(10):
+        random = Random(seed)
+        world = MachineWorld()
+        history = History(random, Model())
+        for _ in range(60):
+            world.apply(encoded(history.command()))
+        assert loaded(pieces_of(freeze(world.machine))).digest() == world.machine.digest()
+
+
+def small() -> MachineWorld:
+    world = MachineWorld()
+    client = world.session()
+    client.create("/a")
+    client.create("/a/b", mode=1)
+    client.set_data("/a", None)
+    client.grant(name="lease")
+    return world
+
+
+def test_loaded_state_shares_objects() -> None:
+    world = small()
+    machine = loaded(pieces_of(freeze(world.machine), 100, 1 << 20))
+    assert machine.znodes["/a"].acl is OPEN
+    assert machine.znodes["/a"].children is not None
+    (child,) = machine.znodes["/a"].children
+    assert any(child is path for path in machine.znodes), "a path is held once"
+    assert machine.znodes["/a/b"].children is None
+    znode = machine.znodes["/a/b"]
+    assert znode.czxid is znode.mzxid is znode.pzxid
+    assert machine.leases.bound_ms == min(lease.deadline_ms for lease in machine.leases.table.values())
+
+
+def test_pieces_are_small() -> None:
+    world = MachineWorld()
+    client = world.session()
+    for number in range(50):
+        client.create(f"/{number}", bytes(1000))
+    frozen = freeze(world.machine)
+    sizes = [len(piece) for piece in pieces_of(frozen, 1000, 5000)]
+    assert max(sizes) < 5000 + 1500
+
+
+def test_pieces_with_acls_and_metadata_are_limited() -> None:
+    world = MachineWorld()
+    client = world.session()
+    for number in range(30):
+        client.create(f"/{number}", b"", [(1, "digest", f"user{number}:{'x' * 900}")])
+        client.grant(ttl_ms=100_000, meta=bytes(1000))
+    pieces = pieces_of(freeze(world.machine), 1000, 5000)
+    assert max(map(len, pieces)) < 5000 + 1500
+    assert loaded(pieces).digest() == world.machine.digest()
+
+
+def test_state_is_copied_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(snapshots, "MAX_COPIED_LEASES", 10)
+    monkeypatch.setattr(snapshots, "MAX_COPIED_ZNODES", 10)
+    world = MachineWorld()
+    client = world.session()
+    connection = client.session, client.epoch
+    world.apply(*(commands.create(*connection, f"/{number}", b"", ANYONE, 1) for number in range(95)))
+    world.apply(*(commands.lease_grant(*connection, 5000, "", b"") for _ in range(99)))
+
+    frozen, steps = Frozen(world.machine), 0
+    while not frozen.is_whole:
+        frozen.copy_some()
+        steps += 1
+
+    assert steps == 20, "100 leases and 100 znodes"
+    assert loaded(pieces_of(frozen)).digest() == world.machine.digest()
+
+
+@pytest.mark.parametrize("damage", ["missing", "twice", "no head", "head twice", "cut", "empty"])
+def test_invalid_pieces_are_refused(damage: str) -> None:
+    pieces = pieces_of(freeze(small().machine))
+    match damage:
+        case "missing":
+            del pieces[-2]
+        case "twice":
+            pieces.append(pieces[-1])
+        case "no head":
+            del pieces[0]
+        case "head twice":
+            pieces.insert(1, pieces[0])
+        case "cut":
+            pieces[-1] = pieces[-1][:-3]
+        case _:
+            pieces = pieces[:1]
+    with pytest.raises(DamagedState):
+        loaded(pieces)

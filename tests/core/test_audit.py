@@ -1,0 +1,157 @@
+"""Each request that changes something has exactly one audit record, with its true result."""
+
+from math import inf
+
+import pytest
+
+from coord.core import audit
+from coord.core.frontend.dispatcher import LONG_MULTI_BYTES
+from coord.core.frontend.operations import OPERATIONS
+from coord.core.state.acl import OPEN
+from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, JoiningMember
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.policies import POLICY_PATH
+from coord_protocol.records import ACL
+from coord_protocol.requests import (
+    AuthPacket,
+    CreateMode,
+    CreateRequest,
+    DeleteRequest,
+    GetDataRequest,
+    OpCode,
+    SetDataRequest,
+    SyncRequest,
+)
+from tests.core.audit_records import take_lines, take_records
+from tests.core.crdt_subtrees import joined
+from tests.core.membership import operator
+from tests.core.world import World
+
+
+def test_server_without_an_audit_log_has_no_auditor() -> None:
+    world = World()
+
+    joined(world, 1).ask(OpCode.CREATE, CreateRequest("/a", b"", OPEN, 0))
+
+    assert world.parts[world.leader.member].auditor is None
+    assert take_records(world) == []
+
+
+@pytest.mark.parametrize("body", [b"", bytes(64), b"\xff" * 64, b"\0\0\0\1\xff" + bytes(64)], ids=len)
+def test_request_with_any_body_has_one_record(body: bytes) -> None:
+    world = World(audit=True)
+    for op in {row.opcode for row in OPERATIONS.values() if row.is_audited} - {OpCode.CRDT}:
+        for client in joined(world, 1), operator(world):
+            client.request(op, body)
+            world.settle()
+            if op is OpCode.RECONFIG:  # an empty change is answered when its configuration is committed
+                world.pass_time(0.1)
+
+            assert len(take_records(world)) == 1, op
+
+
+def test_client_that_disconnects_at_once_is_recorded_without_its_secrets() -> None:
+    world = World(3, audit=True)
+    client = joined(world, 2)
+
+    client.request(OpCode.AUTH, AuthPacket(0, "digest", b"alice:secret"))
+    acl = ACL(3, "digest", "bob:secret"), ACL(31, "auth", "alice:secret")
+    client.request(OpCode.CREATE, CreateRequest("/a", b"secret", acl, CreateMode.PERSISTENT_SEQUENTIAL))
+    client.leave()
+    world.settle()
+
+    (record,) = take_records(world)
+    assert (record["ip"], record["users"], record["result"]) == ("10.1.2.3", ["digest:alice"], "ok")
+    assert world.leader.machine.znodes[record["path"]].czxid == record["zxid"]
+    assert record["acl"] == ["digest:bob:rw", "auth::cdrwa"]
+    assert "secret" not in str(record)
+
+
+def test_requests_with_the_same_xid_keep_their_results() -> None:
+    world = World(audit=True)
+    client = joined(world, 1)
+
+    client.request(OpCode.SYNC, SyncRequest("/"))
+    for _ in range(2):
+        client.request(OpCode.GET_DATA, GetDataRequest("/a", False))
+        client.request(OpCode.CREATE, CreateRequest("/a", b"", OPEN, 0))
+    world.settle()
+
+    assert take_lines(world) == ["create /a ok", "create /a node_exists"]
+
+
+@pytest.mark.parametrize("size", [1, LONG_MULTI_BYTES])
+def test_multi_lists_its_operations(size: int) -> None:
+    world = World(audit=True)
+    client = joined(world, 1)
+    create = OpCode.CREATE, CreateRequest("/s", bytes(size), OPEN, CreateMode.PERSISTENT_SEQUENTIAL)
+
+    client.request(OpCode.MULTI, encode_multi_request([create]))
+    client.request(OpCode.MULTI, encode_multi_request([create, (OpCode.DELETE, DeleteRequest("/x", -1))]))
+    world.settle()
+
+    done, failed = take_records(world)
+    assert done["operations"][0]["path"] in world.leader.machine.znodes
+    assert (failed["result"], failed["operations"][failed["failed"]]["path"]) == ("no_node", "/x")
+
+
+@pytest.mark.parametrize("policy", [b"kind=chain", b"kind=crdt type=counter"])
+def test_writes_outside_of_the_log_are_recorded(policy: bytes) -> None:
+    world = World(3, audit=True)
+    client = joined(world, 2)
+    for path, data in (("/p", b""), (POLICY_PATH, b""), (f"{POLICY_PATH}/p", policy)):
+        client.ask(OpCode.CREATE, CreateRequest(path, data, OPEN, 0))
+    world.pass_time(3.0, step=0.05)
+    assert take_lines(world)[-1] == f"create {POLICY_PATH}/p ok"
+
+    client.ask(OpCode.SET_DATA, SetDataRequest("/p/x", b"+1", -1))
+    client.ask(OpCode.CRDT, CrdtRequest("/p", None, None, 0, 0, None))
+    client.ask(OpCode.CRDT, CrdtRequest("/p", b"+1", None, 0, 0, None))
+    client.request(OpCode.SET_DATA, SetDataRequest("/p", b"+1", -1))
+    client.leave()
+    world.settle()
+
+    merged = "crdt_write /p ok" if b"crdt" in policy else "crdt_write /p bad_arguments"
+    assert take_lines(world) == ["set_data /p/x no_node", merged, "set_data /p ok"]
+
+
+def test_requests_for_operators_are_recorded_also_when_refused() -> None:
+    world = World(3, audit=True)
+
+    for client in joined(world, 1), operator(world):
+        client.ask(OpCode.CHANGE_MEMBERS, ChangeMembersRequest([JoiningMember(4, "host4:2281", False)], [], -1, False))
+
+    assert [(one["operator"], one["result"], one["joining"]) for one in take_records(world)] == [
+        (False, "not_operator", "4=host4:2281"),
+        (True, "ok", "4=host4:2281"),
+    ]
+
+
+def test_undecided_requests_are_bounded_and_recorded_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(audit, "MAX_UNDECIDED_BYTES", 1)
+    world = World(3, audit=True)
+    client = joined(world, 2)
+    auditor = world.parts[client.member].auditor
+    assert auditor is not None
+
+    for path in "/a", "/b":
+        client.request(OpCode.DELETE, DeleteRequest(path, -1))
+    world.turn(client.member)
+    auditor.give_up(before=world.now)
+    assert take_lines(world) == ["delete /a unknown"]
+
+    auditor.give_up(before=inf)
+    world.settle()
+    assert take_lines(world) == ["delete /b unknown"]
+
+
+def test_passwords_in_malformed_identities_are_not_recorded() -> None:
+    world = World(audit=True)
+    client = joined(world, 1)
+
+    client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"secret"))
+    acl = ACL(1, "Digest", "bob:secret"), ACL(1, "bob", "secret"), ACL(1, "digest", "secret"), ACL(1, "auth", "secret")
+    client.ask(OpCode.CREATE, CreateRequest("/a", b"", acl, 0))
+
+    (record,) = take_records(world)
+    assert "secret" not in str(record)

@@ -1,0 +1,18 @@
+"""Clients of a `World` that log in, and create znodes with ACLs."""
+
+from coord.core.state.acl import OPEN, Acl
+from coord_protocol.errors import Code
+from coord_protocol.requests import AuthPacket, CreateRequest, OpCode
+from tests.core.world import Client, World
+
+
+def connected(world: World, password: bytes = b"", *, is_operator: bool = False) -> Client:
+    client = world.client(is_operator=is_operator)
+    client.connect()
+    if password:
+        client.ask(OpCode.AUTH, AuthPacket(0, "digest", password), -4)
+    return client
+
+
+def create(client: Client, path: str, acl: Acl = OPEN, mode: int = 0) -> None:
+    assert client.ask(OpCode.CREATE, CreateRequest(path, b"", acl, mode))[0] == Code.OK

@@ -1,0 +1,339 @@
+"""Replicas without sockets, disks or clocks. Turns are function calls, time is a number, and clients are lists of
+frames."""
+
+from collections import defaultdict
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from dataclasses import fields, replace
+from functools import partial
+from itertools import count
+from types import MappingProxyType
+from typing import Any, TypeVar
+
+from coord.core.assembly import NewBackend, ServerParts, build_server
+from coord.core.config import Limits, ReplicaConfig, SnapshotSettings, TimingSettings
+from coord.core.frontend.connection import Connection
+from coord.core.frontend.events import RequestFailed
+from coord.core.frontend.inputs import Closed, ConnectionId, Drained, NewKerberosExchange, Opened, Received, Replies
+from coord.core.frontend.logins import LoginSecrets
+from coord.core.raft.config import DEFAULT_PRIORITY, Config
+from coord.core.raft.stored import Stored
+from coord.core.raft.types import MemberId
+from coord.core.replica.environment import Surroundings
+from coord.core.replica.events import Event
+from coord.core.replica.inputs import FromPeer, Input, Persisted
+from coord.core.replica.messages import PeerMessage
+from coord.core.replica.replica import Replica
+from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
+from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
+from coord_protocol.jute import Record
+from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode
+from tests.core.snapshot_disk import SnapshotDisk
+
+R = TypeVar("R", bound=Record)
+
+TIMEOUT_MS = 6000
+MEMBER_CHANGE_TIMEOUT = 2.0
+
+
+class Client:
+    """One connection. It stores the frames that it receives until a test takes them."""
+
+    def __init__(
+        self, world: "World", member: MemberId, address: str, subject: str = "", is_operator: bool = False
+    ) -> None:
+        self.world = world
+        self.member = member
+        self.id = ConnectionId(next(world.connections))
+        self.is_closed = False
+        self.is_stopped = False
+        """Whether the replica has stopped reading from it."""
+        self.frames: list[bytes] = []
+        self.most = 0
+        """Maximum number of bytes received in one turn."""
+        self._splitter = FrameSplitter()
+        world.clients[member, self.id] = self
+        self.give(Opened(self.id, address, subject, is_operator))
+
+    @property
+    def connection(self) -> Connection:
+        """Its state in the server."""
+        return self.world.replicas[self.member].frontend.connections.table[self.id]
+
+    def give(self, item: Input) -> None:
+        self.world.give(self.member, item)
+
+    def send(self, data: bytes) -> None:
+        self.give(Received(self.id, data))
+
+    def hear(self, data: bytes) -> None:
+        self.most = max(self.most, len(data))
+        self.frames += self._splitter.feed(data)
+
+    def leave(self) -> None:
+        self.give(Closed(self.id))
+
+    def connect(
+        self,
+        session: int = 0,
+        password: bytes | None = None,
+        last_zxid: int = 0,
+        version: int = 0,
+        read_only: bool | None = False,
+    ) -> ConnectResponse:
+        self.greet(session, password, last_zxid, version, read_only)
+        self.world.settle()
+        return self.welcome()
+
+    def greet(
+        self,
+        session: int = 0,
+        password: bytes | None = None,
+        last_zxid: int = 0,
+        version: int = 0,
+        read_only: bool | None = False,
+    ) -> None:
+        request = ConnectRequest(version, last_zxid, TIMEOUT_MS, session, password or bytes(16), read_only)
+        self.send(frame(request.encode()))
+
+    def welcome(self) -> ConnectResponse:
+        """Remove and return the answer to the handshake."""
+        return ConnectResponse.decode(self.frames.pop(0))
+
+    def request(self, opcode: OpCode, record: Record | bytes = b"", xid: int = 1) -> None:
+        body = record if isinstance(record, bytes) else record.encode()
+        self.send(frame(REQUEST_HEADER.pack(xid, opcode) + body))
+
+    def ask(self, opcode: OpCode, record: Record | bytes = b"", xid: int = 1) -> tuple[int, bytes]:
+        """Send a request, settle, and return the error code and the body of the reply."""
+        self.request(opcode, record, xid)
+        self.world.settle()
+        got_xid, _, code, body = self.take()
+        assert got_xid == xid
+        assert not self.frames, "one request has one reply"
+        return code, body
+
+    def call(self, opcode: OpCode, record: Record, answer: type[R]) -> R:
+        code, body = self.ask(opcode, record)
+        assert code == 0
+        return answer.decode(body)
+
+    def take(self) -> tuple[int, int, int, bytes]:
+        """Remove the oldest frame. Return its xid, zxid, error code and body."""
+        head = self.frames.pop(0)
+        return *REPLY_HEADER.unpack_from(head), head[REPLY_HEADER.size :]
+
+
+class World:
+    """`size` replicas with an instant network and instant disks."""
+
+    def __init__(
+        self,
+        size: int = 1,
+        max_outstanding_bytes: int = 1 << 24,
+        heartbeat: float = 0.05,
+        super_digest: str = "",
+        snapshot_log_bytes: int = 1 << 30,
+        snapshot_piece_pause: float = 0.0,
+        *,
+        tick: float = 0.1,
+        reconfig: bool = True,
+        publishing: Container[int] = (),
+        sasl_users: Mapping[str, str] = MappingProxyType({}),
+        levels: Mapping[int, int] = MappingProxyType({}),
+        cut_off: Iterable[int] = (),
+        priorities: Mapping[int, int] = MappingProxyType({}),
+        stopwatch: Callable[[], float] = lambda: 0.0,
+        mounts: Mapping[str, NewBackend] = MappingProxyType({}),
+        kerberos: NewKerberosExchange | None = None,
+        **settings: Any,
+    ) -> None:
+        """`levels`: highest level that a member knows, if it differs from that of this release. `stopwatch`: clock for
+        the time budgets of all members. `publishing`: members that publish their client addresses. `settings`: further
+        fields of `ReplicaConfig` or `Limits`."""
+        self.priorities = dict(priorities)
+        """Priority with which a member starts, if it is not the default."""
+        self._publishing = publishing
+        self._stopwatch = stopwatch
+        self._mounts = mounts
+        self._logins = LoginSecrets(lambda: super_digest, lambda: sasl_users, kerberos)
+        self.now = 100.0
+        self.directories = 0
+        """Number of data directories created so far."""
+        self.connections = count(1)
+        self.clients: dict[tuple[MemberId, ConnectionId], Client] = {}
+        self.events: list[Event] = []
+        self.cut_off = set(map(MemberId, cut_off))
+        """Members that reach no other one."""
+        self.unheard: set[MemberId] = set()
+        """Members that receive messages, but whose own are lost."""
+        self.stalled: set[MemberId] = set()
+        """Members whose disks confirm no write."""
+        self.separated: set[MemberId] = set()
+        """Members that reach only each other."""
+        self.replicas: dict[MemberId, Replica] = {}
+        self.parts: dict[MemberId, ServerParts] = {}
+        self.disks: dict[MemberId, SnapshotDisk] = {}
+        self._inbox: dict[MemberId, list[Input]] = defaultdict(list)
+        timing = TimingSettings(
+            heartbeat=heartbeat, election=10 * heartbeat, tick=tick, member_change_timeout=MEMBER_CHANGE_TIMEOUT
+        )
+        limits = {limit.name: settings.pop(limit.name) for limit in fields(Limits) if limit.name in settings}
+        self._template = ReplicaConfig(
+            timing.apply_to(Config(member=MemberId(1), voters=(), incarnation=1)),
+            timing,
+            Limits(**limits),
+            SnapshotSettings(snapshot_log_bytes),
+            max_outstanding_bytes=max_outstanding_bytes,
+            reconfig=reconfig,
+            retained_log_bytes=0,
+            snapshot_piece_znodes=3,
+            snapshot_piece_bytes=100,
+            snapshot_piece_pause=snapshot_piece_pause,
+            **settings,
+        )
+        self._start_cluster(size, levels)
+
+    def _start_cluster(self, size: int, levels: Mapping[int, int]) -> None:
+        voters = tuple(MemberId(member) for member in range(1, size + 1))
+        for member in voters:
+            self._start(member, voters, levels.get(member, LATEST_FEATURE_LEVEL))
+        self.run_until_led()
+
+    def initial_disk(self) -> tuple[Stored, Sequence[bytes]]:
+        """Return the log and the snapshot's pieces with which a member starts."""
+        return Stored.nothing(), ()
+
+    def join(self, member: int) -> None:
+        """Start a server with an empty directory that will become a member."""
+        self._start(MemberId(member), (), LATEST_FEATURE_LEVEL)
+
+    def _start(self, member: MemberId, voters: tuple[MemberId, ...], level: int) -> None:
+        self.directories += 1
+        raft = replace(self._template.raft, priority=self.priorities.get(member, DEFAULT_PRIORITY))
+        config = replace(
+            self._template,
+            raft=replace(raft, member=member, voters=voters, incarnation=self.directories),
+            client_address=f"host{member}:2181",
+            publishes_client_address=member in self._publishing,
+            peer_address=f"host{member}:2281",
+            directory_id=self.directories,
+            feature_level=level,
+        )
+        stored, pieces = self.initial_disk()
+        jitter = partial(float, member / 10)
+        self.disks[member] = SnapshotDisk(member)
+        self.parts[member] = parts = build_server(
+            config,
+            stored,
+            self.now,
+            Surroundings(jitter, bytes, self._stopwatch, self._on_event, logins=self._logins),
+            pieces,
+            mounts=self._mounts,
+        )
+        self.replicas[member] = parts.replica
+
+    def client(
+        self, member: int = 1, address: str = "10.1.2.3", subject: str = "", *, is_operator: bool = False
+    ) -> Client:
+        """`subject`: subject of the client's certificate. `is_operator`: whether it uses the server's operator
+        socket."""
+        return Client(self, MemberId(member), address, subject, is_operator)
+
+    def _on_event(self, event: Event) -> None:
+        if isinstance(event, RequestFailed):
+            raise event.error
+        self.events.append(event)
+
+    def give(self, member: MemberId, item: Input) -> None:
+        self._inbox[member].append(item)
+
+    def has_input(self, member: MemberId) -> bool:
+        return bool(self._inbox[member])
+
+    def take_inbox(self, member: MemberId) -> bytes:
+        """Remove and return the bytes that wait for this replica."""
+        inputs = self._inbox.pop(member, [])
+        return b"".join(item.data for item in inputs if isinstance(item, Received))
+
+    @property
+    def leader(self) -> Replica:
+        return next(replica for replica in self.replicas.values() if replica.raft.is_leader)
+
+    def run_until_led(self) -> None:
+        for _ in range(400):
+            self.pass_time(0.01)
+            clusters = [one.machine.cluster for member, one in self.replicas.items() if member not in self.cut_off]
+            if all(cluster is not None and cluster.secret for cluster in clusters):
+                return
+        raise AssertionError("no leader within 4 s")
+
+    def pass_time(self, seconds: float, step: float = 0.01) -> None:
+        """Advance the time in steps, and settle after each."""
+        end = self.now + seconds
+        while self.now < end:
+            self.now = min(end, self.now + step)
+            for member in self.replicas:
+                self.turn(member)
+            self.settle()
+
+    def take_turns(self, count: int) -> None:
+        """Run this number of turns of each replica, whether or not it has something to do."""
+        for _ in range(count):
+            for member in self.replicas:
+                self.turn(member)
+
+    def settle(self) -> None:
+        """Run turns until no replica has input, then those whose deadline has passed, then one with background tasks
+        for each replica; until nothing follows."""
+        is_resting = False
+        for _ in range(10_000):
+            busy = [member for member in self.replicas if self._inbox[member]]
+            if not busy:
+                busy = [member for member, one in self.replicas.items() if one.next_deadline() <= self.now]
+            if busy:
+                is_resting = False
+            elif is_resting:
+                return
+            else:
+                is_resting = True
+                busy = list(self.replicas)
+                for member in busy:
+                    self.replicas[member].core.schedule.wake_now()
+            for member in busy:
+                self.turn(member)
+        raise AssertionError("the replicas do not come to rest")
+
+    def turn(self, member: MemberId) -> None:
+        replica = self.replicas[member]
+        replica.advance_time(self.now, int(self.now * 1000))
+        for item in self._inbox.pop(member, []):
+            replica.handle(item)
+        turn = replica.take_ready()
+        for to, messages in turn.messages:
+            self._deliver(member, to, list(messages))
+        if turn.persist is not None and member not in self.stalled:
+            self.give(member, Persisted(turn.persist.token))
+        self._reply(member, replica.apply(turn))
+        for work in replica.take_snapshot_work():
+            self._inbox[member] += self.disks[member].work(work)
+
+    def _reply(self, member: MemberId, replies: Replies) -> None:
+        def find(connection: ConnectionId) -> Client | None:
+            return self.clients.get((member, connection))
+
+        for connection, data in replies.chunks:
+            if client := find(connection):
+                client.hear(data)
+        for client in filter(None, map(find, replies.full)):
+            client.give(Drained(client.id))
+        for connection, may_read in replies.reading.items():
+            if client := find(connection):
+                client.is_stopped = not may_read
+        for client in filter(None, map(find, replies.closing)):
+            del self.clients[member, client.id]
+            client.is_closed = True
+
+    def _deliver(self, sender: MemberId, to: MemberId, messages: list[PeerMessage]) -> None:
+        is_cut = sender in self.cut_off or to in self.cut_off or (sender in self.separated) != (to in self.separated)
+        if to in self.replicas and not is_cut and sender not in self.unheard:
+            self.give(to, FromPeer(sender, messages))

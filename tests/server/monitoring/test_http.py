@@ -1,0 +1,174 @@
+"""Tests of the HTTP server with real sockets."""
+
+import socket
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+import trio
+import trio.testing
+
+from coord.server.configuration.settings import Settings
+from coord.server.monitoring import http
+from coord.server.monitoring.http import MAX_HEAD_BYTES, HttpServer
+from coord.server.network.listeners import CannotListen
+from coord.server.server import serve
+from coord.server.storage.memory import MemoryFiles
+from coord_protocol.address import Address
+from tests.server.monitoring.example import FixedSource
+from tests.server.monitoring.http_client import OPERATOR, SUPER_DIGEST, get
+from tests.waiting import WAIT_TIMEOUT
+
+
+@asynccontextmanager
+async def serving(super_digest: str = SUPER_DIGEST) -> AsyncIterator[int]:
+    """Run an HTTP server and yield its port."""
+    async with trio.open_nursery() as nursery:
+        (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
+        nursery.start_soon(HttpServer(FixedSource(), lambda: super_digest).run, listener)
+        yield listener.socket.getsockname()[1]
+        nursery.cancel_scope.cancel()
+
+
+async def send_raw(port: int, request: bytes) -> bytes:
+    """Send bytes and return everything that the server sends until it closes the connection."""
+    with trio.fail_after(5.0):
+        async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
+            await stream.send_all(request)
+            return b"".join([part async for part in stream])
+
+
+async def test_health_check_finds_error_and_null_in_one_line() -> None:
+    """Many compose files contain `curl …/commands/ruok | grep error | grep null`."""
+    async with serving() as port:
+        status, kind, body = await get(port, "/commands/ruok?anything=else")
+
+    assert (status, kind) == (200, "application/json")
+    assert [line for line in body.splitlines() if b"error" in line and b"null" in line]
+
+
+@pytest.mark.parametrize(
+    ("authorization", "expected"),
+    [
+        (OPERATOR, 200),
+        ("Basic c3VwZXI6dGVzdA==", 200),
+        ("", 401),
+        ("digest super:guess", 401),
+        (f"digest {SUPER_DIGEST}", 401),
+        ("digest ann:test", 401),
+        ("Basic \xff", 401),
+    ],
+)
+async def test_command_needs_the_password_of_the_superuser(authorization: str, expected: int) -> None:
+    async with serving() as port:
+        status, _, body = await get(port, "/commands/dump", authorization=authorization)
+
+    assert status == expected
+    assert (b"/four/e" if expected == 200 else b"curl --user super") in body
+
+
+async def test_superuser_may_have_credentials_without_a_colon() -> None:
+    async with serving(super_digest="secret:5en6G6MezRroT3XKqkdPOmY/BfQ=") as port:
+        assert (await get(port, "/commands/dump", authorization="digest secret"))[0] == 200
+
+
+@pytest.mark.parametrize("authorization", ["", "digest", "digest :"])
+async def test_server_without_a_super_digest_has_no_operator(authorization: str) -> None:
+    async with serving(super_digest="") as port:
+        assert (await get(port, "/commands/dump", authorization=authorization))[0] == 401
+
+
+async def test_all_commands_are_linked() -> None:
+    async with serving() as port:
+        status, _, body = await get(port, "/commands", authorization=OPERATOR)
+
+    assert status == 200
+    assert b'<a href="/commands/watch_summary">watch_summary</a>' in body
+
+
+async def test_other_paths_are_not_found() -> None:
+    async with serving() as port:
+        status, _, body = await get(port, "/", authorization=OPERATOR)
+
+    assert status == 404
+    assert b"/commands" in body
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT", "DELETE"])
+async def test_only_get_is_allowed(method: str) -> None:
+    """A client that sends a body must get the answer, too: closing a connection with unread data would discard it."""
+    async with serving() as port:
+        status, _, _ = await get(port, "/commands/ruok", method, bytes(100_000))
+
+    assert status == 405
+
+
+async def test_head_has_no_body() -> None:
+    async with serving() as port:
+        answer = await send_raw(port, b"HEAD /commands/ruok HTTP/1.0\r\n\r\n")
+
+    assert answer.startswith(b"HTTP/1.1 200")
+    assert answer.endswith(b"\r\n\r\n")
+
+
+async def test_too_long_header_is_refused() -> None:
+    async with serving() as port:
+        answer = await send_raw(port, b"GET /commands HTTP/1.1\r\nHost: x\r\nCookie: " + b"x" * MAX_HEAD_BYTES)
+
+    assert answer.startswith(b"HTTP/1.1 431")
+
+
+@pytest.mark.parametrize("noise", [b"\0\0\0\x2d\0\0\0\0\r\n\r\n", b"ruok\n\r\n\r\n"])
+async def test_invalid_http_is_a_bad_request(noise: bytes) -> None:
+    async with serving() as port:
+        assert (await send_raw(port, noise)).startswith(b"HTTP/1.1 400")
+
+
+async def test_silent_connection_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(http, "CONNECTION_TIMEOUT", 0.05)
+    async with serving() as port:
+        assert await send_raw(port, b"GET /comm") == b""
+
+
+async def test_error_for_a_used_address_names_the_flag() -> None:
+    """Port 8080 is often in use."""
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        settings = Settings(client=Address("127.0.0.1", 0), admin=Address(*taken.getsockname()))
+
+        with pytest.raises(CannotListen, match=r"cannot listen for HTTP on .* with --admin"):
+            await serve(settings, lambda _: trio.sleep(0), MemoryFiles())
+
+
+async def test_idle_connections_do_not_block_others(monkeypatch: pytest.MonkeyPatch) -> None:
+    """At the limit, the address with the most connections loses its oldest ones."""
+    monkeypatch.setattr(http, "MAX_CONNECTIONS", 3)
+    for timeout in ("REQUEST_TIMEOUT", "CONNECTION_TIMEOUT"):  # only the limit may close a connection
+        monkeypatch.setattr(http, timeout, 2 * WAIT_TIMEOUT)
+    async with serving() as port, AsyncExitStack() as resources:
+
+        async def idle(host: str) -> trio.SocketStream:
+            stream = await resources.enter_async_context(
+                await trio.open_tcp_stream("127.0.0.1", port, local_address=host)
+            )
+            await stream.send_all(b"GET /comm")
+            await trio.testing.wait_all_tasks_blocked()
+            return stream
+
+        slow = await idle("127.0.0.2")
+        crowd = [await idle("127.0.0.1") for _ in range(9)]
+        status, _, _ = await get(port, "/commands/ruok")
+
+        assert status == 200
+        with trio.fail_after(WAIT_TIMEOUT):
+            assert await crowd[0].receive_some() == b""
+            await slow.send_all(b"ands/ruok HTTP/1.0\r\n\r\n")
+            assert (await slow.receive_some()).startswith(b"HTTP/1.1 200")
+
+
+async def test_wrong_password_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+    async with serving() as port:
+        await get(port, "/commands/dump", authorization="digest super:guess")
+
+    assert caplog.messages == [
+        "login failed for the client at 127.0.0.1 (HTTP): wrong name or password for the superuser"
+    ]

@@ -1,0 +1,197 @@
+"""Metrics and health probes of real servers, and the alert rules and the dashboard that use them."""
+
+import json
+import re
+import subprocess
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.core.raft.types import MemberId
+from coord.server.configuration.settings import Settings
+from coord.server.monitor import why_not_ready
+from coord.server.monitoring.metrics import METRICS, exposition
+from coord.server.server import serve
+from coord.server.storage.memory import MemoryFiles
+from coord.testing.local.ports import LOOPBACK, free_ports
+from coord_client import connect
+from coord_protocol.address import Address
+from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
+from coord_protocol.requests import DeleteRequest, OpCode
+from coord_protocol.status import CertificateStatus
+from tests.core.crdt_subtrees import joined
+from tests.core.membership import operator
+from tests.core.world import World
+from tests.docs.reader import ROOT, examples_in
+from tests.e2e.clusters import TEST_TIMEOUT
+from tests.server.monitoring.example import LEADER
+from tests.server.monitoring.http_client import get, samples, scrape_until
+
+ALERTS = ROOT / "coord/packaging/monitoring/alerts.yml"
+DASHBOARD = ALERTS.with_name("dashboard.json")
+CASES = Path(__file__).with_name("alert_cases.yml")
+
+SUPER_DIGEST = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="  # of super:test
+
+OF_ZOOKEEPERS_ALERTS = {
+    *("znode_count", "num_alive_connections", "approximate_data_size", "watch_count", "election_time_count"),
+    *("open_file_descriptor_count", "fsynctime_sum", "snapshottime_sum", "avg_latency"),
+}
+"""Metrics in the alert rules of ZooKeeper's monitoring guide, without those of the JVM."""
+
+
+@dataclass
+class Seen:
+    """Metrics of a leader with its only follower; and its metrics and probes after that has stopped."""
+
+    healthy: str = ""
+    alone: str = ""
+    probes: tuple[int, ...] = ()
+
+
+async def lose_quorum() -> Seen:
+    ports, seen = iter(free_ports(4)), Seen()
+    members, admins = ({member: Address(LOOPBACK, next(ports)) for member in (1, 2)} for _ in range(2))
+    stops = {member: trio.Event() for member in members}
+
+    async def run(member: int, task_status: trio.TaskStatus[Address]) -> None:
+        async def until(address: Address) -> None:
+            task_status.started(address)
+            await stops[member].wait()
+
+        client = Address(LOOPBACK, 0)
+        settings = Settings(id=member, client=client, members=members, admin=admins[member], super_digest=SUPER_DIGEST)
+        await serve(settings, until, MemoryFiles())
+
+    with trio.fail_after(2 * TEST_TIMEOUT):
+        async with trio.open_nursery() as nursery:
+            addresses = {member: str(await nursery.start(run, member)) for member in members}
+            leader = 1 if samples(await scrape_until(admins[1].port, "coord_ready 1")).get("learners") else 2
+            port = admins[leader].port
+            async with connect(addresses[leader]) as client:
+                await client.add_auth("digest", "super:test")
+                await client.create("/mine", ephemeral=True)
+                await client.snapshot()
+                seen.healthy = await scrape_until(port, "ephemerals_count 1")
+                ready = (await get(port, "/health/ready"))[0]
+            stops[3 - leader].set()
+            seen.alone = await scrape_until(port, "coord_has_leader 0")
+            seen.probes = ready, (await get(port, "/health/ready"))[0], (await get(port, "/health/live"))[0]
+            stops[leader].set()
+    return seen
+
+
+@pytest.fixture(scope="module")
+def seen() -> Seen:
+    return trio.run(lose_quorum)
+
+
+def promtool(*arguments: str | Path, text: str = "") -> tuple[int, str]:
+    made = subprocess.run(["promtool", *arguments], input=text, capture_output=True, text=True, check=False)
+    return made.returncode, made.stdout + made.stderr
+
+
+def with_tls() -> str:
+    certificate = CertificateStatus(setting="tls.cert", subject="CN=a", not_before_s=1, not_after_s=2)
+    status = replace(LEADER.status, certificates=(certificate,))
+    return exposition(replace(LEADER, status=status)).decode()
+
+
+def queries_of_dashboard() -> list[str]:
+    panels = json.loads(DASHBOARD.read_text())["panels"]
+    return [target["expr"].replace("$__rate_interval", "1m") for panel in panels for target in panel["targets"]]
+
+
+def test_metrics_show_what_happened(seen: Seen) -> None:
+    values = samples(seen.healthy)
+
+    assert (values["quorum_size"], values["synced_followers"], values["snapshottime_count"]) == (2, 1, 1)
+    for name in "election_time_sum", "snapshottime_sum", 'updatelatency{quantile="0.9"}', "fsynctime_count":
+        assert values[name] > 0, name
+    assert samples(seen.alone)["looking_count"] > values["looking_count"]
+
+
+def test_server_without_a_quorum_is_live_but_not_ready(seen: Seen) -> None:
+    assert seen.probes == (200, 503, 200)
+    assert samples(seen.alone)["coord_ready"] == 0
+
+
+@pytest.mark.parametrize("is_learner", [False, True])
+def test_new_member_is_ready_only_while_it_follows_a_leader(is_learner: bool) -> None:
+    world = World(3)
+    world.join(4)
+    new = world.replicas[MemberId(4)]
+    assert "not a member yet" in why_not_ready(new)
+
+    change = ChangeMembersRequest([JoiningMember(4, "host4:2281", is_learner)], [], -1, False)
+    operator(world).ask(OpCode.CHANGE_MEMBERS, change)
+    world.pass_time(2.0, step=0.05)
+    assert why_not_ready(new) == ""
+
+    world.cut_off.add(new.member)
+    world.pass_time(2.0, step=0.05)
+    assert "no leader" in why_not_ready(new)
+
+
+def test_server_whose_disk_hangs_is_not_ready() -> None:
+    world = World()
+    joined(world, 1).request(OpCode.DELETE, DeleteRequest("/a", -1))
+    replica = world.leader
+    world.turn(replica.member)  # the disk's answer stays in the inbox
+    assert why_not_ready(replica) == ""
+
+    world.now += 11
+    replica.advance_time(world.now, 0)
+    replica.apply(replica.take_ready())
+    assert "a write has waited" in why_not_ready(replica)
+
+    world.settle()
+    assert why_not_ready(replica) == ""
+
+
+def test_alerts_and_dashboard_use_only_metrics_that_exist(seen: Seen) -> None:
+    queries = " ".join([*re.findall(r"expr: (.*)", ALERTS.read_text()), *queries_of_dashboard()])
+    without_syntax = re.sub(r"\{.*?\}|\[.*?\]|\bon \(.*?\)|\b(and|or)\b|\w+\(", " ", queries)
+    used = set(re.findall(r"[a-z]\w+", without_syntax)) | OF_ZOOKEEPERS_ALERTS
+    exported = {name.partition("{")[0] for name in samples(seen.healthy + with_tls())}
+
+    assert used - exported == {"up"}  # from Prometheus itself
+
+
+def test_each_defined_metric_is_exported(seen: Seen) -> None:
+    """The reference lists the definitions. These servers have no chain subtree."""
+    exported = set(re.findall(r"^# TYPE (\w+)", seen.healthy + with_tls(), re.MULTILINE))
+
+    absent = {"coord_chain_serving", "coord_chain_dirty_updates"}
+    assert METRICS.keys() - exported <= absent
+
+
+@pytest.mark.needs("prometheus")
+def test_promtool_objects_only_to_the_names_of_zookeeper(seen: Seen) -> None:
+    for text in seen.healthy, seen.alone, with_tls():
+        _, output = promtool("check", "metrics", text=text)
+
+        assert output
+        assert [line for line in output.splitlines() if not re.match(r"(?!coord_|process_).* suffix$", line)] == []
+
+
+@pytest.mark.needs("prometheus")
+def test_promtool_accepts_the_documented_configuration_and_the_dashboard(tmp_path: Path) -> None:
+    (example,) = [each for each in examples_in("coord/docs/guides/monitoring.md") if each.language == "yaml"]
+    rules = [{"record": f"query{number}", "expr": query} for number, query in enumerate(queries_of_dashboard())]
+    (tmp_path / "prometheus.yml").write_text(example.text)
+    (tmp_path / ALERTS.name).write_text(f"{ALERTS.read_text()}  - {json.dumps({'name': 'panels', 'rules': rules})}\n")
+
+    code, output = promtool("check", "config", tmp_path / "prometheus.yml")
+
+    assert code == 0, output
+
+
+@pytest.mark.needs("prometheus")
+def test_each_alert_fires_for_its_fault_only() -> None:
+    code, output = promtool("test", "rules", CASES)
+
+    assert code == 0, output
+    assert re.findall(r"alert: (\w+)", ALERTS.read_text()) == re.findall(r'alertname="(\w+)"', CASES.read_text())

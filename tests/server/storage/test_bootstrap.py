@@ -1,0 +1,72 @@
+"""Creating a data directory from a saved state: after a crash it is either complete, or no server accepts it."""
+
+import pytest
+
+from coord.core.raft.types import Index, LogId, MemberId, Term
+from coord.server.storage import StorageError
+from coord.server.storage.bootstrap import bootstrap_directory
+from coord.server.storage.history import LogSummary
+from coord.server.storage.identity import IDENTITY_NAME, Identity
+from coord.testing.sim.servers.disk import PowerLost
+from tests.server.storage.building import open_store
+from tests.server.storage.simulated import SimulatedFiles, everything, nothing, some
+
+SEGMENT_BYTES = 2048
+PLACE = LogId(Index(1 << 50), Term(7))
+CHAIN = bytes(range(16))
+PIECES = [b"one", b"two" * 1000, b"three"]
+IDENTITY = Identity(MemberId(1), cluster=0xC0FFEE, incarnation=0, directory=4711)
+
+
+def make(files: SimulatedFiles) -> None:
+    bootstrap_directory(files, IDENTITY, PLACE, CHAIN, PIECES, SEGMENT_BYTES)
+
+
+def is_whole(files: SimulatedFiles) -> bool:
+    """Return whether the directory is complete, False for an empty one. Raises the error with which a server refuses to
+    start."""
+    store = open_store(files, SEGMENT_BYTES)
+    if not store.cluster_id:
+        return False
+    assert (store.cluster_id, store.directory_id) == (IDENTITY.cluster, IDENTITY.directory)
+    assert store.stored.snapshot == store.stored.start == PLACE
+    assert store.stored.hard_state.term == PLACE.term
+    assert list(store.read_state()) == PIECES
+    assert store.summary_at(PLACE) == LogSummary(CHAIN)
+    return True
+
+
+def test_new_directory_is_durable() -> None:
+    files = SimulatedFiles()
+
+    make(files)
+
+    assert is_whole(files.after_crash(nothing))
+
+
+@pytest.mark.parametrize("choice", ["everything", "nothing", 1, 2, 3, 4])
+def test_incomplete_directory_is_refused(choice: str | int) -> None:
+    """An incomplete directory must not look empty: its server would start a cluster without the saved state."""
+    survives = some(choice) if isinstance(choice, int) else {"everything": everything, "nothing": nothing}[choice]
+    found = []
+    for operation in range(1000):
+        files = SimulatedFiles()
+        files.crash_at = operation
+        try:
+            make(files)
+        except PowerLost:
+            found.append(after(files.after_crash(survives)))
+        else:
+            break
+    assert found == sorted(found, key=["empty", "refused", "whole"].index)
+    assert found.count("empty") < 15, "only until the directory has an identity"
+    assert found.count("refused") > 15
+
+
+def after(files: SimulatedFiles) -> str:
+    began = IDENTITY_NAME in files.names()
+    try:
+        assert is_whole(files) == began
+    except StorageError as error:
+        return "refused" if began and "the log is missing" in str(error) else str(error)
+    return "whole" if began else "empty"

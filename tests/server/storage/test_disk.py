@@ -1,0 +1,579 @@
+"""Disk: answers come in order and only for durable data, and errors reach the main loop, for fast and slow disks."""
+
+import errno
+import os
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from coord.core.durations import Durations
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import BEGINNING, Index, Integrity, LogId, Term
+from coord.core.replica.disk_requests import (
+    BeginReceive,
+    BeginSnapshot,
+    CutLog,
+    EndSnapshot,
+    SnapshotAbandoned,
+    SnapshotAnswer,
+    SnapshotReceived,
+    SnapshotSaved,
+    SnapshotWork,
+    SnapshotWritten,
+    WritePiece,
+    WriteReceived,
+)
+from coord.core.replica.inputs import DiskRoom, Persisted
+from coord.server.storage import Disk, DiskFailed, Files, RealFiles, Store
+from coord.server.storage.disk import FAST_SECONDS, SAMPLES, STALL_MEMORY_SECONDS, STALL_SECONDS, Pace
+from coord.server.storage.errors import ForeignDirectory
+from coord.server.storage.history import LogSummary
+from coord.server.storage.snapshot_files import SnapshotFiles
+from coord.server.storage.snapshot_format import name_of
+from tests.server.storage.building import append, open_store, run, stored
+from tests.server.storage.simulated import SimulatedFiles
+
+WAIT = 10.0  # seconds; only a failing test waits this long
+
+
+class Loop:
+    """The server's main loop, as the disk sees it."""
+
+    def __init__(self) -> None:
+        self.tokens: list[int] = []
+        self.answers: list[DiskRoom | SnapshotAnswer] = []
+        self.threads: list[str] = []
+        self.failures: list[Exception] = []
+        self._changed = threading.Condition()
+
+    def post(self, answer: Persisted | DiskRoom | SnapshotAnswer) -> None:
+        with self._changed:
+            if isinstance(answer, Persisted):
+                self.tokens.append(answer.token)
+            else:
+                self.answers.append(answer)
+            self.threads.append(threading.current_thread().name)
+            self._changed.notify()
+
+    def fail(self, error: Exception) -> None:
+        with self._changed:
+            self.failures.append(error)
+            self._changed.notify()
+
+    def submit(self, disk: Disk, persist: Persist | None) -> None:
+        """Submit and flush, as one turn."""
+        disk.submit(persist)
+        disk.flush()
+
+    def wait_for_answers(self, count: int) -> list[DiskRoom | SnapshotAnswer]:
+        with self._changed:
+            assert self._changed.wait_for(lambda: len(self.answers) >= count, WAIT)
+        return self.answers
+
+    def wait_for(self, token: int) -> None:
+        with self._changed:
+            assert self._changed.wait_for(lambda: token in self.tokens, WAIT)
+
+    def wait_for_failure(self) -> None:
+        with self._changed:
+            assert self._changed.wait_for(lambda: bool(self.failures), WAIT)
+
+
+class SlowFiles(SimulatedFiles):
+    """Files whose syncs can be blocked."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.syncs = 0
+        self.is_reached = threading.Event()
+        self.gate = threading.Event()
+        self.gate.set()
+
+    def sync(self, name: str) -> None:
+        self.is_reached.set()
+        assert self.gate.wait(WAIT)
+        self.syncs += 1
+        super().sync(name)
+
+    @contextmanager
+    def stuck(self) -> Iterator[None]:
+        """Block all syncs."""
+        self.is_reached.clear()
+        self.gate.clear()
+        yield
+        self.gate.set()
+
+
+def entry(token: int) -> Persist:
+    return msgspec.structs.replace(append(run(token, b"data")), token=token)
+
+
+class AlwaysFast(Pace):
+    def is_fast(self, now: float) -> bool:
+        return True
+
+
+def fast() -> Pace:
+    """Return a pace that stays fast, even if a busy machine stops the test in the middle of a write."""
+    return AlwaysFast()
+
+
+def slow() -> Pace:
+    """Return a pace that stays slow during the test."""
+    pace = Pace()
+    pace.add(STALL_SECONDS, now=float("inf"))
+    return pace
+
+
+def make(files: Files, pace: Pace) -> tuple[Disk, Loop, Store]:
+    loop = Loop()
+    store = open_store(files)
+    return Disk(store, loop.post, loop.fail, Durations(), pace), loop, store
+
+
+def test_loop_does_not_wait_for_space() -> None:
+    """Creating a segment waits while the disk is full, so the worker does it, however fast the disk is."""
+    disk, loop, _ = make(SimulatedFiles(), fast())
+    for token in range(1, 40):
+        loop.submit(disk, msgspec.structs.replace(append(run(token, b"x" * 1000)), token=token))
+        loop.wait_for(token)
+    loop.submit(disk, Persist(40, None, None, [], integrity=Integrity.INTACT))
+    loop.wait_for(40)
+    disk.close()
+
+    by_worker = [token for token, thread in zip(loop.tokens, loop.threads, strict=True) if thread == "disk"]
+    assert 2 <= len(by_worker) <= 10
+    assert by_worker[-1] == 40
+
+
+def test_fast_disk_is_written_at_end_of_turn() -> None:
+    disk, loop, _ = make(SimulatedFiles(), fast())
+
+    for token in range(1, 6):
+        disk.submit(entry(token))
+        assert token not in loop.tokens
+        disk.flush()
+        assert loop.tokens[-1] == token
+
+    assert set(loop.threads) == {threading.current_thread().name}
+    disk.close()
+
+
+@pytest.mark.parametrize("pace", [fast, slow])
+def test_durations_of_all_writes_are_measured(pace: Callable[[], Pace]) -> None:
+    disk, loop, _ = make(SimulatedFiles(), pace())
+
+    for token in range(1, 6):
+        loop.submit(disk, entry(token))
+        loop.wait_for(token)
+
+    disk.close()
+    assert disk.durations.count == 5
+    p50, p99 = disk.durations.quantiles(0.5, 0.99)
+    assert p50 is not None
+    assert p99 is not None
+    assert 0.0 < p50 <= p99 == disk.durations.greatest
+
+
+def test_slow_disk_starts_at_once() -> None:
+    files = SlowFiles()
+    disk, loop, _ = make(files, slow())
+
+    disk.submit(entry(1))
+
+    loop.wait_for(1)
+    disk.close()
+
+
+def test_fast_disk_starts_before_the_turn_ends() -> None:
+    files = SlowFiles()
+    disk, loop, _ = make(files, fast())
+    operations, syncs = files.operations, files.syncs
+
+    disk.submit(entry(1))
+    assert (files.operations, files.syncs, loop.tokens) == (operations + 2, syncs, []), "write and start_sync"
+    disk.flush()
+    assert (files.operations, files.syncs, loop.tokens) == (operations + 3, syncs + 1, [1])
+    disk.close()
+
+
+@pytest.mark.parametrize("call", ["write", "start_sync"])
+def test_write_that_fails_to_start_is_never_confirmed(call: str) -> None:
+    files = SimulatedFiles()
+    disk, loop, _ = make(files, fast())
+    files.errors[call] = OSError(errno.EIO, "Input/output error")
+
+    with pytest.raises(DiskFailed):
+        disk.submit(entry(1))
+    disk.close()
+
+    assert loop.tokens == []
+    assert len(loop.failures) == 1
+
+
+def test_started_write_ends_before_the_worker_uses_the_store() -> None:
+    """A server may learn its cluster id in the same turn, which gives work to the worker."""
+    disk, loop, store = make(SimulatedFiles(), fast())
+    disk.submit(entry(1))
+
+    disk.adopt_cluster(77)
+
+    assert loop.tokens == [1]
+    disk.close()
+    assert store.cluster_id == 77
+
+
+def test_slow_disk_does_not_block_loop() -> None:
+    files = SlowFiles()
+    disk, loop, _ = make(files, slow())
+
+    with files.stuck():
+        for token in range(1, 6):
+            loop.submit(disk, entry(token))
+        assert loop.tokens == []
+
+    loop.wait_for(5)
+    disk.close()
+
+
+def test_slow_disk_groups_writes() -> None:
+    """Group commit: the first entry is written alone, and eight later ones together, with two syncs in total."""
+    files = SlowFiles()
+    disk, loop, _ = make(files, slow())
+    before = files.syncs
+    with files.stuck():
+        loop.submit(disk, entry(1))
+        assert files.is_reached.wait(WAIT)
+        for token in range(2, 10):
+            loop.submit(disk, entry(token))
+
+    loop.wait_for(9)
+
+    assert loop.tokens == [1, 9]
+    assert files.syncs - before == 2
+    disk.close()
+
+
+def test_order_is_kept_if_disk_becomes_fast() -> None:
+    """The worker is not finished, so an inline write would be a second writer."""
+    files = SlowFiles()
+    pace = slow()
+    disk, loop, _ = make(files, pace)
+    with files.stuck():
+        loop.submit(disk, entry(1))
+        disk._pace = fast()
+        loop.submit(disk, entry(2))
+        assert loop.tokens == []
+
+    loop.wait_for(2)
+    disk.close()
+    assert [each.first for each in stored(files).batches] == [1, 2]
+
+
+def test_turn_without_writes_does_nothing() -> None:
+    files = SimulatedFiles()
+    disk, loop, _ = make(files, fast())
+    before = files.operations
+
+    loop.submit(disk, None)
+
+    assert files.operations == before
+    assert loop.tokens == []
+    disk.close()
+
+
+@pytest.mark.parametrize("pace", [fast(), slow()], ids=["fast", "slow"])
+def test_close_writes_everything(pace: Pace) -> None:
+    files = SimulatedFiles()
+    disk, loop, _ = make(files, pace)
+    for token in range(1, 100):
+        loop.submit(disk, entry(token))
+
+    disk.close()
+
+    assert loop.tokens[-1] == 99
+    assert loop.tokens == sorted(loop.tokens)
+    assert len(stored(files).batches) == 99
+
+
+@pytest.mark.parametrize("pace", [fast(), slow()], ids=["fast", "slow"])
+def test_failure_reaches_loop_and_stops_answers(pace: Pace) -> None:
+    files = SimulatedFiles()
+    disk, loop, _ = make(files, pace)
+    loop.submit(disk, entry(1))
+    loop.wait_for(1)
+    files.errors["sync"] = OSError(errno.EIO, "Input/output error")
+
+    with suppress(DiskFailed):  # raised at once if written inline
+        loop.submit(disk, entry(2))
+    loop.wait_for_failure()
+    files.errors.clear()
+
+    with pytest.raises(DiskFailed):
+        loop.submit(disk, entry(3))
+    disk.close()
+    assert loop.tokens == [1]
+    assert len(loop.failures) == 1
+
+
+def test_disk_is_fast_if_half_of_writes_were() -> None:
+    pace = Pace()
+    for _ in range(SAMPLES // 2):
+        assert not pace.is_fast(0.0)
+        pace.add(FAST_SECONDS / 2, now=0.0)
+    assert pace.is_fast(0.0)
+
+    for _ in range(SAMPLES // 2):
+        assert pace.is_fast(0.0)
+        pace.add(FAST_SECONDS, now=0.0)
+    pace.add(FAST_SECONDS, now=0.0)
+
+    assert not pace.is_fast(0.0)
+
+
+def test_disk_is_slow_for_a_while_after_stall() -> None:
+    pace = Pace()
+    for _ in range(SAMPLES):
+        pace.add(0.0, now=0.0)
+    pace.add(STALL_SECONDS, now=100.0)
+
+    assert not pace.is_fast(100.0 + STALL_MEMORY_SECONDS * 0.9)
+    assert pace.is_fast(100.0 + STALL_MEMORY_SECONDS)
+
+
+@pytest.mark.parametrize("pace", [fast(), slow()], ids=["fast", "slow"])
+def test_cluster_id_is_written_in_order(pace: Pace) -> None:
+    """Only one thread may use the store at a time. Writes submitted meanwhile are done later."""
+    files = SlowFiles()
+    disk, loop, _ = make(files, pace)
+    with files.stuck():
+        disk.adopt_cluster(77)
+        for token in range(1, 6):
+            loop.submit(disk, entry(token))
+        assert loop.tokens == []
+    loop.wait_for(5)
+    disk.close()
+
+    store = open_store(files)
+    assert store.cluster_id == 77
+    assert len(store.stored.batches) == 5
+    store.close()
+
+
+def test_directory_of_other_cluster_is_failure() -> None:
+    files = SimulatedFiles()
+    disk, loop, _ = make(files, slow())
+    disk.adopt_cluster(77)
+    disk.adopt_cluster(78)
+    loop.wait_for_failure()
+    assert "belongs to cluster 4d" in str(loop.failures[0])
+    with pytest.raises(ForeignDirectory):
+        loop.submit(disk, entry(1))
+    disk.close()
+
+
+# Snapshots
+
+
+class SlowSnapshots(SlowFiles):
+    """Files for which only the syncs of snapshots can be blocked."""
+
+    def sync(self, name: str) -> None:
+        if name.startswith("snapshots/"):
+            super().sync(name)
+        else:
+            SimulatedFiles.sync(self, name)
+
+
+def place(index: int) -> LogId:
+    return LogId(Index(index), Term(1))
+
+
+def snapshot(at: LogId, *pieces: bytes) -> list[SnapshotWork]:
+    return [BeginSnapshot(at, 0), *(WritePiece(piece) for piece in pieces), EndSnapshot(at)]
+
+
+@pytest.mark.parametrize("pace", [fast(), slow()], ids=["fast", "slow"])
+def test_snapshot_is_answered_by_piece_and_when_durable(pace: Pace) -> None:
+    files = SimulatedFiles()
+    disk, loop, _ = make(files, pace)
+    loop.submit(disk, entry(1))
+    disk.work(snapshot(place(1), b"one", b"two"))
+
+    answers = loop.wait_for_answers(3)
+
+    after = files.after_crash(lambda: False)
+    assert answers[:2] == [SnapshotWritten(place(1))] * 2
+    assert answers[2] == SnapshotSaved(place(1), files.size(f"snapshots/{name_of(place(1))}"), BEGINNING)
+    assert "snapshots" in loop.threads
+    disk.close()
+    store = open_store(after)
+    assert store.stored.snapshot == place(1)
+    assert list(store.read_state()) == [b"one", b"two"]
+
+
+def test_log_is_written_while_snapshot_is_blocked() -> None:
+    files = SlowSnapshots()
+    disk, loop, _ = make(files, slow())
+    loop.submit(disk, entry(1))
+    with files.stuck():
+        disk.work(snapshot(place(1), b"state"))
+        assert files.is_reached.wait(WAIT)
+        for token in (2, 3):
+            loop.submit(disk, entry(token))
+            loop.wait_for(token)
+        assert loop.answers == [SnapshotWritten(place(1))]
+
+    assert isinstance(loop.wait_for_answers(2)[1], SnapshotSaved)
+    disk.close()
+
+
+def test_log_is_cut_in_order_with_writes() -> None:
+    """Writes submitted after a cut are done after it."""
+    files = SimulatedFiles()
+    loop = Loop()
+    store = open_store(files, segment_bytes=512)  # small, so that each write starts a new segment
+    disk = Disk(store, loop.post, loop.fail, Durations(), slow())
+    for token in range(1, 6):
+        loop.submit(disk, entry(token))
+        loop.wait_for(token)
+    before = [name for name in files.names() if name.endswith(".wal")]
+    disk.work([*snapshot(place(3)), *snapshot(place(5))])
+    loop.wait_for_answers(2)
+
+    disk.work([CutLog(Index(3))])
+    loop.submit(disk, entry(6))
+    loop.wait_for(6)
+
+    after = [name for name in files.names() if name.endswith(".wal")]
+    assert after[0] not in before[:3]
+    disk.close()
+    found = stored(files)
+    assert found.start == place(3)
+    assert [each.first for each in found.batches] == [4, 5, 6]
+
+
+def test_snapshot_gets_log_hash_before_log_restarts() -> None:
+    """Another member's snapshot is installed while our own begins, and both reach the log in one group of writes."""
+    at = place(9)
+    other = SnapshotFiles(SimulatedFiles(), 0)
+    other.begin(at, 0, LogSummary(b"c" * 16))
+    other.carry_out(EndSnapshot(at))
+    head = other.kept[0]
+    data = other._files.read(name_of(at), 0, head.size)
+    files = SlowFiles()
+    disk, loop, _ = make(files, slow())
+    disk.work([BeginReceive(at), WriteReceived(at, head.id, head.size, 0, data)])
+    assert loop.wait_for_answers(2)[1] == SnapshotReceived(at, head.id, head.size, is_whole=True)
+    with files.stuck():
+        loop.submit(disk, entry(1))
+        assert files.is_reached.wait(WAIT)
+        loop.submit(disk, entry(2))
+        disk.work([BeginSnapshot(place(2), 0), WritePiece(b"given up")])
+        loop.submit(disk, Persist(3, None, None, [], restart_at=at))
+
+    loop.wait_for(3)
+
+    assert loop.wait_for_answers(3)[2] == SnapshotWritten(place(2))
+    assert loop.failures == []
+    disk.close()
+    assert (stored(files).start, stored(files).snapshot) == (at, at)
+
+
+def test_snapshot_failure_is_disk_failure() -> None:
+    files = SimulatedFiles()
+    disk, loop, _ = make(files, slow())
+    loop.submit(disk, entry(1))
+    loop.wait_for(1)
+    files.errors["grow"] = OSError(errno.EIO, "Input/output error")  # only snapshots use `grow`
+
+    disk.work(snapshot(place(1), b"state"))
+    loop.wait_for_failure()
+
+    assert isinstance(loop.failures[0], DiskFailed)
+    with pytest.raises(DiskFailed, match="Input/output error"):
+        loop.submit(disk, entry(2))
+    with pytest.raises(DiskFailed):
+        disk.work([WritePiece(b"more")])
+    disk.close()
+    assert loop.tokens == [1]
+    assert loop.answers == []
+    assert len(loop.failures) == 1
+
+
+def test_failures_in_two_threads_are_reported_once() -> None:
+    files = SlowFiles()
+    disk, loop, _ = make(files, slow())
+    loop.submit(disk, entry(1))
+    disk.work(snapshot(place(1), b"state")[:2])
+    loop.wait_for(1)
+    loop.wait_for_answers(1)
+    with files.stuck():
+        loop.submit(disk, entry(2))
+        disk.work(snapshot(place(1))[-1:])
+        files.errors["sync"] = OSError(errno.EIO, "Input/output error")
+
+    loop.wait_for_failure()
+    disk.close()
+    assert len(loop.failures) == 1
+
+
+def test_close_abandons_unfinished_snapshot(tmp_path: object) -> None:
+    for _ in range(10):  # at different points of the thread's work
+        files = RealFiles(f"{tmp_path}/data")
+        disk, loop, store = make(files, slow())
+        index = len(store.stored.batches) + 1
+        loop.submit(disk, entry(index))
+        disk.work([BeginSnapshot(place(index), 0), *(WritePiece(bytes(100_000)) for _ in range(50))])
+        disk.close()
+
+        assert loop.failures == []
+        found = stored(RealFiles(f"{tmp_path}/data"))
+        assert found.snapshot == BEGINNING
+        assert len(found.batches) == index
+
+
+def test_snapshots_are_found_after_restart(tmp_path: object) -> None:
+    disk, loop, _ = make(RealFiles(f"{tmp_path}/data"), slow())
+    for token in (1, 2, 3):
+        loop.submit(disk, entry(token))
+        disk.work(snapshot(place(token), b"state %d" % token))
+    loop.wait_for_answers(6)
+    disk.close()
+
+    store = open_store(RealFiles(f"{tmp_path}/data"))
+    assert [head.log_id for head in store.snapshots.kept] == [place(3), place(2)]
+    assert list(store.read_state()) == [b"state 3"]
+    assert len(store.stored.batches) == 3
+    store.close()
+
+
+def test_snapshot_is_abandoned_if_disk_is_full() -> None:
+    """The log still has everything. The draft is deleted, because the log may need the space."""
+    files = SimulatedFiles()
+    disk, loop, _ = make(files, slow())
+    loop.submit(disk, entry(1))
+    loop.wait_for(1)
+    files.errors["grow"] = OSError(errno.ENOSPC, "No space left on device")
+
+    disk.work(snapshot(place(1), b"state"))
+
+    assert loop.wait_for_answers(2) == [SnapshotAbandoned(place(1))] * 2
+    disk.close()
+    assert loop.failures == []
+    assert not files.subdirectory("snapshots").names()
+
+
+def test_real_files_report_an_error_at_the_start_of_a_sync(tmp_path: Path) -> None:
+    files = RealFiles(str(tmp_path))
+    files.create("file", 512)
+    os.mkfifo(tmp_path / "pipe")
+
+    files.start_sync("file")
+    with pytest.raises(OSError, match="Illegal seek"):
+        files.start_sync("pipe")
+    files.close()

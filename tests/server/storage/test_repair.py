@@ -1,0 +1,160 @@
+"""Repair of damaged directories: the intact beginning of the log is kept, and the member knows of its loss."""
+
+from collections.abc import Callable
+
+import pytest
+
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import Integrity, Term
+from coord.server.storage import DamagedDirectory, Store
+from coord.server.storage.identity import IDENTITY_NAME
+from coord.testing.sim.servers.disk import PowerLost
+from tests.server.storage.building import ME, SEGMENT_BYTES, append, open_store, run, vote
+from tests.server.storage.lives import snapshot_path
+from tests.server.storage.simulated import SimulatedFiles, nothing, some
+from tests.server.storage.snapshot_files import NEW, log_begins_at_the_newest, two_snapshots
+
+FIRST, SECOND = "0000000001.wal", "0000000002.wal"
+
+
+def repaired(files: SimulatedFiles) -> Store:
+    return Store.open(files, ME, SEGMENT_BYTES, repairs=True)
+
+
+def three_segments() -> SimulatedFiles:
+    """Return files with 30 entries of 1 kB, each in its own batch."""
+    files = SimulatedFiles()
+    store = open_store(files)
+    for index in range(1, 31):
+        store.write([append(run(index, b"%04d" % index * 250))])
+    store.close()
+    return files
+
+
+def cut(name: str, at: int) -> Callable[[SimulatedFiles], None]:
+    def damage(files: SimulatedFiles) -> None:
+        files.content(name)[at] ^= 1
+
+    return damage
+
+
+def oldest_segment(files: SimulatedFiles) -> str:
+    return next(name for name in files.names() if name.endswith(".wal"))
+
+
+def test_log_is_kept_up_to_the_damage() -> None:
+    files = three_segments()
+    cut(SECOND, 5000)(files)
+
+    store = repaired(files)
+
+    kept = [batch.first for batch in store.stored.batches]
+    assert kept == list(range(1, len(kept) + 1))
+    assert 10 < len(kept) < 25
+    assert store.stored.integrity is Integrity.LOST
+    assert SECOND in store.damage
+    assert f"index {len(kept)}" in store.damage
+
+
+def test_damaged_files_are_kept_until_member_is_restored() -> None:
+    """They may contain entries that no other member has."""
+    files = three_segments()
+    cut(SECOND, 5000)(files)
+    before = bytes(files.content(SECOND))
+    store = repaired(files)
+    store.close()
+    damaged = [name for name in files.names() if name.startswith(SECOND)]
+    assert [bytes(files.content(name)) for name in damaged] == [before]
+
+    assert repaired(files).stored.integrity is Integrity.LOST
+    store = repaired(files)
+    store.write([Persist(1, None, None, [], integrity=Integrity.INTACT)])
+    store.close()
+
+    assert repaired(files).stored.integrity is Integrity.INTACT
+    assert not [name for name in files.names() if "damaged" in name]
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        lambda files: files.remove(FIRST),
+        lambda files: files.remove(SECOND),
+        lambda files: files.remove(IDENTITY_NAME),
+        cut(FIRST, 5),
+        cut(FIRST, 2000),
+        cut(IDENTITY_NAME, 20),
+    ],
+)
+def test_any_damage_is_repaired(damage: Callable[[SimulatedFiles], None]) -> None:
+    files = three_segments()
+    damage(files)
+    with pytest.raises(DamagedDirectory, match=r"coord repair /simulated"):
+        open_store(files.copy())
+
+    store = repaired(files)
+
+    assert store.stored.integrity is Integrity.LOST
+    store.write([vote(7, 2)])
+    store.close()
+    assert repaired(files).stored.hard_state.term == 7
+
+
+def test_log_continues_after_intact_snapshot() -> None:
+    files = two_snapshots()
+    files.content(NEW)[100] ^= 1
+    cut(oldest_segment(files), 600)(files)
+
+    store = repaired(files)
+
+    assert store.stored.snapshot.index == 3
+    assert store.stored.integrity is Integrity.LOST
+
+
+def test_log_without_its_snapshot_is_not_used() -> None:
+    """It begins at index 20, and the newest intact snapshot is at 5."""
+    files = log_begins_at_the_newest()
+    files.content(snapshot_path(20))[100] ^= 1
+
+    store = repaired(files)
+
+    assert (store.stored.start.index, store.stored.snapshot.index, store.stored.batches) == (5, 5, [])
+    assert store.stored.integrity is Integrity.LOST
+
+
+@pytest.mark.parametrize("survives", [nothing, some(1), some(2), some(3)])
+def test_crash_during_repair_loses_nothing_more(survives: Callable[[], bool]) -> None:
+    """Whatever is on the disk after the crash, the member knows that data is lost, and the next repair keeps the same
+    entries and the damaged files."""
+    files = three_segments()
+    cut(SECOND, 5000)(files)
+    damaged = bytes(files.content(SECOND))
+    kept = repaired(files.copy()).stored.batches
+    for step in range(200):
+        crashed = files.copy()
+        crashed.crash_at = step
+        try:
+            repaired(crashed)
+        except PowerLost:
+            after = crashed.after_crash(survives)
+            store = repaired(after)
+            assert (store.stored.integrity, store.stored.batches) == (Integrity.LOST, kept), step
+            assert damaged in [bytes(after.content(name)) for name in after.names()], step
+        else:
+            return
+    raise AssertionError("the repair does not end")
+
+
+def test_copied_directory_is_noticed() -> None:
+    """The copy may be older than the original."""
+    files = three_segments()
+    assert open_store(files).stored.integrity is Integrity.INTACT
+    files.birth_of = lambda name: 2  # type: ignore[method-assign]
+
+    store = open_store(files)
+    assert store.stored.integrity is Integrity.UNSURE
+    store.write([vote(3, 1), Persist(2, None, None, [], integrity=Integrity.INTACT)])
+    store.close()
+
+    store = open_store(files)
+    assert (store.stored.integrity, store.stored.hard_state.term) == (Integrity.INTACT, Term(3))

@@ -1,0 +1,227 @@
+"""Invalid snapshots are refused: damaged ones, and those of other files, releases or clusters."""
+
+import pytest
+
+from coord.core.raft.types import MemberId
+from coord.core.replica.disk_requests import ChunkRead, SnapshotReceived
+from coord.server.storage import CorruptIdentity, CorruptSnapshot, NewerFormat, Store
+from coord.server.storage.history import EMPTY_SUMMARY
+from coord.server.storage.snapshot_format import PIECE_HEAD
+from tests.server.storage.building import append
+from tests.server.storage.lives import (
+    CLUSTER,
+    ask,
+    entries,
+    fetch,
+    held,
+    leaders_file,
+    live_store,
+    place,
+    receive,
+    save,
+    snapshot_path,
+    state,
+)
+from tests.server.storage.simulated import SimulatedFiles
+from tests.server.storage.snapshot_files import NEW, OLD, log_begins_at_the_newest, two_snapshots
+
+
+def extents(data: bytes | bytearray) -> list[tuple[int, int]]:
+    """Return the start and end of each piece."""
+    found, offset = [], 0
+    while offset < len(data):
+        end = offset + PIECE_HEAD.size + PIECE_HEAD.unpack_from(data, offset)[-1]
+        found.append((offset, end))
+        offset = end
+    return found
+
+
+# Damaged files
+
+
+def test_bytes_after_end_are_found() -> None:
+    files = two_snapshots()
+    files.content(NEW).extend(bytes(1))
+
+    assert live_store(files).stored.snapshot == place(3)
+
+
+def test_damaged_snapshots_are_ignored_if_log_is_complete() -> None:
+    files = two_snapshots()
+    for name in (OLD, NEW):
+        files.content(name)[100] ^= 1
+    store = live_store(files)
+
+    assert held(store) == state(entries(1, 7))
+
+
+def test_gap_between_older_snapshot_and_log_is_refused() -> None:
+    files = log_begins_at_the_newest()
+    files.content(snapshot_path(20))[100] ^= 1
+
+    with pytest.raises(CorruptSnapshot, match=r"after index 20.*newest intact one is at index 5; damaged: 0*20.snap"):
+        live_store(files)
+
+
+def test_missing_snapshots_are_reported() -> None:
+    files = log_begins_at_the_newest()
+    for index in (5, 20):
+        files.remove(snapshot_path(index))
+
+    with pytest.raises(CorruptSnapshot, match="there is none"):
+        live_store(files)
+
+
+def test_snapshots_without_identity_are_refused() -> None:
+    """The member's vote is lost as well."""
+    files = two_snapshots()
+    for name in files.names():
+        files.remove(name)
+
+    with pytest.raises(CorruptIdentity, match="is missing, though there are snapshots"):
+        live_store(files)
+
+
+def test_snapshot_of_newer_release_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as newer:
+        newer.setattr("coord.server.storage.snapshot_files.FORMAT", 2)
+        files = two_snapshots()
+
+    with pytest.raises(NewerFormat, match="format 2"):
+        live_store(files)
+
+
+def test_unfinished_snapshot_is_deleted_at_start() -> None:
+    files = two_snapshots()
+    store = live_store(files)
+    store.snapshots.begin(place(7), CLUSTER, EMPTY_SUMMARY)
+
+    live_store(files)
+
+    assert [name for name in (*files.names(), *files.subdirectory("snapshots").names()) if name.endswith("tmp")] == []
+
+
+# Snapshots from another member
+
+
+LEADERS = leaders_file()
+
+
+def receiver() -> tuple[SimulatedFiles, Store]:
+    files = SimulatedFiles()
+    store = live_store(files)
+    store.write([append(*entries(1, 13))])
+    return files, store
+
+
+def test_part_longer_than_file_is_refused() -> None:
+    """If it got its final name, the next start would find it damaged, when the log may have no other snapshot."""
+    files, store = receiver()
+    ask(store, LEADERS.log_id)
+    receive(store, LEADERS, until=LEADERS.size // 2)
+    files.content(snapshot_path(20, "part")).extend(bytes(LEADERS.size))
+    store = live_store(files)
+
+    received = receive(store, LEADERS, ask(store, LEADERS.log_id).offset)
+
+    assert not received.is_whole
+    assert fetch(store, LEADERS).is_whole
+    assert live_store(files).stored.snapshot == LEADERS.log_id
+
+
+def test_complete_part_is_not_sent_again() -> None:
+    files, store = receiver()
+    ask(store, LEADERS.log_id)
+    receive(store, LEADERS, until=LEADERS.size - 1)
+    files.content(snapshot_path(20, "part"))[:] = LEADERS.data
+
+    received = ask(live_store(files), LEADERS.log_id)
+
+    assert received.is_whole
+    assert live_store(files).stored.snapshot == LEADERS.log_id
+
+
+def test_existing_snapshot_is_not_sent_again() -> None:
+    files, store = receiver()
+    fetch(store, LEADERS)
+
+    assert ask(store, LEADERS.log_id).is_whole
+    assert ask(live_store(files), LEADERS.log_id).is_whole
+
+
+def refused(store: Store, data: bytes) -> SnapshotReceived:
+    ask(store, LEADERS.log_id)
+    return receive(store, ChunkRead(MemberId(0), LEADERS.log_id, LEADERS.id, len(data), 0, data))
+
+
+def test_swapped_pieces_are_refused() -> None:
+    parts = extents(LEADERS.data)
+    one, other = next((a, b) for a in parts[1:-1] for b in parts[2:-1] if a < b and a[1] - a[0] == b[1] - b[0])
+    data = bytearray(LEADERS.data)
+    data[slice(*one)], data[slice(*other)] = data[slice(*other)], data[slice(*one)]
+    _, store = receiver()
+
+    assert not refused(store, bytes(data)).is_whole
+
+
+def test_piece_of_other_file_is_refused() -> None:
+    other = leaders_file()
+    start, end = extents(LEADERS.data)[3]
+    assert other.id != LEADERS.id
+    _, store = receiver()
+
+    assert not refused(store, LEADERS.data[:start] + other.data[start:end] + LEADERS.data[end:]).is_whole
+
+
+def test_missing_piece_is_refused() -> None:
+    start, end = extents(LEADERS.data)[-2]
+    _, store = receiver()
+
+    assert not refused(store, LEADERS.data[:start] + LEADERS.data[end:]).is_whole
+
+
+def test_received_snapshot_of_newer_release_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    """If it were accepted, this release could not start again."""
+    with monkeypatch.context() as newer:
+        newer.setattr("coord.server.storage.snapshot_files.FORMAT", 2)
+        file = leaders_file()
+    _, store = receiver()
+
+    answer = fetch(store, file)
+    assert not answer.is_whole
+    assert "format 2, this release knows up to 1" in answer.refusal
+
+
+# Effects on the log
+
+
+def test_log_that_reaches_received_snapshot_is_kept() -> None:
+    files = SimulatedFiles()
+    store = live_store(files)
+    runs = [*entries(1, 11), *entries(12, 22, 2)]
+    store.write([append(*runs)])
+    fetch(store, LEADERS)
+
+    assert live_store(files).stored.batches == runs
+
+
+def test_log_is_kept_after_oldest_snapshot() -> None:
+    files = two_snapshots()
+    store = live_store(files)
+
+    with pytest.raises(AssertionError, match="every kept snapshot contains"):
+        store.cut_log(place(4).index)
+
+
+def test_hashes_of_deleted_log_are_freed() -> None:
+    """Otherwise the memory for a log would grow for years."""
+    store = live_store(SimulatedFiles())
+    for each in entries(1, 100):
+        store.write([append(each)])
+    for index in (90, 95):
+        saved = save(store, place(index), [])
+    store.cut_log(saved.keeps_from.index)
+
+    assert len(store._wal.history._firsts) < 20
+    assert store.summary_at(place(90)) is not None
+    assert store.summary_at(place(100)) is not None

@@ -1,0 +1,218 @@
+"""The write-ahead log returns what was written, in order, for any division into batches and segments."""
+
+from itertools import pairwise
+
+import pytest
+
+from coord.core.raft.membership import Configuration, encode_configuration
+from coord.core.raft.ready import Persist
+from coord.core.raft.types import EntryBatch, HardState, Index, MemberId, Term
+from coord.server.storage.records import segment_name
+from coord.server.storage.wal import MIN_ZEROS_BYTES, ZERO_AHEAD_BYTES
+from coord.testing.sim.servers.disk import PowerLost
+from tests.server.storage.building import append, found_in, open_wal, run, runs, truncate, vote, write_log
+from tests.server.storage.simulated import SimulatedFiles, nothing
+
+
+def test_log_returns_written_entries() -> None:
+    files = SimulatedFiles()
+    persists = [
+        append(run(1, b"a")),
+        append(run(2, b"b" * 3000, count=7), run(9, b"")),
+        append(run(10, b"c")),
+    ]
+
+    write_log(files, *persists)
+
+    assert found_in(files).batches == runs(*persists)
+
+
+def test_configuration_keeps_its_type() -> None:
+    """A member uses the newest configuration in its log before it has applied any entry (Raft paper, section 6)."""
+    files = SimulatedFiles()
+    trio = tuple(MemberId(number) for number in (1, 2, 3))
+    data = encode_configuration(Configuration(trio, learners=(MemberId(4),)))
+    configuration = EntryBatch(Index(2), 1, Term(1), data, True)
+
+    write_log(files, append(run(1, b"a"), configuration))
+
+    assert found_in(files).batches == [run(1, b"a"), configuration]
+
+
+def test_write_is_durable_on_return() -> None:
+    """A write must not be acknowledged while it is only in the page cache."""
+    files = SimulatedFiles()
+    wal = open_wal(files)
+
+    wal.write([append(run(1, b"promised"))])
+
+    assert found_in(files.after_crash(nothing)).batches == [run(1, b"promised")]
+
+
+def test_several_persists_need_one_write_and_sync() -> None:
+    files = SimulatedFiles()
+    wal = open_wal(files)
+    before = files.operations
+
+    wal.write([vote(2, 1), append(run(1)), append(run(2)), truncate(2, run(2, b"y"))])
+
+    assert files.operations - before == 2
+
+
+def test_last_hard_state_is_used() -> None:
+    files = SimulatedFiles()
+
+    write_log(files, vote(1, 3), append(run(1)), vote(2, None), vote(3, 2), append(run(2)))
+
+    assert found_in(files).hard_state == HardState(Term(3), MemberId(2))
+
+
+def test_own_values_outlive_the_segment_that_they_were_written_to() -> None:
+    """They are not in any snapshot, so the first segments may be deleted only because the last one repeats them."""
+    files = SimulatedFiles()
+    wal = open_wal(files, segment_bytes=1024)
+    wal.write([Persist(1, None, None, [], values={b"a/1": b"x", b"a/2": b"y", b"b": b"z"})])
+    wal.write([Persist(2, None, None, [run(1)], values={b"a/": b""})])
+    for index in range(2, 9):
+        wal.write([append(run(index))])
+
+    wal.cut(Index(8))
+
+    assert "0000000001.wal" not in files.names()
+    assert found_in(files).values == {b"b": b"z"}
+
+
+def test_hard_state_without_vote_is_kept() -> None:
+    files = SimulatedFiles()
+
+    write_log(files, vote(1, 3), vote(2, None))
+
+    assert found_in(files).hard_state == HardState(Term(2), None)
+
+
+def test_truncation_removes_later_entries() -> None:
+    files = SimulatedFiles()
+
+    write_log(files, append(run(1, count=3), run(4, count=2), run(6)), truncate(4, run(4, b"new", term=2)))
+
+    assert found_in(files).batches == [run(1, count=3), run(4, b"new", term=2)]
+
+
+def test_truncations_in_one_batch_are_in_order() -> None:
+    files = SimulatedFiles()
+    wal = open_wal(files)
+
+    wal.write([append(run(1), run(2)), truncate(1, run(1, b"y")), append(run(2, b"z")), truncate(2)])
+
+    assert found_in(files).batches == [run(1, b"y")]
+
+
+def test_log_can_be_emptied_and_refilled() -> None:
+    files = SimulatedFiles()
+
+    write_log(files, append(run(1), run(2)), truncate(1), append(run(1, b"again", term=3)))
+
+    assert found_in(files).batches == [run(1, b"again", term=3)]
+
+
+def test_log_continues_after_reopening() -> None:
+    files = SimulatedFiles()
+    write_log(files, append(run(1)), vote(4, 1))
+
+    write_log(files, append(run(2)), truncate(2, run(2, b"other")))
+
+    found = found_in(files)
+    assert found.batches == [run(1), run(2, b"other")]
+    assert found.hard_state == HardState(Term(4), MemberId(1))
+
+
+def test_full_segment_is_followed_by_new_one() -> None:
+    files = SimulatedFiles()
+    persists = [append(run(index, bytes([index]) * 1500)) for index in range(1, 40)]
+
+    write_log(files, *persists, segment_bytes=8192)
+
+    assert [name for name in files.names() if files.size(name) == 8192] == files.names()
+    assert len(files.names()) == 11  # four batches of four sectors each
+    assert found_in(files).batches == runs(*persists)
+
+
+def test_new_segment_is_durable_on_return() -> None:
+    """The directory must be synced, otherwise a crash loses the name of the new segment."""
+    files = SimulatedFiles()
+    wal = open_wal(files, segment_bytes=4096)
+    for index in range(1, 10):
+        wal.write([append(run(index, b"x" * 3000))])
+
+        assert len(found_in(files.after_crash(nothing)).batches) == index
+
+
+def test_large_entry_batch_gets_large_segment() -> None:
+    files = SimulatedFiles()
+    persists = [append(run(1)), append(run(2, b"L" * 50_000)), append(run(3))]
+
+    write_log(files, *persists, segment_bytes=4096)
+
+    assert sorted(map(files.size, files.names())) == [4096, 4096, 50_688]
+    assert found_in(files).batches == runs(*persists)
+
+
+def test_members_with_same_log_have_same_hash() -> None:
+    """Only entry batches affect the chain, not batches, segments, votes and truncations."""
+    one = SimulatedFiles()
+    write_log(one, append(run(1), run(2)), append(run(3, b"end", term=2)))
+    other = SimulatedFiles()
+    write_log(other, vote(1, 1), append(run(1)), append(run(2, b"lost"), run(3)), segment_bytes=1024)
+    write_log(other, vote(2, 2), truncate(2, run(2)), append(run(3, b"end", term=2)), segment_bytes=1024)
+
+    assert found_in(one).history.log_hash == found_in(other).history.log_hash
+
+
+def test_log_hash_depends_on_every_field() -> None:
+    hashes = set()
+    for last in (run(2), run(2, b"y"), run(2, term=2), run(2, count=2)):
+        files = SimulatedFiles()
+        write_log(files, append(run(1)), append(last))
+        hashes.add(found_in(files).history.log_hash)
+
+    assert len(hashes) == 4
+
+
+def test_new_segment_of_killed_process_is_durable() -> None:
+    """The process was killed before the segment's name and its first batch were on disk."""
+    files = SimulatedFiles()
+    wal = open_wal(files, segment_bytes=4096)
+    wal.write([append(run(1, b"x" * 3000))])
+    files.crash_at = files.operations + 2  # created and written, but not synced
+    with pytest.raises(PowerLost):
+        wal.write([append(run(2, b"x" * 3000))])
+    files = files.after_kill()
+    open_wal(files, segment_bytes=4096)
+
+    assert len(found_in(files.after_crash(nothing)).batches) == 2
+
+
+@pytest.mark.parametrize("size", [100, 50_000])
+def test_zeros_are_written_ahead_in_pieces_that_suit_the_batch(size: int) -> None:
+    files = SimulatedFiles()
+    wal = open_wal(files, 4 * ZERO_AHEAD_BYTES)
+    wal.write([append(run(1, bytes(ZERO_AHEAD_BYTES - 100)))])  # ends with the first zeros
+
+    wal.start_write(append(run(2, bytes(size))))
+
+    writes = [(offset, len(data)) for offset, data in files.pending_writes(segment_name(1))]
+    batch, *zeros = [length for _, length in writes]
+    assert all(sum(one) == following for one, (following, _) in pairwise(writes))
+    assert sum(zeros) == ZERO_AHEAD_BYTES
+    assert max(zeros) == max(2 * batch, MIN_ZEROS_BYTES)
+
+
+def test_small_writes_do_not_copy_large_values_again_and_again() -> None:
+    files = SimulatedFiles()
+    wal = open_wal(files, segment_bytes=1024)
+    wal.write([Persist(1, None, None, [], values={b"large": b"x" * 20_000})])
+
+    for token in range(2, 22):
+        wal.write([Persist(token, None, None, [], values={b"small": b"%d" % token})])
+
+    assert len([name for name in files.names() if name.endswith(".wal")]) <= 3

@@ -1,0 +1,209 @@
+"""`coord.simulated()`, and its fixture."""
+
+import re
+import shlex
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+import coord
+from coord import SimulatedWorld
+from coord.core.state.machine import Machine
+from coord.testing.sim.timing import scheduler
+from coord_client import Client
+from coord_protocol.errors import ConnectionLost, LockLost, OperationTimeout
+from tests.docs.reader import TESTING_GUIDE, shell_blocks
+
+ROOT = Path(__file__).parents[3]
+
+
+async def test_partition_cancels_the_holder_before_the_lock_passes_on(coord_world: SimulatedWorld) -> None:
+    one, other = await coord_world.connect(name="one"), await coord_world.connect()
+
+    with pytest.raises(LockLost):  # noqa: PT012
+        async with one.lock("/lock"):
+            coord_world.partition({"one"}, {1, 2, 3})
+            await trio.sleep(30)
+    async with other.lock("/lock", timeout=5):
+        pass
+    coord_world.heal()
+    await trio.sleep(10)
+
+    assert await one.exists("/") is not None
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        lambda world, leader: world.kill_leader(),
+        lambda world, leader: world.pause(leader),
+        lambda world, leader: world.delay(leader, 5.0),
+        lambda world, leader: world.partition({leader}, set(world.servers) - {leader}),
+    ],
+    ids=["kill", "pause", "delay", "partition"],
+)
+async def test_leader_is_replaced_and_returns(
+    coord_world: SimulatedWorld, fault: Callable[[SimulatedWorld, int], object]
+) -> None:
+    leader = coord_world.leader
+    assert leader is not None
+
+    fault(coord_world, leader)
+    await trio.sleep(3)
+    assert coord_world.leader not in (None, leader)
+    await (await coord_world.connect()).create("/a")
+    coord_world.heal()
+
+    assert await (await coord_world.connect(servers=[leader])).exists("/a")
+
+
+@pytest.mark.parametrize("target", ["slow", 2])
+async def test_dropped_connection_loses_a_delayed_reply(coord_world: SimulatedWorld, target: str | int) -> None:
+    client = await coord_world.connect("slow", servers=[2])
+    coord_world.delay(client, 0.5)
+
+    async def drop() -> None:
+        await trio.sleep(0.8)
+        coord_world.drop(target)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(drop)
+        with pytest.raises(ConnectionLost):
+            await client.create("/a")
+
+    assert await client.exists("/a")
+
+
+async def test_pause_stops_the_tasks_that_use_a_client(coord_world: SimulatedWorld) -> None:
+    clients = [await coord_world.connect(name) for name in "ab"]
+    await clients[0].exists("/")  # this task uses it too, and goes on
+    ticks: list[str | None] = []
+
+    async def tick(client: Client) -> None:
+        await client.create(f"/{client.name}", ephemeral=True)
+        await trio.sleep(2)
+        ticks.append(client.name)
+
+    async with trio.open_nursery() as nursery:
+        for client in clients:
+            nursery.start_soon(tick, client)
+        await trio.sleep(1)
+        coord_world.pause("a")
+        await trio.sleep(15)
+        assert ticks == ["b"]
+        assert await clients[1].exists("/a") is None
+        coord_world.resume("a")
+
+    assert ticks == ["b", "a"]
+
+
+def test_seed_determines_the_run_whatever_the_clock_was() -> None:
+    async def run(seed: int) -> list[object]:
+        events: list[object] = []
+
+        async def contend(client: Client) -> None:
+            async with client.lock("/lock") as held:
+                events.append((held.znode, held.name, trio.current_time()))
+
+        async with coord.simulated(seed) as world, trio.open_nursery() as nursery:
+            for client in [await world.connect() for _ in range(4)]:
+                nursery.start_soon(contend, client)
+            await trio.testing.wait_all_tasks_blocked()
+        return events
+
+    assert trio.run(run, 1) == trio.run(run, 1, clock=trio.testing.MockClock(autojump_threshold=0)) != trio.run(run, 2)
+
+
+async def test_error_leaves_the_scope_with_its_seed() -> None:
+    clock = trio.lowlevel.current_clock()
+
+    with pytest.raises(OperationTimeout, match=r"simulated\(seed=5, servers=1\)"):  # noqa: PT012
+        async with coord.simulated(5, servers=1) as world:
+            world.pause(await world.connect())
+            world.kill(1)
+            await world.connect()
+
+    assert trio.lowlevel.current_clock() is clock
+
+
+async def test_error_of_a_server_ends_the_scope(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Machine, "_create", lambda *_: 1 / 0)
+
+    with pytest.raises(Exception, match="cannot apply"):
+        async with coord.simulated() as world:
+            await (await world.connect()).create("/a")
+
+
+@pytest.mark.parametrize(("pause", "complaint"), [(1.0, "time_limit=5"), (0.0, "never wait")])
+async def test_endless_test_fails(monkeypatch: pytest.MonkeyPatch, pause: float, complaint: str) -> None:
+    monkeypatch.setattr(scheduler, "MAX_ROUNDS", 100)
+
+    with pytest.raises(AssertionError, match=complaint):  # noqa: PT012
+        async with coord.simulated(time_limit=5):
+            while True:
+                await trio.sleep(pause)
+
+
+@pytest.mark.parametrize(
+    ("mistake", "complaint"),
+    [
+        (lambda world: world.pause("worker"), "no client 'worker'"),
+        (lambda world: world.kill(4), "the servers are"),
+        (lambda world: world.partition({1}), "two or more sets"),
+        (lambda world: world.partition(1, 2), "two or more sets"),
+        (lambda world: world.partition({1}, {1, 2}), "on two sides"),
+        (lambda world: world.delay(1, -1), "not negative"),
+    ],
+)
+async def test_mistakes_are_explained(
+    coord_world: SimulatedWorld, mistake: Callable[[SimulatedWorld], None], complaint: str
+) -> None:
+    with pytest.raises(ValueError, match=complaint):
+        mistake(coord_world)
+
+
+@pytest.mark.ci
+def test_example_finds_the_double_execution_and_its_command_repeats_it() -> None:
+    def run(arguments: str) -> str:
+        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *shlex.split(arguments)]
+        return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=100, check=False).stdout
+
+    (documented,) = re.findall(r"^pytest (.*)", "".join(shell_blocks(TESTING_GUIDE)), re.MULTILINE)
+    found = run(documented)
+    again = run(re.findall(r"repeat it with: pytest (.*)", found)[0])
+
+    assert set(re.findall(r"FAILED .*?((?:un)?fenced)", found)) == {"unfenced"}
+    assert re.findall(r"paid twice: \[.*", found)[0] in again
+    assert "1 failed in" in again
+
+
+async def test_failed_assertion_does_not_wait_for_a_paused_task(coord_world: SimulatedWorld) -> None:
+    client = await coord_world.connect()
+
+    async def hold() -> None:
+        async with client.lock("/lock"):
+            await trio.sleep_forever()
+
+    with pytest.raises(ExceptionGroup):  # noqa: PT012
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(hold)
+            await trio.sleep(1)
+            coord_world.pause(client)
+            await trio.sleep(15)
+            raise AssertionError
+
+    assert trio.current_time() < 20
+
+
+async def test_simulation_names_the_tested_versions_if_trio_lacks_a_private_name() -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.delattr(trio.lowlevel.current_task(), "_counter")
+
+        with pytest.raises(RuntimeError, match=scheduler.TESTED_TRIO):
+            async with coord.simulated():
+                pass
