@@ -38,7 +38,7 @@ LEADER: Final = ServerStatus(
     latency=DurationStatistics(samples=7, total_ms=48.0, min_ms=0.4, max_ms=23.9, p50_ms=5.1, p99_ms=23.9),
     disk=DurationStatistics(samples=4, total_ms=2.0, min_ms=0.3, max_ms=2.0, p50_ms=0.4, p99_ms=2.0),
     version="0.1.0",
-    feature_level=FeatureLevelStatus(in_force=1, known=1),
+    feature_level=FeatureLevelStatus(active=1, known=1),
     cluster_id="639d3f19cf3acab9",
     members={
         member: MemberStatus(

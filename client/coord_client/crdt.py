@@ -25,7 +25,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from coord_client._operations.pages import ChildPages
-from coord_client._session.connection import ANSWER_OFFSET, Fate, Request
+from coord_client._session.connection import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.session import Session
 from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import ApiError, ClientClosed, ConnectionLost, LocalProtocolError, NoNode, SessionExpired
@@ -74,7 +74,7 @@ async def send(session: Session, request: CrdtRequest) -> CrdtResponse:
     answer = Request(OpCode.CRDT, request.encode(), request.path or "", is_repeatable=is_repeatable)
     connection = session.connections
     try:
-        while answer.fate is not Fate.ANSWERED:
+        while answer.state is not RequestState.ANSWERED:
             with suppress(SessionExpired):  # only raised while the request waits for a connection
                 await session.call_extension(answer)
     except (ConnectionLost, ClientClosed) as error:

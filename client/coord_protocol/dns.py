@@ -77,26 +77,26 @@ class Name:
             self._began, self._ended = now, inf
             in_daemon_thread(self._ask)
 
-    async def resolve(self, sleep: Callable[[float], Awaitable[object]], patience: float = 0.0) -> Answer:
+    async def resolve(self, sleep: Callable[[float], Awaitable[object]], max_wait: float = 0.0) -> Answer:
         """Return the addresses, after waiting briefly for the running look-up. `sleep`: the loop's function.
 
-        `patience`: seconds from the start of the look-up for which to wait if no address is known.
+        `max_wait`: seconds from the start of the look-up for which to wait if no address is known.
         """
-        while self._is_worth_waiting(patience):
+        while self._is_worth_waiting(max_wait):
             await sleep(POLL)
         return self.answer
 
-    def resolve_blocking(self, patience: float = LOOK_UP_TIMEOUT) -> tuple[str, ...]:
+    def resolve_blocking(self, max_wait: float = LOOK_UP_TIMEOUT) -> tuple[str, ...]:
         """Like `resolve`, for threads. Raises `socket.gaierror` if no address is known."""
-        while self._is_worth_waiting(patience):
+        while self._is_worth_waiting(max_wait):
             time.sleep(POLL)
         ips, problem = self.answer
         if not ips:
             raise socket.gaierror(problem)
         return ips
 
-    def _is_worth_waiting(self, patience: float) -> bool:
-        seconds = PROMPT_ANSWER if self.answer.ips else max(patience, PROMPT_ANSWER)
+    def _is_worth_waiting(self, max_wait: float) -> bool:
+        seconds = PROMPT_ANSWER if self.answer.ips else max(max_wait, PROMPT_ANSWER)
         return self._ended == inf and time.monotonic() < self._began + seconds
 
     def _ask(self) -> None:
@@ -129,12 +129,12 @@ def _name_of(host: str, _pid: int) -> Name:
     return Name(host)
 
 
-def connect_blocking(address: Address, timeout: float, patience: float = LOOK_UP_TIMEOUT) -> socket.socket:
+def connect_blocking(address: Address, timeout: float, max_wait: float = LOOK_UP_TIMEOUT) -> socket.socket:
     """Connect to the first IP address of a host that accepts within `timeout` seconds. Raises `OSError`.
 
-    The look-up does not count for `timeout`. It may take `patience` seconds.
+    The look-up does not count for `timeout`. It may take `max_wait` seconds.
     """
-    *preferred, last = look_up(address.host).resolve_blocking(patience)
+    *preferred, last = look_up(address.host).resolve_blocking(max_wait)
     for ip in preferred:
         with suppress(OSError):
             return socket.create_connection((ip, address.port), timeout)

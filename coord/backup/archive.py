@@ -17,7 +17,7 @@ from dataclasses import replace
 
 from coord.backup.errors import NoBackup, OtherCluster
 from coord.backup.log_files import LogFile, encode_head
-from coord.backup.manifest import MANIFEST_NAME, Manifest, Part, read_manifest, write_manifest
+from coord.backup.manifest import MANIFEST_NAME, BackupPart, Manifest, read_manifest, write_manifest
 from coord.core.raft.types import EntryBatch, LogId
 from coord.server.storage.errors import DamagedFile
 from coord.server.storage.files import LOCK_NAME, ReadableFiles, RealFiles, list_directory
@@ -158,7 +158,7 @@ class Archive:
         head = reader.head
         self.check_servers(head.cluster, head.log_id.index)
         name = f"state-{head.log_id.index:020d}-{head.id:016x}.snap"
-        state = Part(name, draft.size, head.log_id.index, head.log_id.term, head.summary.log_hash.hex())
+        state = BackupPart(name, draft.size, head.log_id.index, head.log_id.term, head.summary.log_hash.hex())
         return self._publish(draft.name, name, Manifest(head.cluster, state, (), saved_ms))
 
     # -- incremental backups
@@ -181,7 +181,7 @@ class Archive:
                 files.directory, LOG_PART, written.offset, "its content differs from the data that was written"
             )
         name = f"log-{manifest.end.index + 1:020d}-{draft.log_id.index:020d}.log"
-        part = Part(name, files.size(LOG_PART), draft.log_id.index, draft.log_id.term, draft.log_hash.hex())
+        part = BackupPart(name, files.size(LOG_PART), draft.log_id.index, draft.log_id.term, draft.log_hash.hex())
         return self._publish(LOG_PART, name, replace(manifest, log=(*manifest.log, part), saved_ms=saved_ms))
 
     def check_servers(self, cluster: int, index: int) -> None:

@@ -7,7 +7,7 @@ from typing import Protocol
 import msgspec
 
 from coord.backup.errors import BootstrapError
-from coord.backup.validation import Dropped, validate
+from coord.backup.validation import DroppedItem, validate
 from coord.core.raft.membership import Configuration, MemberInfo
 from coord.core.raft.types import EntryBatch, LogId, MemberId
 from coord.core.state.commands import UnreadableLog
@@ -37,7 +37,7 @@ class LogEnd(Protocol):
     """True if no entry can follow, because the log's writer has stopped for good."""
 
 
-class Saved(LogEnd, Protocol):
+class SavedState(LogEnd, Protocol):
     """A state and the log after it, from a backup or from a member's directory. Read `pieces` once, then `batches`
     once."""
 
@@ -76,7 +76,7 @@ def machine_without_clients() -> Machine:
     return Machine(Watches(lambda connection, event, path, zxid, acl: None))
 
 
-def load(saved: Saved) -> Machine:
+def load(saved: SavedState) -> Machine:
     """Return the state at the end of the saved log. Raises `DamagedFile`, and `BootstrapError` if the data cannot be
     loaded."""
     machine = machine_without_clients()
@@ -95,7 +95,7 @@ def load(saved: Saved) -> Machine:
     return machine
 
 
-def _refuse_any(dropped: Sequence[Dropped]) -> None:
+def _refuse_any(dropped: Sequence[DroppedItem]) -> None:
     if dropped:
         raise BootstrapError(f"a server would refuse {dropped[0]}")
 
@@ -107,7 +107,7 @@ def bootstrap_member(
     files: Files,
     segment_bytes: int = SEGMENT_BYTES,
     *,
-    confirm: Callable[[Sequence[Dropped]], None] = _refuse_any,
+    confirm: Callable[[Sequence[DroppedItem]], None] = _refuse_any,
 ) -> RestoredCluster:
     """Validate the state, and write the new member's directory. Raises `StorageError`, and `BootstrapError` if there is
     no cluster state to continue.

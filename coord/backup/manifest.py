@@ -18,7 +18,7 @@ MANIFEST_NAME = "backup.json"
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class BackupPart:
     """A file with a state, or with the log entries after the previous part."""
 
     name: str
@@ -40,15 +40,15 @@ class Manifest:
     """Content of `backup.json`: the cluster id and the files of the backup."""
 
     cluster: int
-    state: Part
-    log: tuple[Part, ...]
+    state: BackupPart
+    log: tuple[BackupPart, ...]
     """Log files added since the state was saved, in order."""
     saved_ms: int
     """When the last file was saved, in ms since 1970 by the clock of the machine that saved it. Only for display."""
     format: int = FORMAT
 
     @property
-    def parts(self) -> tuple[Part, ...]:
+    def parts(self) -> tuple[BackupPart, ...]:
         return (self.state, *self.log)
 
     @property
@@ -77,8 +77,8 @@ def read_manifest(files: ReadableFiles) -> Manifest:
         found = values["format"]
         if isinstance(found, int) and found > FORMAT:  # check the format first, because other fields may have changed
             raise NewerFormat(files.directory, found, FORMAT)
-        values["state"] = Part(**values["state"])
-        values["log"] = tuple([Part(**part) for part in values["log"]])
+        values["state"] = BackupPart(**values["state"])
+        values["log"] = tuple([BackupPart(**part) for part in values["log"]])
         manifest = Manifest(**values)
         is_sound = text == _encode(manifest)
     except (ValueError, TypeError, KeyError, AttributeError):

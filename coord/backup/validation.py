@@ -46,7 +46,7 @@ _COPY_ELSEWHERE: Final = "if a program needs it, copy it from the old cluster to
 _SET_AGAIN: Final = "if it is needed, set it in the new cluster with `coord policy set` or `coord quota set`"
 
 
-class Dropped(NamedTuple):
+class DroppedItem(NamedTuple):
     """A part of the saved state that the new cluster lacks."""
 
     path: str
@@ -63,7 +63,7 @@ class Dropped(NamedTuple):
         return f"{_shown(self.path)}: {self.what}, because {printable(self.reason)}; {self.remedy}"
 
 
-def validate(machine: Machine) -> list[Dropped]:
+def validate(machine: Machine) -> list[DroppedItem]:
     """Remove everything from the state that a server would refuse, and return a list of the dropped parts. Raises
     `BootstrapError` if the state contradicts itself."""
     _check_owners(machine)
@@ -99,7 +99,7 @@ class _Validation:
         self._machine = machine
         self._tree = machine.tree
         self._znodes = machine.znodes
-        self.dropped: list[Dropped] = []
+        self.dropped: list[DroppedItem] = []
         self._accepted = Tree()
         """The system znodes that were accepted so far, as if an operator had created them in a new cluster."""
 
@@ -127,7 +127,7 @@ class _Validation:
         self._replace(path, acl=shared(kept or CLOSED))
         what = f"{len(acl) - len(kept):,} entries of the ACL" if kept else "the ACL, so that only operators have access"
         reason = f"an ACL has 1 to {MAX_ACL_ENTRIES} entries with valid ids of world, ip, digest, sasl or x509"
-        self.dropped.append(Dropped(path, what, reason, "as an operator, set a valid ACL with `coord acl set`"))
+        self.dropped.append(DroppedItem(path, what, reason, "as an operator, set a valid ACL with `coord acl set`"))
 
     def check_system_znodes(self) -> None:
         """Check the znodes below /zookeeper: parents before their children, and the oldest siblings first."""
@@ -153,7 +153,9 @@ class _Validation:
         if path != ROOT and data != fresh.data and not is_configuration:
             # An ACL that a client chose for its own /zookeeper/ext must not hide the server's document.
             self._replace(path, data=fresh.data, acl=fresh.acl if path == EXTENSIONS_PATH else znode.acl)
-            self.dropped.append(Dropped(path, _bytes_of(znode), "this znode belongs to the server", _COPY_ELSEWHERE))
+            self.dropped.append(
+                DroppedItem(path, _bytes_of(znode), "this znode belongs to the server", _COPY_ELSEWHERE)
+            )
 
     def _check_created(self, path: str) -> bool:
         """Check a system znode that a client has created. Return whether the znode stays."""
@@ -199,13 +201,13 @@ class _Validation:
         )
 
     def _drop_data(self, path: str, reason: str, remedy: str) -> None:
-        self.dropped.append(Dropped(path, _bytes_of(self._znodes[path]), reason, remedy))
+        self.dropped.append(DroppedItem(path, _bytes_of(self._znodes[path]), reason, remedy))
         self._replace(path, data=b"")
 
     def _drop_subtree(self, root: str, reason: str, remedy: str) -> None:
         paths = list(self._walk(root))
         what = "the znode" if len(paths) == 1 else f"the znode and {len(paths) - 1:,} below it"
-        self.dropped.append(Dropped(root, what, reason, remedy))
+        self.dropped.append(DroppedItem(root, what, reason, remedy))
         leases = self._machine.leases
         for path in reversed(paths):
             if owner := self._znodes[path].owner:

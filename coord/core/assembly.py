@@ -19,12 +19,12 @@ from coord.core.backends.linearizable import LinearizableBackend
 from coord.core.backends.notifier import Notifier
 from coord.core.config import ReplicaConfig
 from coord.core.frontend.backend import Backend
-from coord.core.frontend.frontend import Features, Frontend, Host
+from coord.core.frontend.frontend import Features, Frontend, FrontendContext
 from coord.core.frontend.router import Mounts
 from coord.core.frontend.visibility import Viewer
 from coord.core.raft import Stored
 from coord.core.replica.core import Core
-from coord.core.replica.environment import Surroundings
+from coord.core.replica.environment import Environment
 from coord.core.replica.handlers.backups import BackupRequests
 from coord.core.replica.handlers.freshness import FreshnessRequests
 from coord.core.replica.handlers.members import MemberRequests
@@ -64,7 +64,7 @@ def build_server(
     config: ReplicaConfig,
     stored: Stored,
     now: float,
-    surroundings: Surroundings,
+    environment: Environment,
     state: Iterable[bytes] = (),
     *,
     mounts: Mapping[str, NewBackend] = MappingProxyType({}),
@@ -74,7 +74,7 @@ def build_server(
     `state` has the pieces of the snapshot at `stored.snapshot`.
     `mounts` has additional backends by the path of their subtree.
     """
-    core = Core(config, stored, now, surroundings, state)
+    core = Core(config, stored, now, environment, state)
     machine, clock = core.machine, core.clock
     notifier = Notifier(machine)
 
@@ -85,7 +85,7 @@ def build_server(
     exchange, crdt_backend = Exchange(core, deltas), CrdtBackend(core, deltas, disk_space)
     priorities = Priorities(core, disk_space)
     members, freshness = MemberRequests(core, priorities), FreshnessRequests(core)
-    auditor = Auditor(clock, machine, surroundings.on_event) if config.audit else None
+    auditor = Auditor(clock, machine, environment.on_event) if config.audit else None
 
     def status(viewer: Viewer) -> ServerStatus:
         return replica.status(viewer)
@@ -107,11 +107,11 @@ def build_server(
             by_opcode={OpCode.CRDT: crdt_backend},
             by_path={path: new_backend(machine, notifier) for path, new_backend in mounts.items()},
         ),
-        gatekeeper=chain_backend,
+        barrier=chain_backend,
         handlers={opcode: handler for group in operations for opcode, handler in group.handlers.items()},
         listener=auditor,
     )
-    frontend = Frontend(_host_of(core, surroundings), features)
+    frontend = Frontend(_host_of(core, environment), features)
     replica: Replica = Replica(
         core,
         frontend,
@@ -133,17 +133,17 @@ def build_server(
     return ServerParts(replica, disk_space, chain, deltas, exchange, auditor)
 
 
-def _host_of(core: Core, surroundings: Surroundings) -> Host:
+def _host_of(core: Core, environment: Environment) -> FrontendContext:
     """Return the parts of the server that its frontend uses."""
-    return Host(
+    return FrontendContext(
         core.config,
         core.clock,
         core.budget,
         core.machine,
         core.command_queue,
         core.read_index,
-        surroundings.entropy,
-        surroundings.on_event,
+        environment.entropy,
+        environment.on_event,
         core.write_latency.add,
-        surroundings.logins,
+        environment.logins,
     )

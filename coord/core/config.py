@@ -23,7 +23,7 @@ MAX_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1_048_575
 LARGEST_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 16 * 1024 * 1024
 
 # Size limit of an entry batch. A batch is sent in one piece, and the leader checks it in one turn.
-MAX_BATCH_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 * 1024
+MAX_PROPOSAL_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 * 1024
 
 # Memory limit for the commands of this server's clients that are not applied yet: about 8,000 small commands. Above
 # this limit the server stops reading from clients until the log catches up. A new request waits until all these
@@ -51,7 +51,7 @@ Seconds = Annotated[float, "duration"]
 
 
 @dataclass(frozen=True, slots=True)
-class Meaning:
+class SettingInfo:
     """The description of a setting, from which `coord serve --help` and the reference are generated."""
 
     summary: str
@@ -68,8 +68,8 @@ class Meaning:
 
 
 def setting(value: Any, summary: str, details: str = "", *, default: str = "", is_secret: bool = False) -> Any:
-    """Return a field with the default `value`, and with a `Meaning` that has the other arguments."""
-    metadata = {Meaning: Meaning(summary, details, default, is_secret)}
+    """Return a field with the default `value`, and with a `SettingInfo` that has the other arguments."""
+    metadata = {SettingInfo: SettingInfo(summary, details, default, is_secret)}
     if isinstance(value, dict):
         return field(default_factory=value.copy, metadata=metadata)
     return field(default=value, repr=not is_secret, metadata=metadata)

@@ -17,8 +17,8 @@ from coord.server.configuration.settings import ConfigError
 from coord.server.configuration.stored import stored_member
 from coord.server.configuration.zookeeper.entries import (
     FLAG_VARIABLES,
+    ConfigEntry,
     Entries,
-    Entry,
     by_key,
     key_of,
     overlay,
@@ -103,10 +103,10 @@ def translate(
     volumes = Volumes(root)
     directories = volumes.places(with_official="datadir" not in entries)
     if "datadir" not in entries:
-        entries["datadir"] = Entry("dataDir", str(volumes.choose()), ENVIRONMENT)
+        entries["datadir"] = ConfigEntry("dataDir", str(volumes.choose()), ENVIRONMENT)
     if "ZOOKEEPER_SERVERS" not in variables:
         stored = stored_member(Path(given.get("data") or data_directory(Path(entries["datadir"].text))))
-        entries.setdefault("myid", Entry("ZOO_MY_ID", str(stored or 1), ENVIRONMENT))
+        entries.setdefault("myid", ConfigEntry("ZOO_MY_ID", str(stored or 1), ENVIRONMENT))
     elif "myid" in from_variables:  # Confluent's image has no default for the id, and overwrites the file myid
         given = {"id": from_variables["myid"].number(), **given}
     result = translate_entries(entries, variables, given)
@@ -150,7 +150,7 @@ def _entries(variables: Mapping[str, str]) -> Entries:
         prefix = PREFIX.match(name)
         if prefix is None or name in READ_ELSEWHERE or WITHOUT_EFFECT.fullmatch(name):
             continue
-        for key, entry in _entries_of(name[prefix.end() :], Entry(name, text.strip(), ENVIRONMENT)):
+        for key, entry in _entries_of(name[prefix.end() :], ConfigEntry(name, text.strip(), ENVIRONMENT)):
             other = entries.setdefault(key, entry)
             if other.text != entry.text:
                 raise ConfigError(
@@ -160,7 +160,7 @@ def _entries(variables: Mapping[str, str]) -> Entries:
     return entries | by_key(parse_properties(extra, "ZOO_CFG_EXTRA"))
 
 
-def _entries_of(suffix: str, variable: Entry) -> Iterator[tuple[str, Entry]]:
+def _entries_of(suffix: str, variable: ConfigEntry) -> Iterator[tuple[str, ConfigEntry]]:
     """Yield the entries of one variable with their keys. `suffix` is the variable's name without its prefix."""
     if suffix == "SERVERS":
         yield from ((key_of(entry.name), entry) for entry in _servers(variable))
@@ -171,7 +171,7 @@ def _entries_of(suffix: str, variable: Entry) -> Iterator[tuple[str, Entry]]:
         yield key_of(ALIASES.get(suffix, suffix)), variable
 
 
-def _servers(variable: Entry) -> Iterator[Entry]:
+def _servers(variable: ConfigEntry) -> Iterator[ConfigEntry]:
     """Yield the entries `server.N` for a list of servers.
 
     The official image lists the entries themselves. Confluent and Bitnami list HOST:PORT:PORT, and number the servers
@@ -182,11 +182,11 @@ def _servers(variable: Entry) -> Iterator[Entry]:
         return
     for position, item in enumerate(re.findall(r"[^;,\s]+", variable.text), 1):
         found = re.fullmatch(r"(.+)::([0-9]+)", item)
-        yield Entry(f"server.{found[2] if found else position}", found[1] if found else item, variable.name)
+        yield ConfigEntry(f"server.{found[2] if found else position}", found[1] if found else item, variable.name)
 
 
 def _is_on(variables: Mapping[str, str], name: str, default: str = "no") -> bool:
-    return Entry(name, variables.get(name, default), ENVIRONMENT).switch()
+    return ConfigEntry(name, variables.get(name, default), ENVIRONMENT).switch()
 
 
 def _bitnami_logins(variables: Mapping[str, str]) -> dict[str, Any]:

@@ -27,7 +27,7 @@ from typing import NoReturn, Protocol
 from coord.core.frontend.inputs import Replies
 from coord.core.raft import Persist
 from coord.core.raft.types import MemberId
-from coord.core.replica.disk_requests import SnapshotWork
+from coord.core.replica.disk_requests import DiskRequest
 from coord.core.replica.inputs import Input
 from coord.core.replica.messages import PeerMessage
 from coord.core.replica.replica import Replica
@@ -62,7 +62,7 @@ class DiskQueue(Protocol):
         """Start or finish writing what was submitted in this turn."""
         ...
 
-    def work(self, items: Sequence[SnapshotWork]) -> None:
+    def work(self, items: Sequence[DiskRequest]) -> None:
         """Execute snapshot work in order, independent of the log. Answers come through the hub."""
         ...
 

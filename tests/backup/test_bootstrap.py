@@ -79,7 +79,7 @@ def test_restored_state_lacks_only_sessions_and_members_of_old_cluster(
     assert not machine.leases.table
     assert restored.ended == 3
     assert machine.members.membership.configuration == new_member().configuration
-    assert (machine.members.announced, machine.origins, machine.members.desired) == ({}, {}, None)
+    assert (machine.members.announced, machine.origins, machine.members.target) == ({}, {}, None)
     assert machine.cluster == restored.cluster
     assert CLUSTER != cluster == restored.cluster.id
     assert restored.cluster.secret != SECRET

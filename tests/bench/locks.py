@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from coord.cli.bench.load import SESSION_TIMEOUT_MS, LoadError
 from coord.cli.bench.workloads import create_request
 from coord_client._admin.four_letter_words import open_socket
-from coord_client._session.connection import ANSWER_OFFSET, Connection, Fate, Hello, Notified, Phase, Request
+from coord_client._session.connection import ANSWER_OFFSET, Connection, Hello, Notified, Phase, Request, RequestState
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.frames import PING_XID, REQUEST_HEADER, frame
@@ -100,7 +100,7 @@ class ZnodeContender:
         request = Request(opcode, body)
         self._connection.submit(request)
         self._socket.sendall(self._connection.take_bytes())
-        self._receive_until(lambda: request.fate is not Fate.WAITING)
+        self._receive_until(lambda: request.state is not RequestState.WAITING)
         if request.err not in {Code.OK, allowed}:
             raise LoadError(f"{opcode.name} for the lock {self._path} was answered with error {request.err}")
         return request

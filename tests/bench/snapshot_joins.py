@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final, NamedTuple
 
-from coord.cli.bench.load import LoadError, Measured
+from coord.cli.bench.load import LoadError, LoadResult
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.bench.compare import tell
@@ -45,9 +45,9 @@ def measure_join(znodes: int, seconds: float) -> Join:
 
 
 @contextmanager
-def _loaded(ensemble: Ensemble) -> Iterator[list[Measured]]:
+def _loaded(ensemble: Ensemble) -> Iterator[list[LoadResult]]:
     """Load the cluster for the duration of the scope. Afterwards the list has the slice with the lowest rate."""
-    measured: list[Measured] = []
+    measured: list[LoadResult] = []
     is_over = threading.Event()
 
     def load() -> None:
@@ -65,7 +65,7 @@ def _loaded(ensemble: Ensemble) -> Iterator[list[Measured]]:
         thread.join()
 
 
-def _rate(measured: Measured) -> float:
+def _rate(measured: LoadResult) -> float:
     return measured.latencies.count / measured.seconds
 
 

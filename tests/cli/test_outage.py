@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.cli.servers.doctor.handshake import find_obstacle
+from coord.cli.servers.doctor.handshake import diagnose_connection
 from coord.testing.local.cluster import LocalCluster, running
 from coord.testing.local.ports import free_ports
 from coord_client import Client, ConnectionLost, connect
@@ -53,7 +53,7 @@ async def test_all_tools_explain_a_cluster_that_never_had_a_leader(tmp_path: Pat
         run = Shell(address).coord
         lock = await trio.to_thread.run_sync(run, "lock", "/a", "--timeout=1s", "--", "true")
         at_peer, at_http = [
-            await trio.to_thread.run_sync(find_obstacle, Address.parse(wrong), None, 5)
+            await trio.to_thread.run_sync(diagnose_connection, Address.parse(wrong), None, 5)
             for wrong in (cluster.peer_address(1), http)
         ]
 
@@ -90,7 +90,7 @@ async def test_doctor_recognizes_other_services(greeting: bytes, words: str, nur
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     nursery.start_soon(trio.serve_listeners, greet, [listener])
 
-    finding = await trio.to_thread.run_sync(find_obstacle, Address(*listener.socket.getsockname()), None, 5)
+    finding = await trio.to_thread.run_sync(diagnose_connection, Address(*listener.socket.getsockname()), None, 5)
 
     assert words in finding.message
 

@@ -3,7 +3,7 @@
 import pytest
 
 from coord.core.config import MAX_FRAME_BYTES
-from coord.core.replica.inputs import DiskRoom
+from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.state.acl import OPEN
 from coord.core.state.watches import WATCH_BYTES
 from coord_protocol.errors import Code
@@ -86,7 +86,7 @@ def test_memory_of_watches_is_limited(kind: Kind) -> None:
 def set_room(stage: Stage, *members: int, has_room: bool) -> None:
     for member in stage.world.replicas:
         if member in members:
-            stage.world.give(member, DiskRoom(has_room))
+            stage.world.give(member, DiskSpaceChanged(has_room))
     stage.pass_time()
 
 

@@ -32,7 +32,7 @@ def test_new_member_serves_the_subtree(stage: Stage, kind: Kind, is_learner: boo
     stage.world.join(NEW)
 
     assert change(stage, [JoiningMember(NEW, address_of(NEW), is_learner)], []) == Code.OK
-    stage.until(lambda: has_members(stage, {1, 2, 3, NEW}) and not stage.world.leader.machine.members.desired)
+    stage.until(lambda: has_members(stage, {1, 2, 3, NEW}) and not stage.world.leader.machine.members.target)
 
     client = stage.session(NEW)
     assert client.read(stage.znode) == kind.shown(1)

@@ -11,6 +11,7 @@ from coord.core.replica.disk_requests import (
     BeginSnapshot,
     ChunkRead,
     CutLog,
+    DiskRequest,
     EndSnapshot,
     LogHashRead,
     PiecesRead,
@@ -22,7 +23,6 @@ from coord.core.replica.disk_requests import (
     SnapshotAnswer,
     SnapshotReceived,
     SnapshotSaved,
-    SnapshotWork,
     SnapshotWritten,
     WritePiece,
     WriteReceived,
@@ -49,7 +49,7 @@ class SnapshotDisk:
         self._place: LogId | None = None
         self._received: tuple[int, bytes] = (0, b"")
 
-    def work(self, item: SnapshotWork) -> list[SnapshotAnswer]:
+    def work(self, item: DiskRequest) -> list[SnapshotAnswer]:
         match item:
             case BeginSnapshot(place):
                 self._place, self._pieces = place, []

@@ -18,7 +18,7 @@ from coord.core.frontend.logins import LoginSecrets
 from coord.core.raft.config import DEFAULT_PRIORITY, Config
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import MemberId
-from coord.core.replica.environment import Surroundings
+from coord.core.replica.environment import Environment
 from coord.core.replica.events import Event
 from coord.core.replica.inputs import FromPeer, Input, Persisted
 from coord.core.replica.messages import PeerMessage
@@ -226,7 +226,7 @@ class World:
             config,
             stored,
             self.now,
-            Surroundings(jitter, bytes, self._stopwatch, self._on_event, logins=self._logins),
+            Environment(jitter, bytes, self._stopwatch, self._on_event, logins=self._logins),
             pieces,
             mounts=self._mounts,
         )

@@ -66,7 +66,7 @@ async def levels_in_force(cluster: LocalCluster) -> set[int]:
     levels = set()
     for member in cluster.members:
         async with connect(cluster.address(member)) as client:
-            levels.add((await client.status()).feature_level.in_force)
+            levels.add((await client.status()).feature_level.active)
     return levels
 
 

@@ -18,7 +18,7 @@ import msgspec
 from coord.core.raft.membership import Configuration, encode_configuration
 from coord.core.raft.types import EntryBatch, Index, MemberId, Term
 from coord.core.state import commands
-from coord.core.state.admission import Inadmissible, admit
+from coord.core.state.admission import InvalidCommand, admit
 from coord.core.state.chain import LeaseRequest
 from coord.core.state.commands import BODIES, HEAD, CommandKind
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
@@ -271,7 +271,7 @@ def apply_hostile_commands(seed: int) -> int:
                 continue
             began = thread_time()
             reason = machines.forward(command)
-        except (MarshallingError, Inadmissible):  # values that no server accepts, or a damaged length
+        except (MarshallingError, InvalidCommand):  # values that no server accepts, or a damaged length
             continue
         if reason:
             assert is_damaged or command[0] in OF_NO_CLIENT, f"{commands.describe(command)}: {reason}"
@@ -279,8 +279,8 @@ def apply_hostile_commands(seed: int) -> int:
         admitted += 1
         seconds = thread_time() - began
         assert seconds < MAX_SECONDS, f"{commands.describe(command)} took {seconds:.2f} s"
-        if machine.members.desired is not None and random.randrange(2):
-            machines.forward(commands.give_up_change(machine.members.desired.index, hostile.text()))
+        if machine.members.target is not None and random.randrange(2):
+            machines.forward(commands.give_up_change(machine.members.target.index, hostile.text()))
         if not random.randrange(10):
             machines.check()
         if machine.leases.session(session) is None:

@@ -9,9 +9,9 @@ import pytest
 from coord.core.raft.types import MemberId
 from coord.core.state import commands
 from coord.core.state.acl import MAX_ID_LENGTH
-from coord.core.state.admission import Inadmissible
+from coord.core.state.admission import InvalidCommand
 from coord.core.state.chain import MAX_DURATION_MS, LeaseRequest
-from coord.core.state.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH, MAX_TTL_MS
+from coord.core.state.command_bodies import MAX_LEASE_TTL_MS, MAX_META_BYTES, MAX_NAME_LENGTH
 from coord.core.state.commands import BODIES, HEAD, CommandKind
 from coord.core.state.members import Joining, MembersChange
 from coord_protocol.errors import MarshallingError
@@ -56,7 +56,7 @@ def test_leader_admits_all_commands_that_servers_make() -> None:
     ],
 )
 def test_leader_refuses_invalid_blocks(block: bytes) -> None:
-    with pytest.raises(Inadmissible, match="member 3"):
+    with pytest.raises(InvalidCommand, match="member 3"):
         admit_at_once(block, 3)
 
 
@@ -138,7 +138,7 @@ def test_each_mutation_of_a_body_is_refused_or_applied_equally(kind: int) -> Non
 
 # Pairs of a valid value and a similar invalid value.
 INT64 = [(2**63 - 1, 2**63), (-(2**63), 2**64 - 1)]
-TTL = [(0, -1), (MAX_TTL_MS, MAX_TTL_MS + 1)]
+TTL = [(0, -1), (MAX_LEASE_TTL_MS, MAX_LEASE_TTL_MS + 1)]
 NAME = [("é" * MAX_NAME_LENGTH, "a" * (MAX_NAME_LENGTH + 1))]
 IDENTITY = [("é" * MAX_ID_LENGTH, "a" * (MAX_ID_LENGTH + 1))]
 BOUNDS: dict[CommandKind, dict[str, Sequence[tuple[object, object]]]] = {
@@ -181,7 +181,7 @@ def test_leader_admits_only_values_within_their_range(kind: CommandKind, field: 
         assert not is_admitted(invalid)
 
 
-@pytest.mark.parametrize("ttl_ms", [-1, MAX_TTL_MS + 1, 2**64])
+@pytest.mark.parametrize("ttl_ms", [-1, MAX_LEASE_TTL_MS + 1, 2**64])
 def test_server_creates_no_command_with_an_invalid_value(ttl_ms: int) -> None:
     """The leader's own commands enter the log without another check."""
     with pytest.raises(MarshallingError):

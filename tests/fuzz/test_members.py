@@ -10,7 +10,7 @@ from coord.core.raft.types import Index, MemberId
 from coord.core.replica.inputs import FromPeer, Input
 from coord.server.network.sockets import PeerSocket
 from coord.server.peers.codec import encode_frame
-from coord.server.peers.handshake import SUPPORTED_VERSIONS, LinkHello, Refusal, Steps, Versions, encode_verdict
+from coord.server.peers.handshake import SUPPORTED_VERSIONS, LinkHello, LinkRefused, Steps, Versions, encode_verdict
 from coord_protocol.frames import frame
 from tests.fuzz.damage import NOISE, cut_up, damaged
 from tests.server.peers.frames import checked
@@ -34,10 +34,10 @@ HELLOS = st.builds(
     NUMBERS,
     st.booleans(),
 ).map(lambda said: said.encode())
-REFUSALS = st.text(max_size=40).map(lambda text: encode_verdict(Refusal(text)))
+REFUSALS = st.text(max_size=40).map(lambda text: encode_verdict(LinkRefused(text)))
 
 
-def outcome(steps: Steps, stream: bytes) -> LinkHello | Refusal | None:
+def outcome(steps: Steps, stream: bytes) -> LinkHello | LinkRefused | None:
     """Result of a handshake with this stream; None if it waits for more data."""
     needed = next(steps)
     while True:
@@ -50,7 +50,7 @@ def outcome(steps: Steps, stream: bytes) -> LinkHello | Refusal | None:
         except StopIteration as stop:
             hello: LinkHello = stop.value
             return hello
-        except Refusal as refusal:
+        except LinkRefused as refusal:
             return refusal
 
 
@@ -65,7 +65,7 @@ def test_any_handshake_is_accepted_refused_or_waited_for(stream: bytes) -> None:
         if isinstance(result, LinkHello):
             assert result.sender != ONE
             assert result.receiver in (ONE, 0)
-        elif isinstance(result, Refusal):
+        elif isinstance(result, LinkRefused):
             assert str(result).isprintable(), "it goes into a log"
 
 

@@ -60,7 +60,7 @@ def resolver(monkeypatch: pytest.MonkeyPatch) -> Iterator[Resolver]:
 def test_impatient_callers_share_one_daemon_thread_and_its_late_answer(resolver: Resolver) -> None:
     for _ in range(5):
         with pytest.raises(OSError, match="the name server has not answered yet"):
-            look_up(resolver.host).resolve_blocking(patience=0)
+            look_up(resolver.host).resolve_blocking(max_wait=0)
 
     assert resolver.answer(["::1", "10.0.0.1", "10.0.0.1"]) == Answer(("10.0.0.1", "::1"))
     assert [thread.daemon for thread in resolver.threads] == [True]

@@ -23,7 +23,7 @@ from tests import statuses
 
 STATUS = replace(
     statuses.LEADER,
-    feature_level=FeatureLevelStatus(in_force=1, known=2, waits_for=(2, 3)),
+    feature_level=FeatureLevelStatus(active=1, known=2, waits_for=(2, 3)),
     events=(ServerEvent(id=1, at_ms=5, what=EventKind.ELECTION, text="member 1 leads term 7", why=""),),
     operator_socket=OperatorSocketAddress(path="/proc/1/fd/7", name="/tmp/coord-1/operators"),
 )

@@ -10,8 +10,8 @@ from coord.core.assembly import build_server
 from coord.core.config import ReplicaConfig
 from coord.core.frontend.inputs import Received, Replies
 from coord.core.raft import Config, MemberId, Persist, Stored
-from coord.core.replica.disk_requests import SnapshotWork
-from coord.core.replica.environment import Surroundings
+from coord.core.replica.disk_requests import DiskRequest
+from coord.core.replica.environment import Environment
 from coord.core.replica.inputs import FromPeer, Input, Persisted
 from coord.core.replica.messages import PeerMessage
 from coord.core.replica.replica import Replica
@@ -50,7 +50,7 @@ class Recorder:
     def flush(self) -> None:
         self.asked.append("flush")
 
-    def work(self, items: Sequence[SnapshotWork]) -> None:
+    def work(self, items: Sequence[DiskRequest]) -> None:
         self.asked.append("work")
 
     def now(self) -> float:
@@ -63,7 +63,7 @@ class Recorder:
 def single_member() -> Replica:
     """Return the only member of a new cluster."""
     config = ReplicaConfig(Config(member=ME, voters=(ME,), incarnation=1))
-    return build_server(config, Stored.nothing(), 0.0, Surroundings(lambda: 0.5, bytes)).replica
+    return build_server(config, Stored.nothing(), 0.0, Environment(lambda: 0.5, bytes)).replica
 
 
 async def test_replies_are_sent_before_the_disk_is_flushed() -> None:

@@ -163,8 +163,8 @@ class CheckedCluster:
             return False
         processes = [server.process for server in self.servers.values() if server.process is not None]
         configurations = [self.configuration, *[process.replica.raft.configuration for process in processes]]
-        desired = self.members.desired.voters if self.members.desired is not None else ()
-        majorities = [self.wanted_voters, desired]
+        target = self.members.target.voters if self.members.target is not None else ()
+        majorities = [self.wanted_voters, target]
         for configuration in configurations:
             majorities += [configuration.voters, configuration.outgoing]
         for voters in filter(None, majorities):

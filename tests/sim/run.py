@@ -362,7 +362,7 @@ class Simulation:
         await self._wait(
             "a change of members ends",
             CHANGED_WITHIN,
-            lambda: self.cluster.members.desired is None and not self.cluster.configuration.is_joint,
+            lambda: self.cluster.members.target is None and not self.cluster.configuration.is_joint,
             lambda: f"the members are still being changed: {self.cluster.members}",
         )
         self._begin(self.profile.clients + 2, "audit", audit)

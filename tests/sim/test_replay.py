@@ -5,7 +5,7 @@ import re
 import pytest
 
 from coord.testing.sim.violation import Violation
-from coord_client._session.connection import ANSWER_OFFSET, Fate
+from coord_client._session.connection import ANSWER_OFFSET, RequestState
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request, encode_multi_response
@@ -33,7 +33,7 @@ def request(opcode: OpCode, body: Record | bytes) -> SimulatedRequest:
 
 def lost(opcode: OpCode, body: Record | bytes) -> SimulatedRequest:
     call = request(opcode, body)
-    call.fate = Fate.LOST
+    call.state = RequestState.LOST
     return call
 
 
@@ -41,7 +41,7 @@ def answered(
     zxid: int, opcode: OpCode, body: Record | bytes, answer: Record | bytes = b"", err: int = 0
 ) -> SimulatedRequest:
     call = request(opcode, body)
-    call.fate, call.zxid, call.err = Fate.ANSWERED, zxid, err
+    call.state, call.zxid, call.err = RequestState.ANSWERED, zxid, err
     call.frame = bytes(ANSWER_OFFSET) + (answer if isinstance(answer, bytes) else answer.encode())
     return call
 

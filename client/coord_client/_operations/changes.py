@@ -22,7 +22,7 @@ from typing import NamedTuple, Self
 import anyio
 
 from coord_client._runtime.misuse import stream_left
-from coord_client._runtime.retry import persistently
+from coord_client._runtime.retry import retry_forever
 from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.watches import Change, WatchEvent
@@ -144,7 +144,7 @@ class ChangeStream:
             if self._unread and self._unread[0].zxid <= self._cursor.after:
                 return self._take_change_set()
             if self._next_change is None:
-                await persistently(self._fetch_unless_closed)
+                await retry_forever(self._fetch_unless_closed)
             else:
                 await self._next_change.wait()
                 self._next_change = None

@@ -28,7 +28,7 @@ OPTIONS: Final = (*KEYS, "profile")
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class ConnectSettings:
     """The chosen options of a connection."""
 
     servers: str
@@ -48,7 +48,7 @@ def choose_settings(
     warn: Callable[[str], None],
     spell: Callable[[str], str] = str,
     has_tls: bool = False,
-) -> Settings:
+) -> ConnectSettings:
     """Complete the `explicit` options, which are parsed values of `OPTIONS`. Raises `LocalProtocolError`.
 
     `warn` is called with the text of each warning. `spell` converts an option's key to its name in messages. `has_tls`:
@@ -81,7 +81,7 @@ def choose_settings(
     files = values.get("tls_ca"), values.get("tls_cert"), values.get("tls_key")
     has_auth_of_profile = values.get("auth") and "auth" not in given
     read_auth = partial(_read_auth, given.get("profile"), profile.get("servers"))
-    return Settings(
+    return ConnectSettings(
         values["servers"],
         values.get("auth", ()),
         values.get("default_acl") or OPEN_ACL_UNSAFE,

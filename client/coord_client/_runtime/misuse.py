@@ -36,14 +36,14 @@ class MustBeUsed:
             warnings.warn(omission, RuntimeWarning, stacklevel=2)
 
 
-def excuse(target: object) -> None:
+def mark_used(target: object) -> None:
     """Prevent the warning of a `MustBeUsed`, because a call was interrupted before it has reached the object."""
     if isinstance(target, MustBeUsed):
         target._excuse()
 
 
 def _refuse_plain_with(target: object, name: str) -> NoReturn:
-    excuse(target)
+    mark_used(target)
     raise TypeError(f"{name} needs `async with`; for a plain `with`, use coord_client.sync")
 
 

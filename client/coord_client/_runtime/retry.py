@@ -27,7 +27,7 @@ TEMPORARY: Final = (ConnectionLost, NotReadOnly, RequestTimeout, SessionExpired,
 """Errors after which the same request may succeed."""
 
 
-async def persistently(operation: Callable[[], Awaitable[T]]) -> T:
+async def retry_forever(operation: Callable[[], Awaitable[T]]) -> T:
     """Repeat the operation after each temporary error, without a time limit.
 
     The operation must be harmless if applied twice.
@@ -45,7 +45,7 @@ async def repeat_until_closed(operation: Callable[[], Awaitable[None]]) -> None:
     """Repeat the operation until the client is closed, also after errors that only an operator can repair."""
     while True:
         try:
-            await persistently(operation)
+            await retry_forever(operation)
         except ClientClosed:
             return
         except CoordError:

@@ -76,7 +76,7 @@ class ServerFault(Enum):
     SILENCE = auto()
 
 
-class Fate(Enum):
+class RequestState(Enum):
     """State of a request.
 
     UNSENT: the connection ended before the request was sent, so the request had no effect. LOST: the request was sent,
@@ -99,11 +99,11 @@ class Request:
         "body",
         "done",
         "err",
-        "fate",
         "frame",
         "is_repeatable",
         "opcode",
         "path",
+        "state",
         "watch",
         "xid",
         "zxid",
@@ -128,7 +128,7 @@ class Request:
         """One-shot watch that this read sets, or None."""
         self.done: Event | None = None
         """Event that is set when the request is answered or its connection ends; None if no caller waits."""
-        self.fate = Fate.WAITING
+        self.state = RequestState.WAITING
         self.xid = 0
         self.zxid = 0
         self.err = 0
@@ -291,7 +291,7 @@ class Connection:
             self.close("the server cannot serve a request now, and sends its client to another server")
             return
         request = self._pending.popleft()
-        request.fate = Fate.ANSWERED
+        request.state = RequestState.ANSWERED
         request.zxid = zxid
         request.err = err
         request.frame = body
@@ -366,9 +366,9 @@ class Connection:
         """
         assert self.phase is Phase.CLOSED, "requests of an open connection may still be answered"
         for request in self._pending:
-            request.fate = Fate.LOST
+            request.state = RequestState.LOST
         for request in self._unsent:
-            request.fate = Fate.UNSENT
+            request.state = RequestState.UNSENT
         requests = [*self._pending, *self._unsent]
         self._pending.clear()
         self._unsent.clear()

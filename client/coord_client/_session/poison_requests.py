@@ -35,7 +35,7 @@ class _Losses(NamedTuple):
     reason: str
 
 
-class Suspects:
+class PoisonRequests:
     """Requests that were lost with a connection and have not been answered since."""
 
     def __init__(self, rng: Random) -> None:

@@ -18,7 +18,7 @@ one turn of the event loop are sent together, and all answers received together 
     SessionLifetime    the session's id and deadline, and the locks that end with the session
     StateBroadcast     the state, and the tasks that wait for its changes
     WatchRegistration  sets the watches again on each connection
-    Suspects           detects a request that breaks each connection
+    PoisonRequests           detects a request that breaks each connection
 """
 
 from __future__ import annotations
@@ -41,19 +41,19 @@ from coord_client._session.connection import (
     Connection,
     ConnectionEvent,
     Expired,
-    Fate,
     Hello,
     Notified,
     Phase,
     Pong,
     Request,
+    RequestState,
 )
 from coord_client._session.connector import Connector
 from coord_client._session.dialing import ByteStream, close_now
 from coord_client._session.host_provider import HostProvider
 from coord_client._session.lifetime import SessionLifetime
 from coord_client._session.options import SessionOptions
-from coord_client._session.poison_requests import Suspects
+from coord_client._session.poison_requests import PoisonRequests
 from coord_client._session.sasl import SASL_SCHEMES, NoTicket, credentials_of, log_in
 from coord_client._session.session_state import SessionState, StateBroadcast
 from coord_client._session.transport import Transport
@@ -150,7 +150,7 @@ class Session:
         self._accepts_read_only = accepts_read_only
         self._observer = observer
         self._registration = WatchRegistration(self.watches)
-        self._suspects = Suspects(rng)
+        self._poison_requests = PoisonRequests(rng)
         self._handshake: Connected | None = None
         """The server's answer to the latest successful handshake; None before the first connection."""
         self._last_zxid = 0
@@ -245,29 +245,29 @@ class Session:
                 if give_up_at is None:
                     give_up_at = anyio.current_time() + self.options.retry_timeout
                 transport = await self._next_transport(give_up_at, expiries)
-            await self._suspects.admit(request)
+            await self._poison_requests.admit(request)
             if transport is not self.transport:
                 transport = await self._next_transport(anyio.current_time() + self.options.retry_timeout, expiries)
             # No task switch happens between this check and the moment when the request is queued.
             if request.opcode not in _READS and (block := ended_block()) is not None:
                 await refuse_write(block)
             self._check_size(request)
-            request.fate = Fate.WAITING
+            request.state = RequestState.WAITING
             done = request.done = self._new_event()
             if check is not None:
                 transport.submit(check)
             transport.submit(request)
             await done.wait()
-            if request.fate is Fate.ANSWERED:
-                self._suspects.on_answered(request)
+            if request.state is RequestState.ANSWERED:
+                self._poison_requests.on_answered(request)
                 if check is not None and check.err:
                     raise self._error_of(check)
                 if request.err:
                     raise self._error_of(request)
                 return request
             if self.is_closed:
-                raise ClientClosed(definite=request.fate is Fate.UNSENT)
-            if request.fate is Fate.LOST and not request.is_repeatable:
+                raise ClientClosed(definite=request.state is RequestState.UNSENT)
+            if request.state is RequestState.LOST and not request.is_repeatable:
                 raise ConnectionLost
 
     async def call_extension(self, request: Request, check: Request | None = None) -> Request:
@@ -316,7 +316,7 @@ class Session:
         """Call `leave_server` unless the reply to a request has arrived, even if that reply was not read yet."""
         if self.transport is not None:
             await self.transport.read_arrived()
-        if request.fate is not Fate.ANSWERED:
+        if request.state is not RequestState.ANSWERED:
             await self.leave_server(reason)
 
     async def move_to(self, address: Address) -> None:
@@ -494,7 +494,7 @@ class Session:
 
     def _on_confirmed(self, connection: Connection) -> None:
         self.lifetime.on_confirmed(connection.confirmed_at)
-        self._suspects.forget_old(connection.confirmed_at)
+        self._poison_requests.forget_old(connection.confirmed_at)
 
     def _on_connected(self, transport: Transport, handshake: Connected) -> None:
         self._handshake = handshake
@@ -526,8 +526,8 @@ class Session:
         self.connector.on_disconnected(connection.closed_because)
         self._registration.on_disconnected(self._last_zxid)
         unanswered = connection.take_unanswered()
-        lost = [request for request in unanswered if request.fate is Fate.LOST]
-        self._suspects.on_lost(lost, connection.closed_because)
+        lost = [request for request in unanswered if request.state is RequestState.LOST]
+        self._poison_requests.on_lost(lost, connection.closed_because)
         for request in unanswered:
             if request.done is not None:
                 request.done.set()
@@ -540,7 +540,7 @@ async def _exchange_token(transport: Transport, token: bytes) -> bytes | None:
     """Send a SASL token, and return the server's token. Raises `AuthFailed` and `ConnectionLost`."""
     request = Request(OpCode.SASL, GetSASLRequest(token).encode())
     await transport.ask(request)
-    if request.fate is not Fate.ANSWERED:
+    if request.state is not RequestState.ANSWERED:
         raise ConnectionLost(transport.connection.closed_because)
     if request.err:
         raise AuthFailed(

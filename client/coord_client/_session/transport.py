@@ -9,7 +9,7 @@ import anyio
 import anyio.lowlevel
 
 from coord_client._runtime.event_loop import new_event
-from coord_client._session.connection import Connection, ConnectionEvent, Fate, Phase, Request
+from coord_client._session.connection import Connection, ConnectionEvent, Phase, Request, RequestState
 from coord_client._session.dialing import ByteStream, close_now
 from coord_protocol.address import Address
 
@@ -62,7 +62,7 @@ class Transport:
         stream's errors."""
         self.connection.submit(request)
         await self.stream.send(self.connection.take_bytes())
-        while self.connection.phase is Phase.OPEN and request.fate is Fate.WAITING:
+        while self.connection.phase is Phase.OPEN and request.state is RequestState.WAITING:
             await self._receive()
 
     async def serve(self) -> None:

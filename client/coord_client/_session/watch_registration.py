@@ -5,7 +5,7 @@
 
 from typing import Final
 
-from coord_client._session.connection import Fate, Request
+from coord_client._session.connection import Request, RequestState
 from coord_client._session.watches import Watches, WatchKind
 from coord_protocol.errors import Code
 from coord_protocol.requests import OpCode
@@ -50,6 +50,6 @@ class WatchRegistration:
         """Record the end of a connection, on which the client has seen the state `last_zxid`."""
         # If the connection has ended before all watches were restored, some watches have missed events up to
         # `last_zxid`. The next server must then compare with the older zxid again.
-        if self._last_restore is None or self._last_restore.fate is Fate.ANSWERED:
+        if self._last_restore is None or self._last_restore.state is RequestState.ANSWERED:
             self._watched_zxid = last_zxid
         self._watches.on_disconnected(last_zxid, self._watched_zxid)

@@ -18,7 +18,7 @@ Fairness: all waiting clients continue at the same time; each is notified by one
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import create_in_containers
 from coord_client._operations.transaction import Create
-from coord_client._runtime.retry import persistently, until_answered
+from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client._runtime.timeouts import within
 from coord_protocol.errors import NoAuth, NodeExists, NoNode
 
@@ -67,8 +67,8 @@ class Barrier:
         """Wait until the barrier is removed. Return False after `timeout` seconds; with 0, after one read."""
         with within(timeout):
             if timeout == 0:
-                return await persistently(lambda: self._client.exists(self.path)) is None
-            await persistently(self._wait_until_removed)
+                return await retry_forever(lambda: self._client.exists(self.path)) is None
+            await retry_forever(self._wait_until_removed)
             return True
         return False
 

@@ -42,7 +42,7 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Create, Delete, Op
 from coord_client._runtime.blocks import guarded
 from coord_client._runtime.misuse import async_only
-from coord_client._runtime.retry import persistently
+from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.timeouts import within
 from coord_client._runtime.validity import ValidityScope
 from coord_client.recipes._common.contenders import ContenderNode
@@ -123,7 +123,7 @@ class DoubleBarrier:
                 with guarded(validity):
                     yield
             validity.check()
-            await persistently(partial(self._leave, node, members))
+            await retry_forever(partial(self._leave, node, members))
         finally:
             self._scope = None
             node.unwatch()
@@ -137,9 +137,9 @@ class DoubleBarrier:
 
         Return None if `timeout` is 0 and participants are missing.
         """
-        if not await persistently(partial(self._wait_for_beginning, node)):
+        if not await retry_forever(partial(self._wait_for_beginning, node)):
             return None
-        return set(await persistently(self._participants))
+        return set(await retry_forever(self._participants))
 
     async def _wait_for_beginning(self, node: ContenderNode) -> bool:
         while True:

@@ -30,7 +30,7 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import scope_function, streaming
-from coord_client._runtime.retry import persistently
+from coord_client._runtime.retry import retry_forever
 from coord_client.recipes._common.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_client.recipes.holding import Claim, Held, Lockable
@@ -117,11 +117,11 @@ class Election(Lockable[Leadership]):
         reported: Contender | None = None
         is_first = True
         while True:
-            leader = await persistently(self.leader)
+            leader = await retry_forever(self.leader)
             if is_first or leader != reported:
                 yield leader
                 reported, is_first = leader, False
-            await persistently(partial(self._wait_for_change, leader))
+            await retry_forever(partial(self._wait_for_change, leader))
 
     async def _wait_for_change(self, leader: Contender | None) -> None:
         """Wait until the leader may have changed.

@@ -36,7 +36,7 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Create, Delete, Op
 from coord_client._runtime.blocks import ended_block, guarded
 from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.retry import persistently, until_answered
+from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client._runtime.timeouts import within
 from coord_client._runtime.validity import ValidityScope
 from coord_client._session.watches import Change
@@ -245,7 +245,7 @@ class LockingQueue:
                 await self._take_one_of(await self._free_items(), search)
             while search.item is None and timeout != 0:
                 try:
-                    await persistently(partial(self._search, search))
+                    await retry_forever(partial(self._search, search))
                 except LockLost:  # our place in the queue of consumers was lost, or a lock of the caller
                     if ended_block() is not None:
                         raise

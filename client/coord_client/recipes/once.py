@@ -46,7 +46,7 @@ from coord_client._operations.transaction import Check, Set
 from coord_client._runtime.blocks import contending_for
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.retry import persistently, until_answered
+from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes.holding import Claim, Held
 from coord_protocol.arguments import require_seconds
@@ -111,7 +111,7 @@ class _Worker:
     async def win(self) -> bool:
         """Acquire the lock and claim a period. Return False if this call gets no run."""
         if self._waits:
-            await persistently(self._wait_for_period)
+            await retry_forever(self._wait_for_period)
             return True
         schedule = await self._read()
         # Only workers that can win join the queue. Otherwise frequent calls could keep the queue occupied for ever.

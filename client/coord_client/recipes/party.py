@@ -28,7 +28,7 @@ from typing import Final, NamedTuple
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import scope_function, streaming
-from coord_client._runtime.retry import persistently, repeat_until_closed
+from coord_client._runtime.retry import repeat_until_closed, retry_forever
 from coord_client.recipes._common.background import running
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes._common.recovery import children_and_watch
@@ -104,9 +104,9 @@ class Party:
     async def _views(self) -> AsyncGenerator[frozenset[Member], None]:
         reported: frozenset[Member] | None = None
         while True:
-            children, change = await persistently(partial(children_and_watch, self._client, self.path))
+            children, change = await retry_forever(partial(children_and_watch, self._client, self.path))
             try:
-                members = await persistently(partial(self._read_members, children, reported or frozenset()))
+                members = await retry_forever(partial(self._read_members, children, reported or frozenset()))
                 if members != reported:
                     yield members
                     reported = members

@@ -33,7 +33,7 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Create, Delete
-from coord_client._runtime.retry import persistently, until_answered
+from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_protocol.arguments import require_type
@@ -101,12 +101,12 @@ class Queue:
         names: list[str] = []
         while True:
             with anyio.CancelScope(deadline=deadline) as search:
-                names = names or await persistently(self._entries if timeout == 0 else self._wait_for_entries)
+                names = names or await retry_forever(self._entries if timeout == 0 else self._wait_for_entries)
                 if not names:
                     return None
                 path = join(self.path, names.pop(0))
                 try:
-                    value, _ = await persistently(partial(self._client.get, path))
+                    value, _ = await retry_forever(partial(self._client.get, path))
                 except NoNode:
                     continue
             if search.cancelled_caught:

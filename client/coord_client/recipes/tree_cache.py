@@ -55,7 +55,7 @@ from coord_client._session.watches import DEFAULT_STREAM_SIZE, WatchStream
 from coord_client._znode import Znode
 from coord_client.recipes._common.background import running
 from coord_client.recipes._common.feed import Feed
-from coord_client.recipes._common.readings import Reading, Readings
+from coord_client.recipes._common.readings import Reading, ReadPool
 from coord_client.recipes.subtree import ChangeKind, Subtree, TreeChange
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import (
@@ -108,7 +108,7 @@ class TreeCache:
         self._subtree = Subtree(path)
         self._feed: Feed[TreeChange] = Feed(path, keeps_all=True)
         self._scope: AbstractAsyncContextManager[None] | None = None
-        self._readings: Readings | None = None
+        self._readings: ReadPool | None = None
         self._is_live = False
         self._since = float("-inf")
         self._is_interrupted = False
@@ -243,7 +243,7 @@ class TreeCache:
         try:
             with self._client.states() as states:
                 async with anyio.create_task_group() as tasks:
-                    self._readings = Readings(tasks, self._read, self._on_loaded, READS_AT_ONCE)
+                    self._readings = ReadPool(tasks, self._read, self._on_loaded, READS_AT_ONCE)
                     tasks.start_soon(self._notice_interruptions, states)
                     tasks.start_soon(self._retry_unreadable)
                     while await self._follow():

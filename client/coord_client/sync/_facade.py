@@ -23,7 +23,7 @@ from typing import Any, Final, Self
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.blocks import entry_to_leave
-from coord_client._runtime.misuse import excuse
+from coord_client._runtime.misuse import mark_used
 from coord_client.sync._portal import Portal, current_caller, the_portal
 from coord_client.sync._scope import Scope
 
@@ -158,7 +158,7 @@ def _forwarding(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
         try:
             result = self._portal.call(bound, *map(_to_async, arguments), **_options_to_async(options))
         except BaseException:
-            excuse(self._target)  # a commit does not begin if a lock around it was lost
+            mark_used(self._target)  # a commit does not begin if a lock around it was lost
             raise
         return self if result is self._target else to_facade(result, self._portal)
 
@@ -200,7 +200,7 @@ def for_threads(doc: str | None) -> str | None:
 
 
 def _enter(self: Facade) -> Any:
-    excuse(self._target)  # the entry does not begin if a lock around it was lost
+    mark_used(self._target)  # the entry does not begin if a lock around it was lost
     scope = Scope(self._portal, self._target)
     value = scope.enter()
     self._scopes.append(scope)

@@ -30,7 +30,7 @@ class Peer(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Server:
+class EnsembleServer:
     """The files of one server, and the tree that they contain."""
 
     files: ServerFiles
@@ -49,7 +49,7 @@ class Ensemble:
     def __init__(self, directories: Sequence[tuple[Path, Path | None]]) -> None:
         """`directories` has the dataDir of each server, and its dataLogDir or None."""
         self._directories = directories
-        self.servers: list[Server] = []
+        self.servers: list[EnsembleServer] = []
         """The result of the latest `read`."""
 
     def read(self) -> None:
@@ -62,10 +62,10 @@ class Ensemble:
                 f"{alone[0].directory} has no file currentEpoch, so it is not from an ensemble: name only one directory"
                 " for a standalone server, or copy the whole dataDir"
             )
-        self.servers = [Server(files, files.read(earlier.pop(0) if earlier else None)) for files in listed]
+        self.servers = [EnsembleServer(files, files.read(earlier.pop(0) if earlier else None)) for files in listed]
 
     @property
-    def newest(self) -> Server:
+    def newest(self) -> EnsembleServer:
         """The server that ZooKeeper would elect."""
         return max(self.servers, key=lambda one: (one.files.epoch or 0, one.found.zxid, one.files.server_id or 0))
 

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 
 from coord.backup.errors import BootstrapError
 from coord.backup.zookeeper_import.jute import MalformedFile
-from coord.backup.zookeeper_import.log import LogFile, zxid_at
+from coord.backup.zookeeper_import.log import TransactionLogFile, zxid_at
 from coord.backup.zookeeper_import.old_tree import OldTree
 from coord.backup.zookeeper_import.snapshot import FuzzyEnd, IncompleteSnapshot, read_snapshot, unpack
 from coord.backup.zookeeper_import.transaction import Type
@@ -185,7 +185,7 @@ class ServerFiles:
         if not needed:
             found.warnings.append(f"{self.log_directory} has no log: writes after the snapshot are not imported")
         for name, start in needed:
-            log = LogFile.read(self.log_directory / name, start)
+            log = TransactionLogFile.read(self.log_directory / name, start)
             try:
                 _apply_log(found, name, log)
             except MalformedFile as error:
@@ -205,7 +205,7 @@ class ServerFiles:
         return [(name, starts.get(name, 0)) for zxid, name in self._logs if zxid >= first]
 
 
-def _apply_log(found: LoadedTree, name: str, log: LogFile) -> None:
+def _apply_log(found: LoadedTree, name: str, log: TransactionLogFile) -> None:
     """Apply the transactions of one log that come after `found.zxid`. Raises `MalformedFile`."""
     snapshot_end = found.fuzzy_end.zxid if found.fuzzy_end is not None else 0
     for offset, transaction in log.transactions():

@@ -34,7 +34,7 @@ _CHUNK: Final = bytes(256 * 1024)
 
 
 @dataclass(slots=True)
-class LogFile:
+class TransactionLogFile:
     """One log file. `torn_at` is valid after `transactions` has reached the end."""
 
     content: bytes
@@ -45,7 +45,7 @@ class LogFile:
     """Offset of an unfinished last entry, if any."""
 
     @classmethod
-    def read(cls, path: Path, start: int = 0) -> "LogFile":
+    def read(cls, path: Path, start: int = 0) -> "TransactionLogFile":
         """Read a file from its beginning, or from the entry at the offset `start`. Raises `OSError`."""
         chunks = []
         with path.open("rb") as file:

@@ -6,7 +6,7 @@ from typing import Any
 import click
 from rich.table import Table
 
-from coord.cli.bench.load import Access, LoadError, Measured
+from coord.cli.bench.load import Access, LoadError, LoadResult
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.cli.bench.workloads import is_mix
 from coord.cli.common.cluster import ClusterOptions, connection_options
@@ -104,7 +104,7 @@ def bench(
         raise SystemExit(1)
 
 
-def report(scenario: Scenario, measured: Measured) -> dict[str, Any]:
+def report(scenario: Scenario, measured: LoadResult) -> dict[str, Any]:
     """Return all results as the document that `--json` prints. The keys name their units."""
     latencies = measured.latencies
     return {
@@ -135,7 +135,7 @@ def report(scenario: Scenario, measured: Measured) -> dict[str, Any]:
 QUANTILES = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "p99.9": 0.999}
 
 
-def faults(measured: Measured) -> dict[str, int]:
+def faults(measured: LoadResult) -> dict[str, int]:
     """Return the number of wrong or missing replies by kind. The result is empty if the servers behaved correctly."""
     counted = {_name(code): count for code, count in measured.errors.items()}
     counted["replies out of order"] = measured.out_of_order
@@ -148,7 +148,7 @@ def _name(code: int) -> str:
     return f"error {Code(code).name if code in set(Code) else code}"
 
 
-def table(scenario: Scenario, measured: Measured) -> Table:
+def table(scenario: Scenario, measured: LoadResult) -> Table:
     values = report(scenario, measured)
     shown = Table(
         title=f"{scenario.mix}, {scenario.sessions} × {scenario.outstanding}, {scenario.size} bytes",

@@ -57,7 +57,7 @@ CONNECTS_AT_ONCE = 64  # below the backlog of any listening socket
 
 
 Meter = Callable[[], float]
-"""Function that reads a growing quantity, such as the servers' processor time. See `Measured.metered`."""
+"""Function that reads a growing quantity, such as the servers' processor time. See `LoadResult.metered`."""
 
 Action = tuple[float, Callable[[], None]]
 """Seconds after the end of the warm-up, and the function to call then."""
@@ -96,7 +96,7 @@ def _resolve(address: Address) -> Address:
     return address._replace(host=ips[0])
 
 
-class SessionState(Enum):
+class LoadSessionState(Enum):
     CONNECTING = 1
     GREETING = 2
     READY = 3
@@ -122,7 +122,7 @@ class LoadSession:
     """Position of the session's server in the load's addresses. It moves to the next server when a connection is
     lost."""
     connection: socket.socket | None = None
-    state: SessionState = SessionState.WAITING
+    state: LoadSessionState = LoadSessionState.WAITING
     deadline: int = 0
     """Time in nanoseconds at which to connect (in WAITING), or at which to give up connecting. Unused in READY."""
     session_id: int = 0
@@ -143,7 +143,7 @@ class LoadSession:
 
 
 @dataclass(slots=True)
-class Measured:
+class LoadResult:
     """Results from the end of the warm-up to the end of the load."""
 
     seconds: float = 0.0
@@ -211,7 +211,7 @@ class Load:
         """Time of the last successful operation, in nanoseconds of `time.perf_counter_ns`."""
         self._gap_started_ns = 0
         """Start of the longest time without a successful operation, on the same clock."""
-        self._measured = Measured()
+        self._measured = LoadResult()
 
     @property
     def issued(self) -> list[int]:
@@ -224,7 +224,7 @@ class Load:
         duration: float,
         meter: Meter = nothing,
         actions: Sequence[Action] = (),
-    ) -> Measured:
+    ) -> LoadResult:
         """Connect, warm up, measure, drain and close. Raises `LoadError`.
 
         `warmup` and `duration` are in seconds. `meter` is read at the start and at the end of the measurement. Each of
@@ -238,7 +238,7 @@ class Load:
                     session.connection.close()
             self._poller.close()
 
-    def _run(self, warmup: float, duration: float, meter: Meter, actions: Sequence[Action]) -> Measured:
+    def _run(self, warmup: float, duration: float, meter: Meter, actions: Sequence[Action]) -> LoadResult:
         while self._ready < len(self._sessions):
             self._turn(self._tick(time.perf_counter_ns()))
         self._is_issuing = True
@@ -246,7 +246,7 @@ class Load:
             self._issue(session, self._outstanding)
         self._turn_until(time.perf_counter_ns() + int(warmup * SECOND_NS))
 
-        measured = self._measured = Measured()
+        measured = self._measured = LoadResult()
         start = self._last_success = time.perf_counter_ns()
         cpu, metered = time.thread_time(), meter()
         for after, action in sorted(actions, key=lambda each: each[0]):
@@ -260,7 +260,7 @@ class Load:
         measured.gap_started = (self._gap_started_ns - start) / SECOND_NS
 
         self._is_issuing = False
-        self._measured = Measured()  # later replies are not counted
+        self._measured = LoadResult()  # later replies are not counted
         drained = time.perf_counter_ns() + DRAIN_NS
         while any(session.batches for session in self._sessions) and time.perf_counter_ns() < drained:
             self._turn(drained)
@@ -284,7 +284,7 @@ class Load:
         19.1 µs per operation, and the throughput is 13 % higher.
         """
         clock, by_file, buffer, measured = time.perf_counter_ns, self._by_file, self._buffer, self._measured
-        fine, ready = measured.latencies.fine, SessionState.READY
+        fine, ready = measured.latencies.fine, LoadSessionState.READY
         usual_event = READ if self._is_single and self._is_issuing else 0
         for file, event in self._poller.poll(max(0.0, (deadline - clock()) / SECOND_NS)):
             session = by_file.get(file)
@@ -329,7 +329,7 @@ class Load:
                 self._on_loss(session, error)
 
     def _on_event(self, session: LoadSession, event: int) -> None:
-        if session.state is SessionState.READY:
+        if session.state is LoadSessionState.READY:
             if event & WRITE:
                 self._send_rest(session)
             if event != WRITE:
@@ -339,9 +339,9 @@ class Load:
                     space[:size] = session.rest
                     space = space[size:]
                 self._on_replies(session, size + session.connection.recv_into(space), time.perf_counter_ns())
-        elif session.state is SessionState.CONNECTING:
+        elif session.state is LoadSessionState.CONNECTING:
             self._on_connected(session)
-        elif session.state is SessionState.SECURING:
+        elif session.state is LoadSessionState.SECURING:
             self._greet(session)
         else:
             self._on_greeting(session)
@@ -444,10 +444,10 @@ class Load:
         if self._ready == len(self._sessions):
             return now + SECOND_NS
         for session in self._sessions:
-            if session.state is SessionState.READY or now < session.deadline:
+            if session.state is LoadSessionState.READY or now < session.deadline:
                 continue
             try:
-                if session.state is not SessionState.WAITING:
+                if session.state is not LoadSessionState.WAITING:
                     raise TimeoutError(errno.ETIMEDOUT, os.strerror(errno.ETIMEDOUT))
                 if self._starting < CONNECTS_AT_ONCE:
                     self._connect(session, now)
@@ -460,7 +460,7 @@ class Load:
         session.connection = socket.socket(family, socket.SOCK_STREAM)
         session.connection.setblocking(False)
         send_without_delay(session.connection)
-        session.state = SessionState.CONNECTING
+        session.state = LoadSessionState.CONNECTING
         session.deadline = now + (FAILOVER_TIMEOUT_NS if self._survives_loss else CONNECT_TIMEOUT_NS)
         self._starting += 1
         self._by_file[session.connection.fileno()] = session
@@ -481,7 +481,7 @@ class Load:
                 session.connection, server_hostname=name, do_handshake_on_connect=False
             )
             self._poller.register(session.connection, READ)
-            session.state = SessionState.SECURING
+            session.state = LoadSessionState.SECURING
         self._greet(session)
 
     def _greet(self, session: LoadSession) -> None:
@@ -491,7 +491,7 @@ class Load:
         if isinstance(session.connection, ssl.SSLSocket):
             # The handshake waits only for input: its output fits into the empty send buffer.
             session.connection.do_handshake()
-        session.state = SessionState.GREETING
+        session.state = LoadSessionState.GREETING
         hello = ConnectRequest(0, session.zxid, SESSION_TIMEOUT_MS, session.session_id, session.password, False)
         session.connection.send(frame(hello.encode()))
 
@@ -513,7 +513,7 @@ class Load:
             session.session_id, session.password, session.zxid = 0, bytes(16), 0
             raise EOFError
         session.session_id, session.password = answer.session_id, answer.password or b""
-        session.state = SessionState.READY
+        session.state = LoadSessionState.READY
         self._starting -= 1
         self._ready += 1
         for scheme, secret in self._access.credentials:
@@ -532,10 +532,10 @@ class Load:
                 self._poller.unregister(session.connection)
             session.connection.close()
             session.connection = None
-        if session.state is SessionState.READY:
+        if session.state is LoadSessionState.READY:
             self._ready -= 1
             self._measured.reconnects += 1
-        elif session.state is not SessionState.WAITING:
+        elif session.state is not LoadSessionState.WAITING:
             self._starting -= 1
         lost = sum(batch.unanswered for batch in session.batches)
         self._measured.lost += lost
@@ -544,19 +544,19 @@ class Load:
         started = math.ceil(session.next_xid / self._requests_per_operation)
         session.next_xid = session.awaited_xid = started * self._requests_per_operation
         session.target = (session.target + 1) % len(self._addresses)
-        session.state = SessionState.WAITING
+        session.state = LoadSessionState.WAITING
         session.deadline = time.perf_counter_ns() + RECONNECT_NS
 
     def _explain(self, session: LoadSession, error: OSError | EOFError) -> str:
         address = self._addresses[session.target]
         why = "it closed the connection" if isinstance(error, EOFError) else error.strerror or str(error)
-        if session.state is SessionState.READY:
+        if session.state is LoadSessionState.READY:
             return (
                 f"session {session.number} lost its connection to {address} after"
                 f" {session.awaited_xid // self._requests_per_operation} operations: {why}."
                 " See the server's log; with --survive-loss sessions connect again"
             )
-        if session.state is SessionState.GREETING:
+        if session.state is LoadSessionState.GREETING:
             return (
                 f"no session at {address}: {why}. Does the cluster have a quorum (echo srvr | nc HOST PORT),"
                 f" and does the server allow {len(self._sessions)} connections from one address?"
@@ -568,7 +568,7 @@ class Load:
         request = frame(REQUEST_HEADER.pack(0, OpCode.CLOSE_SESSION))
         waiting = []
         for session in self._sessions:
-            if session.state is SessionState.READY and session.connection is not None:
+            if session.state is LoadSessionState.READY and session.connection is not None:
                 try:
                     session.connection.setblocking(True)
                     session.connection.settimeout(1.0)

@@ -18,13 +18,13 @@ from coord.cli.bench.load import (
     Action,
     Load,
     LoadError,
-    Measured,
+    LoadResult,
     Meter,
     nothing,
 )
 from coord.cli.bench.workloads import Workload, build, child_path, create_request, key_path, parent_path
 from coord_client._admin.four_letter_words import open_socket
-from coord_client._session.connection import Connection, Fate, Hello, Phase, Request
+from coord_client._session.connection import Connection, Hello, Phase, Request, RequestState
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH, Policy, policy_path
@@ -64,7 +64,7 @@ def run_scenario(
     actions: Sequence[Action] = (),
     access: Access = ANONYMOUS,
     wrap: Callable[[Workload], Workload] = lambda workload: workload,
-) -> Measured:
+) -> LoadResult:
     """Run a scenario, and return the measurements. Raises `LoadError`.
 
     `warmup`, `duration`, `meter` and `actions` are passed to `Load.run`. `wrap` may replace the scenario's workload,
@@ -156,7 +156,7 @@ class ZnodeFixture:
             for request in window:
                 self._connection.submit(request)
             self._socket.sendall(self._connection.take_bytes())
-            while window[-1].fate is Fate.WAITING:
+            while window[-1].state is RequestState.WAITING:
                 self._receive()
             for request in window:
                 if request.err not in allowed:

@@ -8,12 +8,12 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from coord.server.peers.handshake import Obstacle
+from coord.server.peers.handshake import AuthFailure
 from coord_protocol.status import Part, Role, ServerStatus
 
 MAX_SILENCE_MS: Final = 1000  # time without a message from a member to the leader; about twenty heartbeats
 
-_ANSWERS_OF_MEMBERS: Final = frozenset(each.value for each in Obstacle if each is not Obstacle.NO_MEMBER)
+_ANSWERS_OF_MEMBERS: Final = frozenset(each.value for each in AuthFailure if each is not AuthFailure.NO_MEMBER)
 """Link problems which show that the other member runs."""
 
 _RECOVER: Final = "stop the remaining members, and make a new cluster of their directories with `coord recover`"

@@ -17,7 +17,7 @@ import click
 from coord.backup.bootstrap import LogEnd, NewMember, bootstrap_member, load
 from coord.backup.errors import BootstrapError
 from coord.backup.survivors import Survivor
-from coord.backup.validation import Dropped, validate
+from coord.backup.validation import DroppedItem, validate
 from coord.cli.common.cluster import json_option
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.progress import progress_bar
@@ -65,7 +65,7 @@ def parse_new_members(text: str) -> dict[MemberId, str]:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class BootstrapPlan:
     """The member of a new cluster that a command is to create, with the values of `bootstrap_options`."""
 
     new: NewMember
@@ -74,7 +74,7 @@ class Plan:
     drops_invalid: bool = False
     """Whether invalid znodes outside /zookeeper may be dropped."""
 
-    def rehearse(self, machine: Machine) -> None:
+    def dry_run(self, machine: Machine) -> None:
         """Raise the errors that `carry_out` would raise for invalid znodes or for an unusable directory. Changes
         `machine`. No server starts in the directory until `carry_out` has succeeded."""
         self._check_losses([one for one in validate(machine) if one.is_user_data])
@@ -88,9 +88,9 @@ class Plan:
         command without the options of `bootstrap_options`. It is printed for the other members. With
         `verifies`, the written directory is loaded again and compared.
         """
-        dropped: list[Dropped] = []
+        dropped: list[DroppedItem] = []
 
-        def confirm(invalid: Sequence[Dropped]) -> None:
+        def confirm(invalid: Sequence[DroppedItem]) -> None:
             self._check_losses([one for one in invalid if one.is_user_data])
             dropped.extend(invalid)
 
@@ -129,7 +129,7 @@ class Plan:
         )
         self._print_other_commands([*command_line, *(["--drop-invalid"] if self.drops_invalid else [])], bootstrap_time)
 
-    def _check_losses(self, losses: Sequence[Dropped]) -> None:
+    def _check_losses(self, losses: Sequence[DroppedItem]) -> None:
         """Raise `BootstrapError` if data of applications would be lost without the operator's consent."""
         if losses and not self.drops_invalid:
             listed = "".join(f"\n  {one}" for one in losses[:MAX_LISTED])
@@ -187,7 +187,8 @@ def policy_warnings(machine: Machine) -> list[str]:
 
 
 def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
-    """Add the options that describe the new member. The command receives them as a `Plan`, its first argument."""
+    """Add the options that describe the new member. The command receives them as a `BootstrapPlan`, its first
+    argument."""
 
     @json_option
     @click.option(
@@ -225,7 +226,7 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         moment = _now_ms() if bootstrap_time is None else bootstrap_time
         all_members = {MemberId(member): ""} if members is None else members
         new = NewMember(MemberId(member), all_members, moment, secrets.randbits(63))
-        return command(Plan(new, data, as_json, drop_invalid), *args, **kwargs)
+        return command(BootstrapPlan(new, data, as_json, drop_invalid), *args, **kwargs)
 
     return with_plan
 

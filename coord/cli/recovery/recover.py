@@ -12,7 +12,7 @@ from coord.backup.errors import DATA_ERRORS
 from coord.backup.survivors import Survivor, losses, most_up_to_date
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
-from coord.cli.recovery.bootstrap import Plan, bootstrap_options, policy_warnings
+from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options, policy_warnings
 from coord.cli.recovery.options import directories_argument, require_terminal_or_yes, yes_option
 from coord.core.backends.crdt.deltas import unmerged_paths
 from coord.core.raft.types import MemberId
@@ -25,7 +25,7 @@ from coord_protocol.printable import printable
 @directories_argument
 @yes_option
 @bootstrap_options
-def recover(plan: Plan, *, directories: tuple[Path, ...], yes: bool) -> None:
+def recover(plan: BootstrapPlan, *, directories: tuple[Path, ...], yes: bool) -> None:
     """Create the data directory of one member of a new cluster from the directories of the remaining members.
 
     Use this when a majority is permanently lost. Name all remaining directories, or copies of them; their servers must

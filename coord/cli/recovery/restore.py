@@ -10,14 +10,14 @@ from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
-from coord.cli.recovery.bootstrap import Plan, bootstrap_options, policy_warnings
+from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options, policy_warnings
 from coord.server.storage.files import StoppedFiles
 
 
 @click.command()
 @click.argument("backup", type=click.Path(file_okay=False, path_type=Path))
 @bootstrap_options
-def restore(plan: Plan, *, backup: Path) -> None:
+def restore(plan: BootstrapPlan, *, backup: Path) -> None:
     """Create the data directory of one member of a new cluster from the backup in the directory BACKUP.
 
     Run this for each member, with copies of the same backup. Leave out --bootstrap-time for the first member, and give

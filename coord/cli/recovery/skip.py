@@ -12,7 +12,7 @@ from coord.cli.recovery.options import directories_argument, require_terminal_or
 from coord.core.state.commands import describe
 from coord.server.storage.files import RealFiles
 from coord.server.storage.identity import read_identity
-from coord.server.storage.recovery import Recovery
+from coord.server.storage.recovery import LogRecovery
 from coord.server.storage.skipped import command_of, read_skipped, write_skipped
 
 
@@ -39,7 +39,7 @@ def skip(*, index: int, directories: tuple[Path, ...], yes: bool) -> None:
             files.lock()
             stack.callback(files.close)
             identity = read_identity(files)
-            command = b"" if identity is None else command_of(Recovery(files, identity.member).run().batches, index)
+            command = b"" if identity is None else command_of(LogRecovery(files, identity.member).run().batches, index)
             if identity is None or not command:
                 raise Failure(f"{directory}: its log has no command at index {index}", ExitCode.NO)
             print_lines([f"{directory}: member {identity.member}, entry {index}: {describe(command)}"])

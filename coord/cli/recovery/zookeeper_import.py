@@ -17,7 +17,7 @@ from coord.backup.zookeeper_import.files import LoadedTree
 from coord.backup.zookeeper_import.running import signs_of_life
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
-from coord.cli.recovery.bootstrap import Plan, bootstrap_options
+from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options
 from coord.core.state.machine import Machine
 from coord_protocol.address import Address
 from coord_protocol.printable import printable
@@ -47,7 +47,7 @@ _DIRECTORY: Final = click.Path(exists=True, file_okay=False, path_type=Path)
 )  # fmt: skip
 @bootstrap_options
 def import_(
-    plan: Plan, *, data_dirs: Sequence[Path], log_dirs: Sequence[Path], prepare_until: Path | None, force: bool
+    plan: BootstrapPlan, *, data_dirs: Sequence[Path], log_dirs: Sequence[Path], prepare_until: Path | None, force: bool
 ) -> None:
     """Create the data directory of one member of a new cluster from the data of ZooKeeper 3.4 to 3.9.
 
@@ -131,10 +131,10 @@ def _refuse(problem: str, *, force: bool) -> None:
         click.echo(f"Warning: {printable(problem)}", err=True)
 
 
-def _prepare(plan: Plan, ensemble: Ensemble, until: Path) -> None:
+def _prepare(plan: BootstrapPlan, ensemble: Ensemble, until: Path) -> None:
     """Check all that can be checked before the stop, then follow the logs until the file `until` exists."""
     found = ensemble.newest.found
-    plan.rehearse(convert(found.tree, found.zxid, b"")[0])
+    plan.dry_run(convert(found.tree, found.zxid, b"")[0])
     for server in ensemble.servers:  # any server may be the newest after the stop
         cache_results(server.found.tree)
     gc.freeze()  # a collection that scans the trees would lengthen the pause
@@ -151,7 +151,7 @@ def _prepare(plan: Plan, ensemble: Ensemble, until: Path) -> None:
         _read_running(ensemble)
 
 
-def _finish(plan: Plan, ensemble: Ensemble, command_line: Sequence[str], *, verifies: bool) -> None:
+def _finish(plan: BootstrapPlan, ensemble: Ensemble, command_line: Sequence[str], *, verifies: bool) -> None:
     """Write the new directory from the server that has all acknowledged writes."""
     found = ensemble.newest.found
     digest = found.tree.digest()

@@ -9,7 +9,7 @@ from coord.cli.common.acl_option import format_acl
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.progress import Tally
 from coord.cli.subtrees.document import Content, tree_order
-from coord.cli.subtrees.reading import Stored
+from coord.cli.subtrees.reading import StoredZnode
 from coord_client import ACL, Client
 from coord_client._operations.transaction import Create, Delete, Op, Set
 from coord_client._profiles.values import LETTERS
@@ -24,12 +24,12 @@ OVERHEAD_BYTES: Final = 100
 ACL_ENTRY_BYTES: Final = 12  # the permissions, and the lengths of the scheme and of the id
 
 
-class Change(NamedTuple):
+class Difference(NamedTuple):
     """The difference at one path."""
 
     path: str
 
-    old: Stored | None
+    old: StoredZnode | None
     """None if the znode is created."""
 
     new: Content | None
@@ -66,11 +66,11 @@ def _grants(acl: Sequence[ACL]) -> set[tuple[str, str, str]]:
     return {(each.scheme, each.id, letter) for each in acl for letter, bit in LETTERS.items() if each.perms & bit}
 
 
-def find_changes(stored: Mapping[str, Stored], wanted: Mapping[str, Content]) -> list[Change]:
+def find_changes(stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content]) -> list[Difference]:
     """Return the creations and changes, parents first. Raises `Failure` if a wanted znode is ephemeral."""
     changes = []
     for path in sorted(wanted, key=tree_order):
-        change = Change(path, stored.get(path), wanted[path])
+        change = Difference(path, stored.get(path), wanted[path])
         if change.old is not None and change.old.stat.ephemeral_owner:
             message = f"{path}: is ephemeral in the cluster; end its session, or remove it from the file"
             raise Failure(message, ExitCode.NO)
@@ -79,7 +79,7 @@ def find_changes(stored: Mapping[str, Stored], wanted: Mapping[str, Content]) ->
     return changes
 
 
-def find_deletions(stored: Mapping[str, Stored], wanted: Mapping[str, Content]) -> list[Change]:
+def find_deletions(stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content]) -> list[Difference]:
     """Return the deletions of the unwanted znodes, children first.
 
     Ephemeral znodes and their ancestors stay. They belong to running programs, and may be locks.
@@ -89,11 +89,11 @@ def find_deletions(stored: Mapping[str, Stored], wanted: Mapping[str, Content]) 
         if stored[path].stat.ephemeral_owner or path in in_use:
             in_use.add(parent_of(path))
         else:
-            deletions.append(Change(path, stored[path], None))
+            deletions.append(Difference(path, stored[path], None))
     return deletions
 
 
-def lines_of(change: Change, *, with_details: bool) -> Iterator[str]:
+def lines_of(change: Difference, *, with_details: bool) -> Iterator[str]:
     """Yield the line that names a change. `with_details` adds the differences of the ACL and of the data."""
     yield f"{change.action} {change.path}"
     if not with_details:
@@ -114,7 +114,7 @@ def lines_of(change: Change, *, with_details: bool) -> Iterator[str]:
         yield "  ..." if line.startswith("@@") else f"  {line}"
 
 
-async def write_changes(client: Client, changes: Sequence[Change], tally: Tally) -> None:
+async def write_changes(client: Client, changes: Sequence[Difference], tally: Tally) -> None:
     """Write the changes in their order, in one transaction if they fit into one. `tally` counts the finished changes.
 
     A transaction cannot set an ACL. ACLs are set first, so that new data is never readable under an old ACL. An ACL
@@ -133,7 +133,7 @@ async def write_changes(client: Client, changes: Sequence[Change], tally: Tally)
             await _set_acl(client, change, tally)
 
 
-async def _set_acl(client: Client, change: Change, tally: Tally) -> None:
+async def _set_acl(client: Client, change: Difference, tally: Tally) -> None:
     assert change.old is not None
     assert change.new_acl is not None
     await client.set_acl(change.path, change.new_acl, change.old.stat.aversion)

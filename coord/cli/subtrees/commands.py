@@ -10,9 +10,9 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.progress import Tally, progress_bar
 from coord.cli.common.znode_paths import path_argument, znode_path
-from coord.cli.subtrees.changes import Change, find_changes, find_deletions, lines_of, write_changes
+from coord.cli.subtrees.changes import Difference, find_changes, find_deletions, lines_of, write_changes
 from coord.cli.subtrees.document import Content, Document, format_document, parse_document
-from coord.cli.subtrees.reading import Stored, read_subtree
+from coord.cli.subtrees.reading import StoredZnode, read_subtree
 from coord_client import OPEN_ACL_UNSAFE, Client
 from coord_protocol.errors import BadArguments, NoNode
 from coord_protocol.paths import parent_of, validate_path
@@ -36,7 +36,7 @@ def export(cluster: ClusterOptions, *, path: str, acls: bool) -> None:
     """
     tally = Tally()
 
-    async def read(client: Client) -> dict[str, Stored]:
+    async def read(client: Client) -> dict[str, StoredZnode]:
         found = await read_subtree(client, path, tally, with_acls=acls)
         if not found:
             raise NoNode(path)
@@ -83,7 +83,7 @@ def load(
     root, wanted = _read_file(file, path, cluster.chroot, with_acls=acls)
     reading, writing = Tally(), Tally()
 
-    async def compare(client: Client) -> dict[str, Stored]:
+    async def compare(client: Client) -> dict[str, StoredZnode]:
         return await read_subtree(client, root, reading, with_acls=any(each.acl for each in wanted.values()))
 
     with progress_bar("comparing", reading.read):
@@ -120,7 +120,7 @@ def _read_file(file: IO[bytes], path: str | None, chroot: str, *, with_acls: boo
     return root, wanted
 
 
-def _write(cluster: ClusterOptions, changes: list[Change], tally: Tally, *, missing_root: str | None) -> None:
+def _write(cluster: ClusterOptions, changes: list[Difference], tally: Tally, *, missing_root: str | None) -> None:
     """Write the changes. An error says how many of them were written."""
 
     async def write(client: Client) -> None:

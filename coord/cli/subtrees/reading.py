@@ -12,7 +12,7 @@ from coord_protocol.paths import join
 SYSTEM_ROOT: Final = "/zookeeper"
 
 
-class Stored(NamedTuple):
+class StoredZnode(NamedTuple):
     """A znode in the cluster."""
 
     data: bytes
@@ -22,14 +22,14 @@ class Stored(NamedTuple):
     """None if the ACL was not read."""
 
 
-async def read_subtree(client: Client, root: str, tally: Tally, *, with_acls: bool) -> dict[str, Stored]:
+async def read_subtree(client: Client, root: str, tally: Tally, *, with_acls: bool) -> dict[str, StoredZnode]:
     """Return `root` and its descendants by path; nothing if `root` does not exist. Raises `NoAuth`.
 
     The result has all writes that were acknowledged before the call. It is not the state of one moment. The servers'
     own znodes in /zookeeper are left out, unless `root` is one of them.
     """
     await client.sync()
-    found: dict[str, Stored] = {}
+    found: dict[str, StoredZnode] = {}
     level = [root]
     next_level: list[str] = []
 
@@ -38,7 +38,7 @@ async def read_subtree(client: Client, root: str, tally: Tally, *, with_acls: bo
             data, stat = await client.get(path)
             acl = await _read_acl(client, path) if with_acls else None
             names = await client.list_children(path) if stat.num_children else []
-            found[path] = Stored(data, stat, acl)
+            found[path] = StoredZnode(data, stat, acl)
             children = (join(path, name) for name in names)
             next_level.extend(child for child in children if client.session.chroot.to_server(child) != SYSTEM_ROOT)
         tally.done += 1

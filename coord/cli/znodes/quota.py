@@ -26,7 +26,7 @@ COLUMNS: Final = ("path", "znodes", "warn_znodes", "max_znodes", "bytes", "warn_
 NO_LIMIT: Final = -1  # ZooKeeper's value for a limit that is not set
 
 
-class Quotas(NamedTuple):
+class QuotaZnodes(NamedTuple):
     """The quotas of a cluster, as far as the client may read them."""
 
     rows: list[tuple[str, list[int | None]]]
@@ -148,7 +148,7 @@ def _needing_admin(path: str) -> Iterator[None]:
         raise NoAuth(path, needs) from None
 
 
-async def _read_all(client: Client) -> Quotas:
+async def _read_all(client: Client) -> QuotaZnodes:
     rows, refusals = {}, []
     directories = [QUOTA_PATH]
     while directories:
@@ -170,4 +170,4 @@ async def _read_all(client: Client) -> Quotas:
         znodes = (used.znodes, limits.znodes, limits.hard_znodes)
         sizes = (used.data_bytes, limits.data_bytes, limits.hard_data_bytes)
         rows[directory.removeprefix(QUOTA_PATH)] = [None if number < 0 else number for number in (*znodes, *sizes)]
-    return Quotas(sorted(rows.items()), refusals)
+    return QuotaZnodes(sorted(rows.items()), refusals)

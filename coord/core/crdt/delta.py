@@ -15,7 +15,7 @@ that it contains."""
 MAX_ADDITIONS: Final[Annotated[int, Limit(smallest=4)]] = 50_000
 """Maximum number of additions in a delta whose clients may lack the reply. A delta is decoded in one turn."""
 
-MAX_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 8 * 1024 * 1024
+MAX_DELTA_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 8 * 1024 * 1024
 """Maximum bytes of a delta with several writes. A command that is too long for the log would never be merged."""
 
 MAX_UNACKNOWLEDGED: Final[Annotated[int, Limit(smallest=2)]] = 1000
@@ -123,7 +123,7 @@ encode: Final = msgspec.msgpack.Encoder().encode
 decode_delta: Final = msgspec.msgpack.Decoder(Delta).decode
 
 
-class Changes(msgspec.Struct, frozen=True, array_like=True):
+class DeltaChanges(msgspec.Struct, frozen=True, array_like=True):
     """Some entries and additions of a delta: the effect of one write, or the content of one message."""
 
     id: DeltaId
@@ -132,13 +132,13 @@ class Changes(msgspec.Struct, frozen=True, array_like=True):
     additions: dict[bytes, Additions]
 
 
-class Part(msgspec.Struct, frozen=True, array_like=True):
+class DeltaPart(msgspec.Struct, frozen=True, array_like=True):
     """A part of a delta that one member sends to another. The sender numbers the changes of its copy of the delta by
     position; this part has the changes after the position `after`, up to `last`."""
 
     after: _Number
     last: _Number
-    changes: Changes
+    changes: DeltaChanges
 
 
 class MergedAdditions:

@@ -26,7 +26,7 @@ MAX_SEALED_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512
 """Bytes of commands after which no more are sealed in a turn. A megabyte takes 10 ms to encode, send and write."""
 
 
-class Sealed(msgspec.Struct, frozen=True, gc=False):
+class SealedBlock(msgspec.Struct, frozen=True, gc=False):
     """An encoded block that is not completely applied yet."""
 
     block: bytes
@@ -58,7 +58,7 @@ class CommandQueue:
         self._max_bytes = max_bytes
         self._fresh: list[bytes] = []
         """Commands that are not sealed yet."""
-        self._sealed: deque[Sealed] = deque()
+        self._sealed: deque[SealedBlock] = deque()
         self._has_rest = False
         """Whether the latest call of `seal` has left commands unsealed."""
         self.is_congested = False
@@ -97,7 +97,7 @@ class CommandQueue:
             block = commands.block(self.member, self.incarnation, self._next, fresh)
             count = len(fresh)
             self._next += count
-            sealed = Sealed(block, self._next - 1, len(block) + SLOT_BYTES * count, now)
+            sealed = SealedBlock(block, self._next - 1, len(block) + SLOT_BYTES * count, now)
             self._sealed.append(sealed)
             self.outstanding_bytes += sealed.size
             self.is_full = self.outstanding_bytes > self._max_bytes

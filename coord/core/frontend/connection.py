@@ -96,21 +96,21 @@ class Pause(Enum):
 class Served(Enum):
     """Result of an attempt to serve a request."""
 
-    CHEAPLY = auto()
+    FAST = auto()
     """The request took only microseconds."""
 
-    AT_A_COST = auto()
+    SLOW = auto()
     """The request may have taken long, so the turn's time budget must be checked."""
 
-    NOT_YET = auto()
+    BLOCKED = auto()
     """The connection is blocked, and the same request must be served again later."""
 
 
 # In Python 3.11, each access to a member of an Enum costs 2 % of a pipelined read, and each read needs four accesses.
 OPEN: Final = Phase.OPEN
-CHEAPLY: Final = Served.CHEAPLY
-AT_A_COST: Final = Served.AT_A_COST
-NOT_YET: Final = Served.NOT_YET
+FAST: Final = Served.FAST
+SLOW: Final = Served.SLOW
+BLOCKED: Final = Served.BLOCKED
 
 ReplySteps = Generator[None, None, bytes]
 """A read that takes long: it yields after each step, and returns the frame of its reply."""
@@ -298,7 +298,7 @@ class Connection:
         assert self.queue.pending, "a blocked connection is resumed by the reply to an earlier request"
         self.inbox.received -= 1  # the request is counted again when it is served
         self.pause(Pause.BLOCKED)
-        return NOT_YET
+        return BLOCKED
 
     def count_unsent(self, size: int) -> None:
         """Count bytes of large or held output. Above `MAX_LARGE_BYTES`, pause the connection until the client has read

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.connection import Connection, Pause, Phase
 from coord.core.frontend.events import ClientEvent, LimitReached, LoginFailed, RequestFailed
-from coord.core.frontend.flow.output import Output
+from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.inputs import ConnectionId
 from coord.core.state.acl import READ, Acl, permits
 from coord.core.state.machine import Machine
@@ -38,7 +38,7 @@ class Traffic(NamedTuple):
     """Number of replies and watch events."""
 
 
-class Arrival(NamedTuple):
+class PendingHandshake(NamedTuple):
     """A connection whose handshake is not answered yet."""
 
     connection: Connection
@@ -50,7 +50,7 @@ class Connections:
     connection from all these tables."""
 
     def __init__(
-        self, machine: Machine, output: Output, max_watch_bytes: int, on_event: Callable[[ClientEvent], None]
+        self, machine: Machine, output: ClientOutput, max_watch_bytes: int, on_event: Callable[[ClientEvent], None]
     ) -> None:
         self._machine = machine
         self._output = output
@@ -61,9 +61,9 @@ class Connections:
         """Connections whose clients have not sent a handshake yet, and status-only connections; the oldest first."""
         self.attaching: dict[ConnectionId, float] = {}
         """Deadline of each handshake that is not answered yet (`coord.core.frontend.sessions.deadlines`)."""
-        self.without_leader: dict[ConnectionId, Arrival] = {}
+        self.without_leader: dict[ConnectionId, PendingHandshake] = {}
         """Handshakes that wait until a leader is known. They leave no state behind if their clients disconnect."""
-        self.accepting_read_only: dict[ConnectionId, Arrival] = {}
+        self.accepting_read_only: dict[ConnectionId, PendingHandshake] = {}
         """Unanswered handshakes that accept read-only mode, including handshakes that were sent to a leader."""
         self.watches = Watches(self._send_event, max_watch_bytes)
         self.has_leader = False

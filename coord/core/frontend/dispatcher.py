@@ -16,12 +16,12 @@ from coord.core.frontend import reply_encoding
 from coord.core.frontend.backend import Backend
 from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import (
-    AT_A_COST,
-    CHEAPLY,
+    BLOCKED,
+    FAST,
     LONG_WRITE_BYTES,
     MAX_QUEUED_BYTES,
-    NOT_YET,
     OPEN,
+    SLOW,
     Answer,
     Connection,
     Observer,
@@ -126,12 +126,12 @@ class Dispatcher:
         phase = connection.phase
         if phase is not OPEN and phase is Phase.HANDSHAKE:
             self._handshake(connection, frame)
-            return CHEAPLY
+            return FAST
         try:
             xid, opcode = _unpack_header(frame)
         except struct_error:
             self._context.connections.close(connection)
-            return CHEAPLY
+            return FAST
         connection.inbox.received += 1
         if connection.queue.weight > MAX_QUEUED_BYTES and not (opcode in OPERATIONS and OPERATIONS[opcode].overtakes):
             self._touch(connection)
@@ -153,7 +153,7 @@ class Dispatcher:
             if operation.kind is Kind.WRITE and (backend := self._mounted.backend_for_write(operation, frame)):
                 return self._serve_by_backend(operation, backend, connection, xid, frame)
         self._context.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
-        return AT_A_COST
+        return SLOW
 
     def _touch(self, connection: Connection) -> None:
         """Count a request that does not enter the log as a sign of life."""
@@ -182,9 +182,9 @@ class Dispatcher:
                 reply = answer(connection.caller, xid, frame)
             except Exception as error:
                 self._replies.send_failure(connection, xid, error)
-                return CHEAPLY
+                return FAST
             output.enqueue(connection, reply)  # type: ignore[arg-type]  # a cheap read has no steps
-            return AT_A_COST if connection.outbox.large_bytes else CHEAPLY
+            return SLOW if connection.outbox.large_bytes else FAST
 
         return serve_read
 
@@ -194,7 +194,7 @@ class Dispatcher:
             return connection.block()
         connection.inbox.received -= 1  # the request is counted again when it is served
         self._backlog.serve_in_steps(connection, steps, len(frame))
-        return NOT_YET
+        return BLOCKED
 
     # Writes
 
@@ -216,11 +216,11 @@ class Dispatcher:
                 command = command_of(connection.caller, frame)
             except REFUSALS as error:
                 self._refuse_write(connection, xid, observer, error)
-                return CHEAPLY
+                return FAST
             slot = Slot(connection, xid, clock.now, encode, observer)
             queue.pending.append(slot)
             self._replies.propose(slot, command, slot)
-            return CHEAPLY
+            return FAST
 
         return serve_write
 
@@ -251,7 +251,7 @@ class Dispatcher:
             self._replies.propose(slot, command, slot)
 
         self._backlog.serve_in_steps(connection, steps(), len(frame))
-        return AT_A_COST
+        return SLOW
 
     # Other requests
 
@@ -271,7 +271,7 @@ class Dispatcher:
             handler(connection, xid, frame)
         except REFUSALS as error:
             Reply(self._context, connection, xid).refuse(error)
-        return CHEAPLY if operation.is_cheap else AT_A_COST
+        return FAST if operation.is_cheap else SLOW
 
     def _run(self, operation: Operation, handler: Handler, connection: Connection, xid: int, frame: bytes) -> None:
         """Call a handler from another package."""
@@ -285,10 +285,10 @@ class Dispatcher:
             return serve(connection, xid, frame)
         self._touch(connection)
         self._context.reply_to(connection, operation, xid, frame).fail(Code.NOT_OPERATOR, HOW_TO_BECOME_OPERATOR)
-        return AT_A_COST
+        return SLOW
 
     def _serve_unknown(self, connection: Connection, xid: int, frame: bytes) -> Served:
         """Reply with Unimplemented and the zxid -1, and then close the connection, as ZooKeeper does."""
         self._touch(connection)
         self._replies.end(connection, xid, lambda xid, zxid: reply_encoding.error(xid, -1, Code.UNIMPLEMENTED))
-        return AT_A_COST
+        return SLOW

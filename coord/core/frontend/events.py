@@ -48,7 +48,7 @@ class LoginFailed(msgspec.Struct, frozen=True, gc=False):
     """The reason may contain names that the client has chosen, but no password."""
 
 
-class ClientsSentAway(msgspec.Struct, frozen=True, gc=False):
+class ClientsDisconnected(msgspec.Struct, frozen=True, gc=False):
     """Connections were closed because this server cannot serve them in time."""
 
     count: int
@@ -56,4 +56,4 @@ class ClientsSentAway(msgspec.Struct, frozen=True, gc=False):
     """Whether the server knows a leader."""
 
 
-ClientEvent = ClientsSentAway | LoginFailed | FrameTooLong | LimitReached | RequestFailed | ReplyTooLong
+ClientEvent = ClientsDisconnected | LoginFailed | FrameTooLong | LimitReached | RequestFailed | ReplyTooLong

@@ -24,14 +24,14 @@ from coord.core.frontend.dispatcher import Dispatcher, Handlers
 from coord.core.frontend.events import ClientEvent
 from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.flow.intake import Intake
-from coord.core.frontend.flow.output import Output
+from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.flow.read_scheduler import ReadScheduler
 from coord.core.frontend.flow.reply_queue import ReplyQueue
-from coord.core.frontend.gates import Gatekeeper, Gates
+from coord.core.frontend.gates import Gates, OutputBarrier
 from coord.core.frontend.handlers.authentication import Authentication
 from coord.core.frontend.handlers.control import ControlRequests
 from coord.core.frontend.handlers.leases import LeaseWrites
-from coord.core.frontend.handlers.reads import Reads
+from coord.core.frontend.handlers.reads import ReadHandler
 from coord.core.frontend.handlers.writes import write_handlers
 from coord.core.frontend.inputs import (
     ClientInput,
@@ -47,7 +47,7 @@ from coord.core.frontend.mounted import MountedRequests
 from coord.core.frontend.read_index import ReadIndexWaiters
 from coord.core.frontend.reply import Handler, ReplyContext, RequestListener
 from coord.core.frontend.router import Mounts, Router
-from coord.core.frontend.sessions.deadlines import Patience
+from coord.core.frontend.sessions.deadlines import ClientDeadlines
 from coord.core.frontend.sessions.handshakes import Handshakes
 from coord.core.frontend.sessions.keep_alives import KeepAlives
 from coord.core.frontend.sessions.read_only import ReadOnlyMode
@@ -56,7 +56,7 @@ from coord.core.state.machine import Machine
 
 
 @dataclass(frozen=True, slots=True)
-class Host:
+class FrontendContext:
     """The parts that a frontend needs from the process in which it runs."""
 
     config: ReplicaConfig
@@ -88,7 +88,7 @@ class Features:
     """The backends, handlers and listeners that other packages add to a frontend."""
 
     mounts: Mounts
-    gatekeeper: Gatekeeper
+    barrier: OutputBarrier
 
     handlers: Mapping[int, Handler] = field(default_factory=dict)
     """Handlers by opcode, for the requests that the frontend cannot serve itself."""
@@ -99,27 +99,27 @@ class Features:
 class Frontend:
     """Serves the clients of one server."""
 
-    def __init__(self, host: Host, features: Features) -> None:
-        config, clock, machine, queue = host.config, host.clock, host.machine, host.command_queue
-        self._host = host
-        self._output = output = Output(clock, Gates(features.gatekeeper))
-        self.connections = connections = Connections(machine, output, config.limits.max_watch_bytes, host.on_event)
+    def __init__(self, context: FrontendContext, features: Features) -> None:
+        config, clock, machine, queue = context.config, context.clock, context.machine, context.command_queue
+        self._context = context
+        self._output = output = ClientOutput(clock, Gates(features.barrier))
+        self.connections = connections = Connections(machine, output, config.limits.max_watch_bytes, context.on_event)
         """Other packages use this only to count and list the connections."""
         self.watches = connections.watches
         machine.use_watches(self.watches)
         self._backlog = backlog = Backlog(connections, output, config.limits.max_waiting_bytes)
         self._keep_alives = keep_alives = KeepAlives(config.timing.tick, clock, machine, queue, connections, output)
-        self._patience = patience = Patience(config, clock, connections, output.gates, host.on_event)
+        self._deadlines = deadlines = ClientDeadlines(config, clock, connections, output.gates, context.on_event)
         self._handshakes = Handshakes(
-            config, clock, machine, queue, host.read_index, connections, output, backlog, patience
+            config, clock, machine, queue, context.read_index, connections, output, backlog, deadlines
         )
         self._router = router = Router(machine, features.mounts)
-        self.read_only = ReadOnlyMode(config, clock, machine, router, connections, self._handshakes, patience)
-        self._replies = replies = ReplyQueue(clock, machine, queue, connections, output, backlog, host.on_event)
+        self.read_only = ReadOnlyMode(config, clock, machine, router, connections, self._handshakes, deadlines)
+        self._replies = replies = ReplyQueue(clock, machine, queue, connections, output, backlog, context.on_event)
         self.on_outcome = replies.on_outcome
         """Handles the outcome of the oldest command in the command queue: see `ReplyQueue.on_outcome`."""
 
-        context = ReplyContext(machine, connections, output, replies, host.read_index, features.listener)
+        reply_context = ReplyContext(machine, connections, output, replies, context.read_index, features.listener)
         tree_reads = self._new_scheduler(TreeView(machine))
 
         def scheduler_for(view: View) -> ReadScheduler:
@@ -127,10 +127,10 @@ class Frontend:
             listings."""
             return tree_reads if isinstance(view, TreeView) else self._new_scheduler(view)
 
-        mounted = MountedRequests(machine, router, context, scheduler_for)
+        mounted = MountedRequests(machine, router, reply_context, scheduler_for)
         self._all_reads = [scheduler.reads for scheduler in dict.fromkeys([tree_reads, *mounted.schedulers.values()])]
-        control = ControlRequests(clock, context, backlog, keep_alives, router, mounted, tree_reads.reads)
-        self._logins = Authentication(config, clock, context, backlog, host.entropy, host.logins)
+        control = ControlRequests(clock, reply_context, backlog, keep_alives, router, mounted, tree_reads.reads)
+        self._logins = Authentication(config, clock, reply_context, backlog, context.entropy, context.logins)
         handlers = Handlers(
             reads=tree_reads,
             writes={**write_handlers(mounted.check_transactional), **LeaseWrites(machine).handlers},
@@ -138,42 +138,44 @@ class Frontend:
             external=features.handlers,
             handshake=self._on_handshake,
         )
-        dispatcher = Dispatcher(handlers, clock, context, backlog, keep_alives, router, mounted)
+        dispatcher = Dispatcher(handlers, clock, reply_context, backlog, keep_alives, router, mounted)
         self._intake = Intake(
             self._logins.guarded(dispatcher.serve),
             connections,
             output,
             backlog,
             keep_alives,
-            host.budget,
+            context.budget,
             config.limits.max_frame_bytes,
-            host.on_event,
+            context.on_event,
         )
         self.receive = self._intake.receive
         """Handles the most frequent input of `handle`, the bytes from a client: see `Intake.receive`."""
 
     def _new_scheduler(self, view: View) -> ReadScheduler:
-        host = self._host
-        reads = Reads(host.machine, view, self.watches, host.config.limits.max_frame_bytes, host.on_event)
-        return ReadScheduler(reads, host.clock, self._replies, host.read_index)
+        context = self._context
+        reads = ReadHandler(
+            context.machine, view, self.watches, context.config.limits.max_frame_bytes, context.on_event
+        )
+        return ReadScheduler(reads, context.clock, self._replies, context.read_index)
 
     def _on_handshake(self, connection: Connection, frame: bytes) -> None:
         request = self._handshakes.decode(connection, frame)
         if connection.caller.is_status_only:
             self._handshakes.accept_read_only(connection)
         elif request is not None and not self.read_only.try_handshake(connection, request):
-            self._patience.on_handshake(connection, awaits_read_only=self.read_only.would_accept(request))
+            self._deadlines.on_handshake(connection, awaits_read_only=self.read_only.would_accept(request))
             self._handshakes.attach(connection, request)
 
     @property
     def now(self) -> float:
         """Time of the current turn, in seconds on the monotonic clock."""
-        return self._host.clock.now
+        return self._context.clock.now
 
     @property
     def is_in_outage(self) -> bool:
         """Whether the server has known no leader for longer than an election takes."""
-        return self.now >= self._patience.outage_at
+        return self.now >= self._deadlines.outage_at
 
     # The turn
 
@@ -208,7 +210,7 @@ class Frontend:
         """Handle timeouts, serve the requests that have waited if `may_serve`, and add the keep-alive command."""
         if not self.connections.has_leader:
             self.read_only.tick()
-        self._patience.close_overdue(may_serve=may_serve)
+        self._deadlines.close_overdue(may_serve=may_serve)
         if may_serve and self._backlog.scheduled:
             self._intake.serve_scheduled()
         if self._keep_alives.touched:
@@ -226,8 +228,8 @@ class Frontend:
         """Return the time at which the frontend needs a turn without any input. It may be in the past."""
         connections = self.connections
         if self._output.has_more() or self.watches.dropped or (may_serve and self._backlog.scheduled):
-            return self._host.clock.now
-        deadline = min(self._keep_alives.next_deadline(), self._patience.next_deadline())
+            return self._context.clock.now
+        deadline = min(self._keep_alives.next_deadline(), self._deadlines.next_deadline())
         if connections.without_handshake:
             deadline = min(deadline, self._handshakes.next_deadline())
         return deadline if connections.has_leader else min(deadline, self.read_only.next_deadline())
@@ -237,20 +239,20 @@ class Frontend:
     def on_leader(self, *, is_known: bool) -> None:
         """Handle a change of the leader. Call this when another leader is known, or no leader any more."""
         self.connections.has_leader = is_known
-        self._patience.on_leader(is_known=is_known)
+        self._deadlines.on_leader(is_known=is_known)
         if is_known:
             self.read_only.on_leader_known()
             self._handshakes.continue_waiting()
 
     def on_applied(self) -> None:
         """React to a completely applied entry batch: disconnect departed clients, and update the routes."""
-        if self._host.machine.departed:
+        if self._context.machine.departed:
             self.connections.close_departed()
         self._router.update()
         if self.connections.without_leader:
             self._handshakes.continue_waiting()
         if (latency := self._replies.take_latency()) is not None:
-            self._host.on_latency(latency)
+            self._context.on_latency(latency)
 
     def close_departed(self) -> None:
         """Disconnect the clients whose sessions the machine has ended or moved since the last call."""

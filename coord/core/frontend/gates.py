@@ -1,7 +1,7 @@
 """Output that waits until an index of the log is stable.
 
 Some subtrees promise that no client sees a change before certain members have it. An index is *stable* when these
-members have the log up to that index. A `Gatekeeper` knows the stable index, and which output shows a later change.
+members have the log up to that index. A `OutputBarrier` knows the stable index, and which output shows a later change.
 
 A *gate* is a position in the output of one connection. The replies and events before the gate can be sent. All later
 output waits until the gate's index is stable, so the client still receives its output in order. Other connections are
@@ -19,7 +19,7 @@ NO_GATE: Final = 0
 """An index that is always stable."""
 
 
-class Gatekeeper(Protocol):
+class OutputBarrier(Protocol):
     """Decides which output must wait. Each method returns the index that must be stable first, or `NO_GATE`."""
 
     stable_index: int
@@ -50,7 +50,7 @@ class _Gate:
 class Gates:
     """The closed gates of all connections."""
 
-    def __init__(self, keeper: Gatekeeper) -> None:
+    def __init__(self, keeper: OutputBarrier) -> None:
         self.keeper = keeper
         self.closed: dict[Connection, deque[_Gate]] = {}
         """Closed gates of each connection that has any. Their indexes and positions increase."""

@@ -16,10 +16,10 @@ from functools import partial
 
 from coord.core.frontend.backend import Backend, ReadPlan, check_permission
 from coord.core.frontend.connection import (
-    AT_A_COST,
-    CHEAPLY,
+    FAST,
     LONG_WRITE_BYTES,
     OPEN,
+    SLOW,
     Connection,
     Served,
 )
@@ -63,22 +63,22 @@ class MountedRequests:
         backend, queue = route.backend, connection.queue
         if connection.phase is not OPEN and not backend.has_own_data:
             self._context.reply_to(connection, operation, xid, frame).fail(Code.NOT_READ_ONLY)
-            return CHEAPLY
+            return FAST
         if route.conflict:
             text = f"one request cannot read {route.name} znodes and {route.conflict} znodes: read them separately"
             self._context.reply_to(connection, operation, xid, frame).refuse(explained(connection.caller, text))
-            return AT_A_COST
+            return SLOW
         scheduler = self.schedulers[backend]
         is_confirmed, queue.confirmed_xid = queue.confirmed_xid == xid, None
         plan = backend.plan_read()
         if plan is ReadPlan.NOW or (is_confirmed and not backend.has_own_data):
             served = scheduler.serve(connection, operation, xid, frame)
             # A view may have to compute its znodes, so no read of it is known to be cheap.
-            return AT_A_COST if served is CHEAPLY and backend.has_own_data else served
+            return SLOW if served is FAST and backend.has_own_data else served
         if plan is ReadPlan.AFTER_QUORUM_ROUND:
             return scheduler.serve_when_current(connection, operation, xid, frame)
-        self._context.reply_to(connection, operation, xid, frame).send_away()
-        return CHEAPLY
+        self._context.reply_to(connection, operation, xid, frame).disconnect()
+        return FAST
 
     def backend_for_write(self, operation: Operation, frame: bytes) -> Backend | None:
         """Return the backend that serves a write, or None if the write belongs in the log."""
@@ -114,13 +114,13 @@ class MountedRequests:
         reply.run(partial(self._check_and_serve, backend, operation), request)
         if queue.pending and len(frame) > LONG_WRITE_BYTES:
             queue.longest_write = max(queue.longest_write, len(frame))
-        return AT_A_COST
+        return SLOW
 
     def _check_and_serve(self, backend: Backend, operation: Operation, request: Request, reply: Reply) -> None:
         caller = request.caller
         assert not self._has_departed(caller), "a connection is closed as soon as its session ends or moves"
         if not backend.accepts_writes(caller):
-            reply.send_away()
+            reply.disconnect()
             return
         for path in operation.paths(request.frame):
             check_permission(self.views[backend], caller, path, operation.permission)

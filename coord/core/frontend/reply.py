@@ -17,7 +17,7 @@ from typing import Protocol
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.connection import Connection, Observer, Pause, Slot
 from coord.core.frontend.connections import Connections
-from coord.core.frontend.flow.output import Output
+from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.flow.reply_queue import REFUSALS, Encode, ReplyQueue
 from coord.core.frontend.operations import Operation
 from coord.core.frontend.read_index import ReadIndexWaiters
@@ -47,7 +47,7 @@ class ReplyContext:
 
     machine: Machine
     connections: Connections
-    output: Output
+    output: ClientOutput
     replies: ReplyQueue
     read_index: ReadIndexWaiters
     listener: RequestListener | None
@@ -117,7 +117,7 @@ class Reply:
         """Answer with an error that a handler has raised."""
         self.answer(self._context.replies.encode_refusal(self._connection.caller, error))
 
-    def send_away(self) -> None:
+    def disconnect(self) -> None:
         """Close the connection, because this server cannot serve the request now. The client tries another server."""
         self._connection.pause(Pause.ENDING)
         self.fail(Code.CONNECTION_LOSS)

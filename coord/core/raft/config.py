@@ -62,8 +62,8 @@ class Config:
         assert self.member > 0, "member ids must be positive"
         if self.voters:
             assert self.member in self.voters, "an initial member must be one of the voters"
-            flaws = list(self.first.flaws())
-            assert not flaws, flaws
+            problems = list(self.first.problems())
+            assert not problems, problems
         assert 0 <= self.incarnation <= MAX_NUMBER
         assert self.heartbeat_interval > 0
         assert 2 * self.heartbeat_interval <= self.election_timeout, "one lost heartbeat must not start an election"

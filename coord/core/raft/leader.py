@@ -44,7 +44,7 @@ from coord.core.raft.ready import (
     TransferAborted,
     TransferStarted,
 )
-from coord.core.raft.recovery import VOTE_EXPIRY_ELECTION_TIMEOUTS, Recovery
+from coord.core.raft.recovery import VOTE_EXPIRY_ELECTION_TIMEOUTS, PeerRecovery
 from coord.core.raft.types import BEFORE_FIRST, NO_ROUND, CannotPropose, EntryBatch, Index, Integrity, MemberId, Round
 
 if TYPE_CHECKING:
@@ -283,7 +283,7 @@ class Leader:
         if lacks_acknowledged and message.round > peer.match_round:
             # The peer lacks an entry that it had acknowledged before we sent this Append, so it has lost data. If the
             # peer rejected several Appends, it answers only the last Append, and only the hint shows the loss.
-            self._recover(raft, sender, Recovery(Integrity.LOST, now, is_reported=False), now)
+            self._recover(raft, sender, PeerRecovery(Integrity.LOST, now, is_reported=False), now)
             return
         if message.round < peer.probe_round or message.prev_index <= peer.match_index:
             return  # the answer is to an Append from before the last step back, or from before an acknowledgement
@@ -304,12 +304,12 @@ class Leader:
         # The peer lost data without a restart.
         is_new_loss = peer.recovery is None and message.incarnation == peer.incarnation
         if is_new_loss or message.incarnation > peer.incarnation:
-            self._recover(raft, sender, Recovery(message.integrity, now, is_reported=True), now)
+            self._recover(raft, sender, PeerRecovery(message.integrity, now, is_reported=True), now)
             self.progress[sender].incarnation = message.incarnation
         elif peer.recovery is not None:
             peer.recovery.is_over = False
 
-    def _recover(self, raft: "Raft", member: MemberId, recovery: Recovery, now: float) -> None:
+    def _recover(self, raft: "Raft", member: MemberId, recovery: PeerRecovery, now: float) -> None:
         """Reset the progress of a peer that has lost data: its earlier acknowledgements no longer count."""
         self.round = Round(self.round + 1)
         peer = Progress(member, raft.log.last_index, now, self.round, recovery=recovery)
@@ -319,7 +319,7 @@ class Leader:
         self._update_peers(raft, now)
         raft.emit(PeerRecovers(raft.term, member))
 
-    def _continue_recovery(self, raft: "Raft", peer: Progress, recovery: Recovery, now: float) -> None:
+    def _continue_recovery(self, raft: "Raft", peer: Progress, recovery: PeerRecovery, now: float) -> None:
         """Tell a peer that it has lost data, or that it is intact again, under the rules of `recovery`. The
         message is repeated with each heartbeat until the peer's replies confirm it."""
         if not recovery.is_reported:

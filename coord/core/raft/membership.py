@@ -73,7 +73,7 @@ class Configuration(msgspec.Struct, frozen=True, array_like=True):
     def info_of(self, member: MemberId) -> MemberInfo | None:
         return next((info for info in self.infos if info.member == member), None)
 
-    def flaws(self) -> Iterator[str]:
+    def problems(self) -> Iterator[str]:
         """Yield the reasons why this configuration is invalid; none if it is valid."""
         for name, members in (("voters", self.voters), ("outgoing", self.outgoing), ("learners", self.learners)):
             if list(members) != sorted(set(members)):
@@ -131,6 +131,6 @@ def decode_configuration(data: bytes) -> Configuration:
         configuration = _decode(data)
     except RecursionError:
         raise ValueError("not a configuration: it is nested too deeply") from None
-    for flaw in configuration.flaws():
-        raise ValueError(f"not a configuration: {flaw}")
+    for problem in configuration.problems():
+        raise ValueError(f"not a configuration: {problem}")
     return configuration

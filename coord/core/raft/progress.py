@@ -16,7 +16,7 @@ from collections import deque
 from dataclasses import dataclass, field
 
 from coord.core.raft.config import Config
-from coord.core.raft.recovery import Recovery
+from coord.core.raft.recovery import PeerRecovery
 from coord.core.raft.types import BEFORE_FIRST, NO_ROUND, Index, MemberId, Round
 
 
@@ -50,7 +50,7 @@ class Progress:
     match_round: Round = NO_ROUND
     """Newest round when match_index last increased. A peer that lacks that entry in a later round has lost data."""
 
-    recovery: Recovery | None = None
+    recovery: PeerRecovery | None = None
     """State of the peer's recovery from a loss of data; None if the peer is intact."""
 
     incarnation: int = 0

@@ -40,7 +40,7 @@ less than 2 election timeouts; the rest allows for clocks of different speed."""
 
 
 @dataclass(slots=True)
-class Recovery:
+class PeerRecovery:
     """The leader's state for a peer that is not intact."""
 
     integrity: Integrity

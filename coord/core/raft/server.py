@@ -293,8 +293,8 @@ class Raft:
         does, and `ChangeUnderWay` until the newest configuration, and an entry of the leader's own term, are committed.
         """
         assert not configuration.is_joint, "the leader creates the joint configuration itself"
-        flaws = list(configuration.flaws())
-        assert not flaws, flaws
+        problems = list(configuration.problems())
+        assert not problems, problems
         if not isinstance(self.role, Leader):
             raise CannotPropose(self.leader)
         return self.role.change(self, configuration, now)

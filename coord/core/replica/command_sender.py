@@ -16,7 +16,7 @@ from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.sessions.passwords import SECRET_BYTES
 from coord.core.limits import Limit
 from coord.core.raft import EntryBatch, MalformedMessage, MemberId, Raft
-from coord.core.replica.environment import Surroundings
+from coord.core.replica.environment import Environment
 from coord.core.replica.events import ContentRefused, PeerRefused
 from coord.core.replica.leadership.proposer import Proposer
 from coord.core.replica.messages import Forward
@@ -24,7 +24,7 @@ from coord.core.replica.restart import AddedAgain
 from coord.core.replica.snapshots.writer import SnapshotWriter
 from coord.core.replica.subsystem import Schedule
 from coord.core.state import commands
-from coord.core.state.admission import Inadmissible, admit
+from coord.core.state.admission import InvalidCommand, admit
 from coord.core.state.machine import Machine
 from coord.core.state.origins import CLUSTER_SENDER
 
@@ -58,7 +58,7 @@ class CommandSender:
         snapshots: SnapshotWriter,
         schedule: Schedule,
         budget: Budget,
-        surroundings: Surroundings,
+        environment: Environment,
     ) -> None:
         self._config = config
         self._clock = clock
@@ -69,7 +69,7 @@ class CommandSender:
         self._schedule = schedule
         self._budget = budget
         """Time for the checks of forwarded blocks."""
-        self._surroundings = surroundings
+        self._environment = environment
         self.proposer: Proposer | None = None
         """The proposer while this member is the leader and can propose; otherwise None."""
         self._early_blocks: list[bytes] = []
@@ -150,7 +150,7 @@ class CommandSender:
                 if not self._take_steps(steps):
                     return
             except MalformedMessage as error:
-                self._surroundings.on_event(PeerRefused(sender, str(error)))
+                self._environment.on_event(PeerRefused(sender, str(error)))
             self._unchecked.popleft()
             self._unchecked_bytes -= size
             if self._budget.is_spent:
@@ -163,10 +163,10 @@ class CommandSender:
     def _check_and_accept(self, sender: MemberId, forwarded: bytes) -> Iterator[None]:
         try:
             block, reason = yield from admit(forwarded, sender, self._machine.feature_levels.known)
-        except Inadmissible as error:
+        except InvalidCommand as error:
             raise MalformedMessage(str(error)) from error
         if reason:
-            self._surroundings.on_event(ContentRefused(sender, f"a command that this release does not know: {reason}"))
+            self._environment.on_event(ContentRefused(sender, f"a command that this release does not know: {reason}"))
         if self.proposer is not None:
             self.proposer.accept(block)
         elif len(self._early_blocks) < MAX_EARLY_BLOCKS:
@@ -204,7 +204,7 @@ class CommandSender:
                 )
         elif not batch.data and raft.is_leader and batch.term == raft.term:
             self._start_proposing()
-        if levels.in_force < levels.known and not levels.behind(raft.configuration.members):
+        if levels.active < levels.known and not levels.behind(raft.configuration.members):
             self._schedule.wake_now()  # the leader raises the feature level at once, for the first clients
 
     def on_installed(self) -> None:
@@ -218,11 +218,11 @@ class CommandSender:
         """Begin to propose. The empty entry of this leader's term is applied, and so are all entries before it."""
         assert self.proposer is None, "leadership starts once in a term"
         proposer = self.proposer = Proposer(
-            self._config, self._raft, self._machine, self._snapshots, self._surroundings, self._clock.now
+            self._config, self._raft, self._machine, self._snapshots, self._environment, self._clock.now
         )
         if self._machine.cluster is None or not self._machine.cluster.secret:
-            cluster_id = int.from_bytes(self._surroundings.entropy(8), "big") >> 1 | 1  # a positive int64
-            secret = self._surroundings.entropy(SECRET_BYTES)
+            cluster_id = int.from_bytes(self._environment.entropy(8), "big") >> 1 | 1  # a positive int64
+            secret = self._environment.entropy(SECRET_BYTES)
             command = commands.init_cluster(cluster_id, secret, closed_root=self._config.closed_root)
             # With the term as its incarnation, each leader that finds no cluster is a new sender.
             proposer.accept(commands.block(CLUSTER_SENDER, self._raft.term, 1, [command]))

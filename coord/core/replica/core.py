@@ -14,7 +14,7 @@ from coord.core.frontend.read_index import ReadIndexWaiters
 from coord.core.raft import Raft, Stored
 from coord.core.raft.types import BEGINNING
 from coord.core.replica.command_sender import CommandSender
-from coord.core.replica.environment import Surroundings
+from coord.core.replica.environment import Environment
 from coord.core.replica.reporter import Reporter
 from coord.core.replica.snapshots.installer import SnapshotInstaller
 from coord.core.replica.snapshots.writer import SnapshotWriter
@@ -32,16 +32,16 @@ class Core:
         config: ReplicaConfig,
         stored: Stored,
         now: float,
-        surroundings: Surroundings,
+        environment: Environment,
         state: Iterable[bytes],
     ) -> None:
         """`state` has the pieces of the snapshot at `stored.snapshot`."""
-        on_event = surroundings.on_event
+        on_event = environment.on_event
         self.config = config
-        self.surroundings = surroundings
+        self.environment = environment
         self.clock = clock = TurnClock(now)
         self.started_at = now
-        self.budget = Budget(surroundings.stopwatch, config.turn_budget)
+        self.budget = Budget(environment.stopwatch, config.turn_budget)
         self.machine = machine = Machine(Watches(), config.feature_level, config.limits.watch_history_bytes)
         if stored.snapshot != BEGINNING:
             loader = Loader(config.feature_level)
@@ -50,18 +50,18 @@ class Core:
             machine.adopt(loader.finish())
             assert machine.applied_index == stored.snapshot.index, "the pieces belong to the stored snapshot"
             stored = replace(stored, membership=machine.members.membership)
-        self.raft = raft = Raft(config.raft, stored, now, surroundings.jitter)
+        self.raft = raft = Raft(config.raft, stored, now, environment.jitter)
         self.command_queue = queue = CommandQueue(raft.member, config.raft.incarnation, config.max_outstanding_bytes)
         self.read_index = ReadIndexWaiters()
         self.snapshots = SnapshotWriter(config, raft, machine, stored.snapshot, on_event)
         self.installation = SnapshotInstaller(config, raft, on_event)
         self.outbox = Outbox()
         self.schedule = Schedule(clock)
-        check_budget = Budget(surroundings.stopwatch, config.turn_budget)
+        check_budget = Budget(environment.stopwatch, config.turn_budget)
         self.sender = CommandSender(
-            config, clock, raft, machine, queue, self.snapshots, self.schedule, check_budget, surroundings
+            config, clock, raft, machine, queue, self.snapshots, self.schedule, check_budget, environment
         )
-        self.reporter = Reporter(clock, raft, machine, on_event, surroundings.on_ended)
+        self.reporter = Reporter(clock, raft, machine, on_event, environment.on_ended)
         self.write_latency = Durations()
         """Seconds from the arrival of a write to the turn that answers it; about one sample for each entry batch."""
         self.log_writes = Durations()

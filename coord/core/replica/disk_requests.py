@@ -109,7 +109,7 @@ class ReadProof(msgspec.Struct, frozen=True, gc=False):
     zxid: int
 
 
-SnapshotWork = (
+DiskRequest = (
     BeginSnapshot
     | WritePiece
     | EndSnapshot

@@ -11,7 +11,7 @@ from coord_protocol.status import CertificateStatus
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class Environment:
     """Everything that a member takes from the outside world apart from its inputs. The simulator replaces all of it."""
 
     jitter: Callable[[], float]

@@ -27,7 +27,7 @@ from coord.core.raft.ready import (
     TransferStarted,
 )
 from coord.core.raft.types import Integrity, MemberId, Term
-from coord.core.state.leases import End, EndedLease
+from coord.core.state.leases import EndedLease, EndReason
 from coord.core.state.znode import Znode
 from coord_protocol.status import EventKind, ServerEvent
 
@@ -146,14 +146,14 @@ class EventLog:
     def add_ended(self, ended: Iterable[EndedLease], at_ms: int, znodes: Mapping[str, Znode]) -> None:
         """Record sessions and leases that an entry batch ended. Closed sessions are recorded only if they had ephemeral
         znodes."""
-        recorded = [one for one in ended if one.how is not End.CLOSED or one.deleted]
+        recorded = [one for one in ended if one.how is not EndReason.CLOSED or one.deleted]
         self._on_ended(recorded, at_ms)
         self._count += max(0, len(recorded) - KEPT)
         everyone = Viewer(znodes)
         for lease, how, deleted, paths in recorded[-KEPT:]:
             name = f' "{_quoted(lease.name)}"' if lease.name else f" from {lease.address}" if lease.address else ""
             text = f"{lease.kind} {lease.id:#x}{name} {how}"
-            why = f"no keep-alive for {lease.ttl_ms / 1000:g} s" if how is End.EXPIRED else ""
+            why = f"no keep-alive for {lease.ttl_ms / 1000:g} s" if how is EndReason.EXPIRED else ""
             self._count += 1
             what = EventKind(f"{lease.kind}-{how}")
             whole = text + _with_znodes(deleted, paths)

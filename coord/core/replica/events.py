@@ -6,7 +6,7 @@ from coord.core.frontend.events import ClientEvent
 from coord.core.raft.membership import Membership
 from coord.core.raft.ready import RaftEvent
 from coord.core.raft.types import MemberId
-from coord.core.replica.inputs import DiskRoom
+from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.state.alerts import Alert
 
 
@@ -105,7 +105,7 @@ Event = (
     | SnapshotTaken
     | SnapshotInstalled
     | ContentRefused
-    | DiskRoom
+    | DiskSpaceChanged
     | DiskFull
     | PeerRefused
 )

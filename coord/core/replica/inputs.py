@@ -42,7 +42,7 @@ class Persisted(msgspec.Struct, frozen=True, gc=False):
     token: int
 
 
-class HandOver(msgspec.Struct, frozen=True, gc=False):
+class TransferLeadership(msgspec.Struct, frozen=True, gc=False):
     """This server is about to stop. If it is the leader, it transfers the leadership."""
 
 
@@ -50,14 +50,23 @@ class DataLost(msgspec.Struct, frozen=True, gc=False):
     """Another member says that this member has lost votes or entries that it had acknowledged."""
 
 
-class DiskRoom(msgspec.Struct, frozen=True, gc=False):
+class DiskSpaceChanged(msgspec.Struct, frozen=True, gc=False):
     """The disk has no more space for new data, or has space again."""
 
     has_room: bool
 
 
 RareInput = (
-    Opened | Drained | Closed | TokenChecked | PeerUp | PeerLost | HandOver | DataLost | DiskRoom | SnapshotAnswer
+    Opened
+    | Drained
+    | Closed
+    | TokenChecked
+    | PeerUp
+    | PeerLost
+    | TransferLeadership
+    | DataLost
+    | DiskSpaceChanged
+    | SnapshotAnswer
 )
 
 

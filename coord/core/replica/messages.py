@@ -7,7 +7,7 @@ from typing import Annotated, Final, TypeAlias, get_args
 
 from msgspec import Meta
 
-from coord.core.crdt.delta import DeltaId, Part
+from coord.core.crdt.delta import DeltaId, DeltaPart
 from coord.core.limits import Limit
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.messages import Append, Message
@@ -54,7 +54,7 @@ class SnapshotChunk(WireStruct, frozen=True, tag=66):
     data: Annotated[bytes, Meta(max_length=MAX_CHUNK_BYTES)]
 
 
-class NoRoom(WireStruct, frozen=True, tag=67):
+class NoDiskSpace(WireStruct, frozen=True, tag=67):
     """Tells the leader that the sender's disk has no room for new data. If the leader sends this message, most disks
     are full (`coord.core.replica.integrity.disk_space`)."""
 
@@ -122,7 +122,7 @@ class Deltas(WireStruct, frozen=True, gc=True, tag=76):
 
     writer: _Writer
     """Name of the sender's process."""
-    parts: Annotated[list[Part], Meta(max_length=MAX_DELTAS)]
+    parts: Annotated[list[DeltaPart], Meta(max_length=MAX_DELTAS)]
     positions: _Positions
     """Position of the latest change in each copy that the sender passes on."""
     receiver: _Writer
@@ -153,7 +153,7 @@ ReplicaMessage = (
     Forward
     | FetchSnapshot
     | SnapshotChunk
-    | NoRoom
+    | NoDiskSpace
     | PriorityReport
     | CompareState
     | StateDigested

@@ -27,6 +27,7 @@ from coord.core.replica.applier import Applier
 from coord.core.replica.core import Core
 from coord.core.replica.disk_requests import (
     ChunkRead,
+    DiskRequest,
     LogHashRead,
     PiecesRead,
     ProofRead,
@@ -34,21 +35,20 @@ from coord.core.replica.disk_requests import (
     SnapshotAnswer,
     SnapshotReceived,
     SnapshotSaved,
-    SnapshotWork,
     SnapshotWritten,
 )
 from coord.core.replica.events import PeerRefused
 from coord.core.replica.inputs import (
     DataLost,
-    DiskRoom,
+    DiskSpaceChanged,
     FromPeer,
-    HandOver,
     Input,
     PeerLost,
     PeerUp,
     Persisted,
     RareInput,
     ReplicaReady,
+    TransferLeadership,
 )
 from coord.core.replica.integrity.state_comparison import StateComparison
 from coord.core.replica.messages import REPLICA_MESSAGES, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
@@ -161,7 +161,7 @@ class Replica:
                 else:
                     handler(item.sender, message)
         except MalformedMessage as error:
-            self.core.surroundings.on_event(PeerRefused(item.sender, str(error)))
+            self.core.environment.on_event(PeerRefused(item.sender, str(error)))
 
     def _handle_rare(self, item: RareInput) -> None:
         core = self.core
@@ -175,11 +175,11 @@ class Replica:
             case PeerLost(member):
                 core.reporter.event_log.peer_lost(member, core.clock.wall_ms)
                 self.raft.peer_lost(member, self.now)
-            case HandOver():
+            case TransferLeadership():
                 self.raft.transfer_leadership(self.now)
             case DataLost():
                 self.raft.lose_data(Integrity.LOST, self.now)
-            case DiskRoom():
+            case DiskSpaceChanged():
                 self._subsystems.on_input(item)
             case _ if self._applier.is_interrupted:
                 self._postponed.append(item)
@@ -298,7 +298,7 @@ class Replica:
         assert self.machine.applied_index <= self.raft.commit_index, "only committed entries are applied"
         return self.frontend.take_replies()
 
-    def take_snapshot_work(self) -> list[SnapshotWork]:
+    def take_snapshot_work(self) -> list[DiskRequest]:
         """Return the disk's next work apart from the log. The driver calls this at the end of a turn."""
         core = self.core
         if self._applier.is_interrupted:

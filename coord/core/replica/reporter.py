@@ -35,7 +35,7 @@ class Reporter:
         self._machine = machine
         self._on_event = on_event
         self.event_log = EventLog(raft.member, on_ended)
-        self._feature_level = machine.feature_levels.in_force
+        self._feature_level = machine.feature_levels.active
         self._membership: Membership | None = None
         self._is_cluster_known = False
 
@@ -57,8 +57,8 @@ class Reporter:
     def on_applied(self, batch: EntryBatch) -> None:
         """Report what an entry batch has changed."""
         machine = self._machine
-        if machine.feature_levels.in_force != self._feature_level:
-            self._feature_level = machine.feature_levels.in_force
+        if machine.feature_levels.active != self._feature_level:
+            self._feature_level = machine.feature_levels.active
             self._on_event(FeatureLevelRaised(self._feature_level))
         if machine.ended:
             self.report_ended()
@@ -69,7 +69,7 @@ class Reporter:
 
     def on_installed(self, index_before: int) -> None:
         """Report a snapshot of another member, which has replaced the state at `index_before`."""
-        self._feature_level = self._machine.feature_levels.in_force
+        self._feature_level = self._machine.feature_levels.active
         self._on_event(SnapshotInstalled(self._machine.applied_index, index_before))
         self._report_cluster()
 

@@ -15,7 +15,7 @@ class AddedAgain(RestartNeeded):
         super().__init__(f"member {member} was removed and has been added again while it ran: it starts again")
 
 
-class StateDiverged(RestartNeeded):
+class MemberDiverged(RestartNeeded):
     """The state of this member differs from the majority's state. This member's data must not be used any more."""
 
     def __init__(self, index: Index) -> None:

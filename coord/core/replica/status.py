@@ -99,10 +99,10 @@ class StatusCollector:
             requests=RequestCounts(received=received, sent=sent, outstanding=len(core.command_queue.receivers)),
             latency=core.write_latency.statistics(),
             disk=core.log_writes.statistics(),
-            certificates=core.surroundings.certificates(),
+            certificates=core.environment.certificates(),
             version=__version__,
             feature_level=FeatureLevelStatus(
-                in_force=levels.in_force,
+                active=levels.active,
                 known=levels.known,
                 waits_for=tuple(levels.behind(raft.configuration.members)) if raft.is_leader else (),
             ),
@@ -147,8 +147,8 @@ class StatusCollector:
             peer=peer_address,
             part=Part.VOTER if member in configuration.voters else without_vote,
             feature_level=core.machine.feature_levels.announced.get(member),
-            is_linked=core.surroundings.is_linked(member),
-            link_problem=core.surroundings.link_problem(member),
+            is_linked=core.environment.is_linked(member),
+            link_problem=core.environment.link_problem(member),
         )
         if not isinstance(raft.role, Leader):
             return status

@@ -11,7 +11,7 @@ from coord.core.raft.types import EntryBatch, Index, MemberId
 from coord.core.state.commands import BATCH_HEAD, BLOCK_HEAD
 
 
-class StoredStarts:
+class StoredIncarnations:
     """Highest incarnation of each member in the entry batches that were loaded from the disk."""
 
     def __init__(self, batches: Sequence[EntryBatch]) -> None:

@@ -16,7 +16,7 @@ from typing import Any, Final, Protocol
 
 from coord.core.frontend.clock import TurnClock
 from coord.core.raft import MemberId
-from coord.core.replica.disk_requests import SnapshotWork
+from coord.core.replica.disk_requests import DiskRequest
 from coord.core.replica.messages import PeerMessage, ReplicaMessage
 from coord_protocol.status import ServerStatus
 
@@ -74,7 +74,7 @@ class Outbox:
     """The output of all subsystems. The replica takes it in each turn."""
 
     messages: list[tuple[MemberId, PeerMessage]] = field(default_factory=list)
-    disk_work: list[SnapshotWork] = field(default_factory=list)
+    disk_work: list[DiskRequest] = field(default_factory=list)
 
     def send(self, to: MemberId, message: PeerMessage) -> None:
         """Send a message to another member. It is lost if the link is down."""

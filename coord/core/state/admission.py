@@ -56,7 +56,7 @@ _ERRORS: Final = (
 """Errors that the decoders of commands raise for malformed input."""
 
 
-class Inadmissible(CoordError):
+class InvalidCommand(CoordError):
     """A member forwarded bytes that are not a well-formed block of that member's commands."""
 
 
@@ -64,8 +64,8 @@ def admit(block: bytes, sender: int, level: int) -> Generator[None, None, tuple[
     """Check a block that `sender` forwarded. Return the block to write to the log, and the error that was found, or "".
 
     A command that no server of this release would create is replaced by `commands.refused`. The client of that command
-    then gets an error, and the later commands are applied normally. Raises `Inadmissible` if `block` is not a block of
-    `sender`. The check takes 0.5 µs for a set_data, but 15 µs for a create with an ACL. So it pauses after every
+    then gets an error, and the later commands are applied normally. Raises `InvalidCommand` if `block` is not a block
+    of `sender`. The check takes 0.5 µs for a set_data, but 15 µs for a create with an ACL. So it pauses after every
     `STEP_BYTES`.
 
     `level` is the highest feature level that the leader supports.
@@ -73,11 +73,11 @@ def admit(block: bytes, sender: int, level: int) -> Generator[None, None, tuple[
     try:
         member, incarnation, first_seq, count, length = BLOCK_HEAD.unpack_from(block)
     except struct.error:
-        raise _inadmissible(block, sender, "it has no header") from None
+        raise _invalid(block, sender, "it has no header") from None
     is_its_own = member == sender and incarnation <= _MAX_NUMBER and 0 < first_seq <= _MAX_NUMBER - count
     most = MAX_BLOCK_BYTES if count > 1 else MAX_COMMAND_BYTES
     if not is_its_own or length != len(block) - BLOCK_HEAD.size or length > most or count > MAX_BLOCK_COUNT:
-        raise _inadmissible(block, sender, "its header is invalid")
+        raise _invalid(block, sender, "its header is invalid")
     reason = ""
     try:
         found = yield from _check_commands(block, BLOCK_HEAD.size, len(block), sender, level)
@@ -87,12 +87,12 @@ def admit(block: bytes, sender: int, level: int) -> Generator[None, None, tuple[
         found = len(encoded)
         block = commands.block(member, incarnation, first_seq, encoded)
     if found != count or not count:
-        raise _inadmissible(block, sender, f"{count} commands were announced, and there are {found}")
+        raise _invalid(block, sender, f"{count} commands were announced, and there are {found}")
     return block, reason
 
 
-def _inadmissible(block: bytes, sender: int, reason: str) -> Inadmissible:
-    return Inadmissible(
+def _invalid(block: bytes, sender: int, reason: str) -> InvalidCommand:
+    return InvalidCommand(
         f"refused {len(block)} bytes of commands from member {sender}: {reason}; if it runs another release, upgrade"
         " it, otherwise check that machine"
     )
@@ -109,7 +109,7 @@ def _with_refusals(block: bytes, sender: int, level: int) -> Generator[None, Non
             size = 0
         end = offset + size
         if size < HEAD.size or end > len(block):
-            raise _inadmissible(block, sender, f"a command at byte {offset} is cut off")
+            raise _invalid(block, sender, f"a command at byte {offset} is cut off")
         try:
             yield from _check_commands(block, offset, end, sender, level)
             encoded.append(block[offset:end])

@@ -16,7 +16,7 @@ class SoftQuotaPassed(msgspec.Struct, frozen=True, gc=False):
     limit: int
 
 
-class RunningOut(msgspec.Struct, frozen=True, gc=False):
+class CounterNearOverflow(msgspec.Struct, frozen=True, gc=False):
     """A counter of a znode has used half of the positive range of a Java int. After the last positive number, the
     values become negative."""
 
@@ -35,4 +35,4 @@ class WritesRefused(msgspec.Struct, frozen=True, gc=False):
     """The limit in bytes."""
 
 
-Alert = SoftQuotaPassed | RunningOut | WritesRefused
+Alert = SoftQuotaPassed | CounterNearOverflow | WritesRefused

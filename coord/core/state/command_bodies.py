@@ -22,13 +22,13 @@ MAX_NAME_LENGTH: Final = 1024
 MAX_META_BYTES: Final = 64 * 1024
 """Maximum size of a lease's metadata."""
 
-MAX_TTL_MS: Final = 366 * 24 * 3600 * 1000
+MAX_LEASE_TTL_MS: Final = 366 * 24 * 3600 * 1000
 """Maximum TTL of a session or lease: one year."""
 
 Int64 = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
 _UInt32 = Annotated[int, Meta(ge=0, lt=2**32)]
 _UInt64 = Annotated[int, Meta(ge=0)]  # msgpack has no larger integers
-_Ttl = Annotated[int, Meta(ge=0, le=MAX_TTL_MS)]
+_Ttl = Annotated[int, Meta(ge=0, le=MAX_LEASE_TTL_MS)]
 _Name = Annotated[str, Meta(max_length=MAX_NAME_LENGTH)]
 _IdentityPart = Annotated[str, Meta(max_length=MAX_ID_LENGTH)]
 

@@ -463,7 +463,8 @@ def renew_read_lease(request: LeaseRequest) -> bytes:
 
 
 def hand_over(member: int, index: int, leaves_at: int) -> bytes:
-    """Return a member's statement that the log contains its last CRDT writes (`coord.core.state.merging.HandOver`)."""
+    """Return a member's statement that the log contains its last CRDT writes
+    (`coord.core.state.merging.MergeReport`)."""
     return _with_body(CommandKind.HAND_OVER, bodies.WritesHandedOver(member, index, leaves_at))
 
 

@@ -108,12 +108,12 @@ def may_activate(supporters: Iterable[MemberId], have_run: Iterable[MemberId], c
 class FeatureLevels:
     """The active level, the features that it allows, and the highest level that each member knows."""
 
-    __slots__ = ("announced", "in_force", "kinds", "known", "modes")
+    __slots__ = ("active", "announced", "kinds", "known", "modes")
 
     def __init__(self, known: int = LATEST_FEATURE_LEVEL) -> None:
         """`known` is the highest level that this release knows."""
         self.known = known
-        self.in_force = FIRST_FEATURE_LEVEL
+        self.active = FIRST_FEATURE_LEVEL
         """The active feature level. Replicated."""
 
         self.kinds: frozenset[int] = frozenset()
@@ -126,14 +126,14 @@ class FeatureLevels:
         """Highest level that each member knows, as far as announced. Not replicated: snapshots do not contain it. A
         leader has the levels of all members, because every member announces itself to each new leader."""
 
-        self.put_in_force(FIRST_FEATURE_LEVEL, "a new log")
+        self.activate(FIRST_FEATURE_LEVEL, "a new log")
 
-    def put_in_force(self, level: int, where: str) -> None:
+    def activate(self, level: int, where: str) -> None:
         """Activate a level. Raises `NewerFeatureLevel` if this release does not know it; `where` names the log entry or
         snapshot for that error's message."""
         if level > self.known:
             raise NewerFeatureLevel(where, level, self.known)
-        self.in_force = level
+        self.active = level
         active = [features for number, features in FEATURE_LEVELS.items() if number <= level]
         self.kinds = frozenset().union(*[features.kinds for features in active])
         self.modes = frozenset().union(*[features.modes for features in active])
@@ -145,16 +145,16 @@ class FeatureLevels:
     def behind(self, members: Iterable[MemberId]) -> list[MemberId]:
         """Return the members that have not announced this release's highest level, and so prevent it from becoming
         active. The list is empty if that level is active."""
-        if self.in_force >= self.known:
+        if self.active >= self.known:
             return []
         return [member for member in members if self.announced.get(member, FIRST_FEATURE_LEVEL) < self.known]
 
-    def shortcoming(self, member: MemberId) -> str:
+    def incompatibility(self, member: MemberId) -> str:
         """Return why a member cannot take part in this cluster, or "" if it can or has not announced its level yet."""
-        known = self.announced.get(member, self.in_force)
-        if known >= self.in_force:
+        known = self.announced.get(member, self.active)
+        if known >= self.active:
             return ""
         return (
-            f"member {member} supports only feature levels up to {known}, but level {self.in_force} is active:"
+            f"member {member} supports only feature levels up to {known}, but level {self.active} is active:"
             " upgrade it to the release that the other members run, and add it again"
         )

@@ -186,7 +186,7 @@ Session = Lease
 """Alias for a lease that is a session."""
 
 
-class End(StrEnum):
+class EndReason(StrEnum):
     """Reason why a session or lease has ended."""
 
     EXPIRED = "expired"
@@ -202,7 +202,7 @@ class EndedLease(NamedTuple):
     """A session or lease that has ended. `lease.znodes` is empty."""
 
     lease: Lease
-    how: End
+    how: EndReason
 
     deleted: int = 0
     """Number of znodes that were deleted with the lease."""

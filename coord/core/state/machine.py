@@ -55,9 +55,9 @@ from coord.core.state.commands import (
 from coord.core.state.configuration import Addresses, configuration_text
 from coord.core.state.digest import StateDigest
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels, may_activate
-from coord.core.state.leases import ZNODES_NAMED, End, EndedLease, Lease, Leases, Session
+from coord.core.state.leases import ZNODES_NAMED, EndedLease, EndReason, Lease, Leases, Session
 from coord.core.state.members import ClusterIdentity, Members, MembersChange, encode_members
-from coord.core.state.merging import HandOver, Merging
+from coord.core.state.merging import MergeReport, Merging
 from coord.core.state.multi import Multi
 from coord.core.state.origins import LastApplied, Origin
 from coord.core.state.outcomes import (
@@ -217,7 +217,7 @@ class Machine:
                 self.clock_ms = self.tree.clock_ms = clock_ms
                 if clock_ms > self.leases.bound_ms:
                     for lease in (yield from self.leases.overdue(clock_ms)):
-                        yield from self._end(lease, End.EXPIRED, zxid)
+                        yield from self._end(lease, EndReason.EXPIRED, zxid)
                     self.tree.update_stats()
                     self._note_chain_access(zxid)
             if len(data) > _BATCH_HEAD_BYTES:
@@ -232,7 +232,7 @@ class Machine:
         self.applied_index, self.clock_ms, self.wall_ms = state.applied_index, state.clock_ms, state.wall_ms
         self.tree.clock_ms = self.clock_ms
         self.feature_levels = FeatureLevels(self.feature_levels.known)
-        self.feature_levels.put_in_force(state.level, f"the snapshot at index {state.applied_index}")
+        self.feature_levels.activate(state.level, f"the snapshot at index {state.applied_index}")
         self._enable_active_features()
         self.merging.restore(state.merging)
         self.chain = state.chain
@@ -261,7 +261,7 @@ class Machine:
 
     def begin_digest(self) -> StateDigest:
         """Return a digest of the replicated state without the leases and znodes, which the caller adds."""
-        cluster, level = self.cluster, self.feature_levels.in_force
+        cluster, level = self.cluster, self.feature_levels.active
         return StateDigest(
             (
                 self.applied_index,
@@ -484,7 +484,7 @@ class Machine:
         return None if self.leases.rename(session, body.name) else Code.QUOTA_EXCEEDED
 
     def _close_session(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
-        return self._end(session, End.CLOSED, zxid)
+        return self._end(session, EndReason.CLOSED, zxid)
 
     # Leases
 
@@ -512,15 +512,15 @@ class Machine:
         self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int
     ) -> Outcome | Steps:
         lease = self.leases.lease(bodies.EndLease.decode(data[offset:end]).lease)
-        return Code.NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)
+        return Code.NO_LEASE if lease is None else self._end(lease, EndReason.REVOKED, zxid)
 
     def _end_lease(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome | Steps:
         if SUPER not in session.identities:
             return Code.NOT_OPERATOR
         lease = self.leases.table.get(bodies.EndLease.decode(data[offset:end]).lease)
-        return Code.NO_LEASE if lease is None else self._end(lease, End.REVOKED, zxid)
+        return Code.NO_LEASE if lease is None else self._end(lease, EndReason.REVOKED, zxid)
 
-    def _end(self, lease: Lease, how: End, zxid: int) -> Steps:
+    def _end(self, lease: Lease, how: EndReason, zxid: int) -> Steps:
         """End a session or lease, and delete its znodes in the order of their creation, as one change."""
         self._removed += 1
         if self._removed >= STEP:
@@ -568,7 +568,7 @@ class Machine:
 
     def _hand_over(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
         body = bodies.WritesHandedOver.decode(data[offset:end])
-        self.merging.hand_overs[body.member] = HandOver(min(body.applied_index, zxid), body.leaves_at)
+        self.merging.hand_overs[body.member] = MergeReport(min(body.applied_index, zxid), body.leaves_at)
         self._count_hand_overs()
         return None
 
@@ -649,8 +649,8 @@ class Machine:
         body = bodies.RaiseFeatureLevel.decode(data[offset:end])
         supporters = map(MemberId, body.members)
         is_supported = may_activate(supporters, self.members.announced, self.members.membership.configuration)
-        if body.level > self.feature_levels.in_force and is_supported:
-            self.feature_levels.put_in_force(body.level, f"the log after entry {zxid}")
+        if body.level > self.feature_levels.active and is_supported:
+            self.feature_levels.activate(body.level, f"the log after entry {zxid}")
             self._enable_active_features()
         return None
 

@@ -2,11 +2,11 @@
 
     1. requested  `MembersChange`: the operator's request. It is checked here, with the same result on every member.
                   Only one change can be in progress.
-    2. desired    `Desired`: the target members. The leader writes one configuration after another into the log to reach
+    2. desired    `TargetMembers`: the target members. The leader writes one configuration after another into the log to reach
                   this target (`coord.core.replica.leadership.membership_changes`).
     3. done       The newest configuration has the target members; or the leader gave up, and the change is reverted.
 
-A new leader continues from `desired`, so a change survives the loss of its leader.
+A new leader continues from `target`, so a change survives the loss of its leader.
 """
 
 from collections.abc import Collection, Iterable
@@ -22,7 +22,7 @@ from coord.core.raft.types import Index, MemberId
 from coord.core.state.command_bodies import Body, Int64
 from coord.core.state.configuration import Addresses, requested_text
 from coord.core.state.origins import CLUSTER_SENDER
-from coord.core.state.outcomes import Refusal
+from coord.core.state.outcomes import MembersRefusal
 from coord_protocol.errors import Code
 
 MAX_MEMBERS: Final[Annotated[int, Limit(smallest=12)]] = 255
@@ -67,7 +67,7 @@ class MembersChange(Body, frozen=True):
     and a joining server need not have started."""
 
 
-class Desired(msgspec.Struct, frozen=True, array_like=True):
+class TargetMembers(msgspec.Struct, frozen=True, array_like=True):
     """Target members of the change in progress."""
 
     index: int
@@ -86,14 +86,14 @@ class Desired(msgspec.Struct, frozen=True, array_like=True):
         """Return whether the change is complete: `configuration` is not joint, and has the target members."""
         addresses = {info.member: info.address for info in configuration.infos}
         awaiting = [info.member for info in configuration.infos if info.awaits_vote and info.member in self.voters]
-        target = self.without_votes_for(awaiting) if self.is_reconfig else self
+        goal = self.without_votes_for(awaiting) if self.is_reconfig else self
         return (
-            (configuration.voters, configuration.learners) == (target.voters, target.learners)
+            (configuration.voters, configuration.learners) == (goal.voters, goal.learners)
             and not configuration.is_joint
             and all(info.address in ("", addresses.get(info.member)) for info in self.infos)
         )
 
-    def without_votes_for(self, absent: Collection[MemberId]) -> "Desired":
+    def without_votes_for(self, absent: Collection[MemberId]) -> "TargetMembers":
         """Return this target with the voters in `absent` as learners that await their votes."""
         return replace(
             self,
@@ -102,26 +102,26 @@ class Desired(msgspec.Struct, frozen=True, array_like=True):
             infos=tuple(replace(info, awaits_vote=True) if info.member in absent else info for info in self.infos),
         )
 
-    def newcomers(self, configuration: Configuration) -> list[MemberId]:
+    def new_members(self, configuration: Configuration) -> list[MemberId]:
         """Return the members that have no vote yet and are to get one."""
         return [member for member in self.voters if not configuration.has_vote(member)]
 
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_members = msgspec.msgpack.Decoder(tuple[Membership, list[list[Any]], Desired | None, str, Index]).decode
+_decode_members = msgspec.msgpack.Decoder(tuple[Membership, list[list[Any]], TargetMembers | None, str, Index]).decode
 
 
 def encode_members(members: "Members") -> bytes:
     """Encode the complete `Members`, for snapshots and digests."""
     announced = [(member, *addresses) for member, addresses in sorted(members.announced.items())]
-    return _encode((members.membership, announced, members.desired, members.failure, members.version))
+    return _encode((members.membership, announced, members.target, members.failure, members.version))
 
 
 def decode_members(data: bytes) -> "Members":
     """Decode `Members`. Raises `msgspec.MsgspecError`."""
-    membership, announced, desired, failure, version = _decode_members(data)
+    membership, announced, target, failure, version = _decode_members(data)
     known = {MemberId(member): Addresses(*addresses) for member, *addresses in announced}
-    return Members(membership, known, desired, failure, version)
+    return Members(membership, known, target, failure, version)
 
 
 @dataclass(slots=True)
@@ -134,7 +134,7 @@ class Members:
     announced: dict[MemberId, Addresses] = field(default_factory=dict)
     """Addresses that the current members announced when they started."""
 
-    desired: Desired | None = None
+    target: TargetMembers | None = None
     """Target of the change in progress, or None."""
 
     failure: str = ""
@@ -155,14 +155,14 @@ class Members:
         assert membership.index > self.membership.index, "configurations are applied in the order of the log"
         before = requested_text(self.shown, self.announced)
         self.membership = membership
-        if self.desired is not None or requested_text(self.shown, self.announced) != before:
+        if self.target is not None or requested_text(self.shown, self.announced) != before:
             self.version = membership.index
         present = membership.configuration
         members = present.members
         for member in [member for member in self.announced if member not in members]:
             del self.announced[member]
-        if self.desired is not None and self.desired.is_met_by(present):
-            self.desired = None
+        if self.target is not None and self.target.is_met_by(present):
+            self.target = None
 
     def knows(self, member: int) -> bool:
         """Return whether the commands of this sender are applied: it is a current member or `CLUSTER_SENDER`, or no
@@ -175,29 +175,29 @@ class Members:
 
     def leaves_at(self, member: int) -> int:
         """Return the index of the change in progress if it removes this member; otherwise 0."""
-        desired = self.desired
-        return 0 if desired is None or member in (*desired.voters, *desired.learners) else desired.index
+        target = self.target
+        return 0 if target is None or member in (*target.voters, *target.learners) else target.index
 
     def may_be_removed(self, member: int) -> bool:
         """Return whether the change in progress removes this member, or would remove it if the change is given up."""
-        desired = self.desired
-        if desired is None:
+        target = self.target
+        if target is None:
             return False
-        is_new = member in desired.newcomers(self.membership.configuration) and member not in desired.learners_before
+        is_new = member in target.new_members(self.membership.configuration) and member not in target.learners_before
         return is_new or bool(self.leaves_at(member))
 
-    def request_change(self, change: MembersChange, index: int) -> Code | Refusal | None:
+    def request_change(self, change: MembersChange, index: int) -> Code | MembersRefusal | None:
         """Start the change that the command at `index` requests. Return the error if the change is refused, or None."""
         present = self.membership.configuration
         if self.membership == UNKNOWN_MEMBERSHIP:
-            return Refusal(Code.RECONFIG_IN_PROGRESS, "the cluster has just started: try again in a second")
-        if self.desired is not None:
-            return Refusal(Code.RECONFIG_IN_PROGRESS, f"one change at a time, and {self.doing()}")
+            return MembersRefusal(Code.RECONFIG_IN_PROGRESS, "the cluster has just started: try again in a second")
+        if self.target is not None:
+            return MembersRefusal(Code.RECONFIG_IN_PROGRESS, f"one change at a time, and {self.doing()}")
         if change.version not in (-1, self.version):
             return Code.BAD_VERSION
         refusal = _find_problem(change, present)
         if refusal:
-            return Refusal(Code.BAD_ARGUMENTS, refusal)
+            return MembersRefusal(Code.BAD_ARGUMENTS, refusal)
         joining = {one.member: one for one in change.joining}
         gone = {member for member in present.members if change.is_whole or member in change.leaving}
         learners = {member for member in present.learners if member not in gone}
@@ -206,13 +206,15 @@ class Members:
             (learners if one.is_learner else voters).add(one.member)
             (voters if one.is_learner else learners).discard(one.member)
         if not voters:
-            return Refusal(Code.BAD_ARGUMENTS, "this would leave no voter, and the cluster could not commit anything")
+            return MembersRefusal(
+                Code.BAD_ARGUMENTS, "this would leave no voter, and the cluster could not commit anything"
+            )
         if len(voters | learners) > MAX_MEMBERS:
-            return Refusal(Code.BAD_ARGUMENTS, f"more than {MAX_MEMBERS} members")
+            return MembersRefusal(Code.BAD_ARGUMENTS, f"more than {MAX_MEMBERS} members")
         known = {info.member: info for info in present.infos}
         infos = [_info_of(member, joining.get(member), known.get(member)) for member in sorted(voters | learners)]
-        target = tuple(sorted(voters)), tuple(sorted(learners)), tuple(infos)
-        self._set_desired(Desired(index, *target, present.learners, change.needs_hand_over, change.is_reconfig))
+        goal = tuple(sorted(voters)), tuple(sorted(learners)), tuple(infos)
+        self._set_target(TargetMembers(index, *goal, present.learners, change.needs_hand_over, change.is_reconfig))
         self.failure = ""
         return None
 
@@ -221,36 +223,36 @@ class Members:
 
         Two successive leaders may both give up a change. So the target may already be the reverted one.
         """
-        desired, present = self.desired, self.membership.configuration
-        if desired is None or desired.index != index or present.is_joint:
+        target, present = self.target, self.membership.configuration
+        if target is None or target.index != index or present.is_joint:
             return
-        learners = [member for member in present.learners if member in (*desired.learners_before, *desired.learners)]
+        learners = [member for member in present.learners if member in (*target.learners_before, *target.learners)]
         members = {*present.voters, *learners}
         infos = tuple([info for info in present.infos if info.member in members])
-        self._set_desired(Desired(index, present.voters, tuple(learners), infos))
+        self._set_target(TargetMembers(index, present.voters, tuple(learners), infos))
         self.failure = reason
 
     def doing(self) -> str:
         """Return a description of the change in progress for messages, or "" if no change is in progress."""
-        desired, present = self.desired, self.membership.configuration
-        if desired is None:
+        target, present = self.target, self.membership.configuration
+        if target is None:
             return ""
-        newcomers = desired.newcomers(present)
-        learners = [member for member in desired.learners if member not in present.members]
-        wanted = {*desired.voters, *desired.learners}
+        new_members = target.new_members(present)
+        learners = [member for member in target.learners if member not in present.members]
+        wanted = {*target.voters, *target.learners}
         leaving = [member for member in present.members if member not in wanted]
         parts = [
             f"{what} {_listed(members)}"
-            for what, members in (("adding", newcomers), ("adding as learner", learners), ("removing", leaving))
+            for what, members in (("adding", new_members), ("adding as learner", learners), ("removing", leaving))
             if members
         ]
         return " and ".join(parts) if parts else "changing addresses or roles of members"
 
-    def _set_desired(self, desired: Desired) -> None:
-        assert desired.voters, "without a voter the cluster could not commit anything"
-        assert not set(desired.voters) & set(desired.learners), "a learner has no vote"
-        is_done = desired.is_met_by(self.membership.configuration) and not desired.is_reconfig
-        self.desired = None if is_done else desired
+    def _set_target(self, target: TargetMembers) -> None:
+        assert target.voters, "without a voter the cluster could not commit anything"
+        assert not set(target.voters) & set(target.learners), "a learner has no vote"
+        is_done = target.is_met_by(self.membership.configuration) and not target.is_reconfig
+        self.target = None if is_done else target
 
 
 def _find_problem(change: MembersChange, present: Configuration) -> str:

@@ -51,14 +51,14 @@ class MultiFailed(msgspec.Struct, frozen=True, gc=False):
     count: int
 
 
-class Refusal(msgspec.Struct, frozen=True, gc=False):
+class MembersRefusal(msgspec.Struct, frozen=True, gc=False):
     """Refusal of a change of members: ZooKeeper's error code, and a reason as text."""
 
     code: Code
     text: str
 
 
-Outcome = Code | None | Znode | Created | Lease | list[int] | MultiDone | MultiFailed | Refusal
+Outcome = Code | None | Znode | Created | Lease | list[int] | MultiDone | MultiFailed | MembersRefusal
 
 Steps = Generator[None, None, Outcome]
 """A generator that applies a long command: it yields at each pause, and returns the outcome."""

@@ -24,7 +24,7 @@ from coord_protocol.policies import POLICY_PATH, DataType, Policy, SubtreeConsis
 
 T = TypeVar("T")
 
-MAX_TEXT_BYTES: Final = 100
+MAX_POLICY_BYTES: Final = 100
 """Maximum length of a policy znode's data, which keeps parsing fast."""
 
 _BELOW: Final = f"{POLICY_PATH}/"
@@ -225,6 +225,6 @@ def is_policy_path(path: str) -> bool:
 def policy_in(data: bytes | None) -> Policy | None:
     """Return the policy in the data of a policy znode; None if there is no data or no valid policy."""
     try:
-        return parse_policy(data.decode(errors="replace")) if data and len(data) <= MAX_TEXT_BYTES else None
+        return parse_policy(data.decode(errors="replace")) if data and len(data) <= MAX_POLICY_BYTES else None
     except LocalProtocolError:
         return None

@@ -39,7 +39,7 @@ _BELOW_QUOTAS: Final = f"{QUOTA_PATH}/"
 
 _NONE: Final = -1
 
-MAX_TEXT_BYTES: Final = 200
+MAX_QUOTA_TEXT_BYTES: Final = 200
 """Maximum length of a quota's text. ZooKeeper writes at most 125 bytes."""
 
 BASE_OVERHEAD_BYTES: Final = 1024 * 1024
@@ -85,7 +85,7 @@ def is_quota_text(data: bytes) -> bool:
     >>> is_quota_text(b"count=5,bytes=-1=;byteHardLimit=10"), is_quota_text(b"count=five")
     (True, False)
     """
-    return len(data) <= MAX_TEXT_BYTES and _match_pairs(data) is not None
+    return len(data) <= MAX_QUOTA_TEXT_BYTES and _match_pairs(data) is not None
 
 
 def parse_quota(data: bytes | None) -> Quota:
@@ -94,7 +94,7 @@ def parse_quota(data: bytes | None) -> Quota:
     >>> parse_quota(b"count=5,bytes=-1=;byteHardLimit=10;countHardLimit=-1")
     Quota(znodes=5, data_bytes=-1, hard_znodes=-1, hard_data_bytes=10)
     """
-    found = dict(_find_pairs(data)) if data and len(data) <= MAX_TEXT_BYTES else {}
+    found = dict(_find_pairs(data)) if data and len(data) <= MAX_QUOTA_TEXT_BYTES else {}
     return Quota(*[int(found.get(key, _NONE)) for key in (b"count", b"bytes", b"countHardLimit", b"byteHardLimit")])
 
 

@@ -1,9 +1,9 @@
 """Snapshots of the replicated state: a frozen view of a `Machine`, encoded in pieces, and a loader for these pieces.
 
-A `Frozen` holds references to the znodes, which are immutable values that are replaced on write, and so keeps the state
-at one index. Leases and counters change in place, so they are copied. A znode's `children` also change in place; they
-are not read. Copying is done in steps, 40 ms in total for a million znodes (measured), and the machine must not apply
-anything meanwhile. The view is then encoded piece by piece, while the machine continues.
+A `FrozenState` holds references to the znodes, which are immutable values that are replaced on write, and so keeps the
+state at one index. Leases and counters change in place, so they are copied. A znode's `children` also change in place;
+they are not read. Copying is done in steps, 40 ms in total for a million znodes (measured), and the machine must not
+apply anything meanwhile. The view is then encoded piece by piece, while the machine continues.
 
 A piece is one msgpack array that starts with its kind. Znodes are stored as columns, which costs half as much as rows:
 
@@ -43,7 +43,7 @@ from coord.core.state.origins import LastApplied
 from coord.core.state.replicated_state import ReplicatedState
 from coord.core.state.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
 from coord.core.state.tree import ROOT, SYSTEM_PATHS
-from coord.core.state.znode import AUTOMATIC_EXPIRY, MAX_INT32, MAX_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
+from coord.core.state.znode import AUTOMATIC_EXPIRY, MAX_INT32, MAX_ZNODE_TTL_MS, MIN_INT32, NEAR_OVERFLOW, Znode
 from coord_protocol.errors import CoordError
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
@@ -60,7 +60,7 @@ znodes."""
 
 MAX_COPIED_LEASES: Final[Annotated[int, Limit(smallest=1)]] = 2000
 MAX_COPIED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 25_000
-"""Number of leases and znodes that one call of `Frozen.copy_some` copies: a millisecond or two of work."""
+"""Number of leases and znodes that one call of `FrozenState.copy_some` copies: a millisecond or two of work."""
 
 ZNODES_LIKE_A_LEASE: Final = 50
 """Number of znodes that take as long to copy as one lease."""
@@ -76,7 +76,7 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _Int32 = Annotated[int, msgspec.Meta(ge=MIN_INT32, le=MAX_INT32)]
 _Count = Annotated[int, msgspec.Meta(ge=0, lt=2**61)]
 """A number of items or of milliseconds, with room to grow."""
-_Expiry = Annotated[int, msgspec.Meta(ge=AUTOMATIC_EXPIRY, le=MAX_TTL_MS)]
+_Expiry = Annotated[int, msgspec.Meta(ge=AUTOMATIC_EXPIRY, le=MAX_ZNODE_TTL_MS)]
 
 _NUMBERS: Final = {
     "czxid": Int64,
@@ -143,7 +143,7 @@ class DamagedState(CoordError):
     wrote it."""
 
 
-class Frozen:
+class FrozenState:
     """State of a machine at one index, to be written to a snapshot."""
 
     def __init__(self, machine: Machine) -> None:
@@ -171,7 +171,7 @@ class Frozen:
         cluster = machine.cluster
         self._head = [
             HEAD,
-            machine.feature_levels.in_force,
+            machine.feature_levels.active,
             machine.applied_index,
             machine.clock_ms,
             machine.wall_ms,
@@ -252,9 +252,9 @@ class Frozen:
         return _encode([ZNODES, paths, [znode.data for znode in znodes], list(places), positions, siblings, *numbers])
 
 
-def freeze(machine: Machine) -> Frozen:
+def freeze(machine: Machine) -> FrozenState:
     """Return the current state, copied without pauses. Call it only between two entry batches."""
-    frozen = Frozen(machine)
+    frozen = FrozenState(machine)
     while not frozen.is_whole:
         frozen.copy_some()
     return frozen

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from coord.core.limits import Limit
 from coord.core.state.acl import CLOSED, OPEN, READ_ONLY, Acl
-from coord.core.state.alerts import Alert, RunningOut, WritesRefused
+from coord.core.state.alerts import Alert, CounterNearOverflow, WritesRefused
 from coord.core.state.policies import Policies
 from coord.core.state.quotas import QUOTA_PATH, Quotas
 from coord.core.state.sizes import DATA_BYTE, ZNODE, Size, Sizes, compact, overhead_of
@@ -317,7 +317,7 @@ class Tree:
 
     def _runs_out(self, path: str, what: str) -> None:
         self.near_overflow[path] = None
-        self.alerts.append(RunningOut(path, what))
+        self.alerts.append(CounterNearOverflow(path, what))
 
 
 def _system_znode(

@@ -27,8 +27,8 @@ MAX_INT32: Final = 2**31 - 1
 MIN_INT32: Final = -(2**31)
 
 NEAR_OVERFLOW: Final = MAX_INT32 // 2
-"""Half of the range of a Java int. When a znode reaches this version or sequence number, an alert (`RunningOut`) warns
-the operator."""
+"""Half of the range of a Java int. When a znode reaches this version or sequence number, an alert
+(`CounterNearOverflow`) warns the operator."""
 
 Expiry = NewType("Expiry", int)
 """The rule by which the cluster deletes a znode that has no children: a TTL in ms, or one of the three constants below.
@@ -46,7 +46,7 @@ AUTOMATIC_EXPIRY: Final = Expiry(-2)
 """The znode is an automatic parent, created for its children by a recipe or by the create of a system znode. It expires
 like a container, unless a client has written data or an ACL to it."""
 
-MAX_TTL_MS: Final = 2**40 - 1  # about 34 years, as in ZooKeeper
+MAX_ZNODE_TTL_MS: Final = 2**40 - 1  # about 34 years, as in ZooKeeper
 
 # Longest reply that `Znode.body` caches. The cache saves 0.65 µs, a fifth of a pipelined read (measured), but it keeps
 # a second copy of the data. For longer data, copying the reply outweighs this saving.

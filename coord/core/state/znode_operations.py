@@ -30,7 +30,7 @@ from coord.core.state.znode import (
     AUTOMATIC_EXPIRY,
     CONTAINER_EXPIRY,
     MAX_INT32,
-    MAX_TTL_MS,
+    MAX_ZNODE_TTL_MS,
     MIN_INT32,
     NEAR_OVERFLOW,
     NO_EXPIRY,
@@ -133,7 +133,7 @@ def _expiry_of(mode: int, ttl_ms: int) -> Expiry:
         return CONTAINER_EXPIRY
     if mode == AUTOMATIC:
         return AUTOMATIC_EXPIRY
-    return Expiry(ttl_ms) if 0 < ttl_ms <= MAX_TTL_MS else NO_EXPIRY
+    return Expiry(ttl_ms) if 0 < ttl_ms <= MAX_ZNODE_TTL_MS else NO_EXPIRY
 
 
 def _system_refusal(

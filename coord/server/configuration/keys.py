@@ -6,7 +6,7 @@ from dataclasses import dataclass, fields, is_dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from coord.core.config import Meaning, Seconds
+from coord.core.config import Seconds, SettingInfo
 from coord.server.configuration.settings import Settings
 from coord_protocol.address import Address
 
@@ -35,7 +35,7 @@ class Key:
 
     type: Any
     default: Any
-    meaning: Meaning
+    meaning: SettingInfo
 
     @property
     def variable(self) -> str:
@@ -65,7 +65,7 @@ def _keys(table: Any, prefix: str = "") -> Iterator[Key]:
         if is_dataclass(field.type):
             yield from _keys(value, f"{field.name}.")
         else:
-            yield Key(prefix + field.name, field.type, value, field.metadata[Meaning])
+            yield Key(prefix + field.name, field.type, value, field.metadata[SettingInfo])
 
 
 KEYS: Final = {key.name: key for key in _keys(Settings())}

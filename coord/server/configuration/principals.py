@@ -21,7 +21,7 @@ _PARAMETER: Final = re.compile(r"\$(\d+)")
 
 
 @dataclass(frozen=True, slots=True)
-class Rule:
+class PrincipalRule:
     """A rule of the form `RULE:[parts:template](condition)s/old/new/g`."""
 
     parts: int
@@ -47,9 +47,9 @@ class Rule:
         )
 
 
-def parse_rules(text: str) -> list[Rule | None]:
+def parse_rules(text: str) -> list[PrincipalRule | None]:
     """Parse rules that are separated by white space. None stands for DEFAULT. Raises `ValueError`."""
-    rules: list[Rule | None] = []
+    rules: list[PrincipalRule | None] = []
     while text:
         found = _RULE.match(text)
         if found is None:
@@ -69,7 +69,7 @@ def parse_rules(text: str) -> list[Rule | None]:
             accepted = re.compile(".*" if condition is None else condition)
         except re.error as error:
             raise ValueError(f"{found[0].strip()!r}: {error}") from None
-        rules.append(Rule(int(parts), template, accepted, pattern, new, is_global=flag is not None))
+        rules.append(PrincipalRule(int(parts), template, accepted, pattern, new, is_global=flag is not None))
     return rules
 
 
@@ -77,7 +77,7 @@ def parse_rules(text: str) -> list[Rule | None]:
 class UserNames:
     """The settings that decide the user name of a principal."""
 
-    rules: Sequence[Rule | None]
+    rules: Sequence[PrincipalRule | None]
     default_realm: str
     remove_host: bool
     remove_realm: bool

@@ -4,7 +4,7 @@ import logging
 import traceback
 
 from coord.core.frontend.events import (
-    ClientsSentAway,
+    ClientsDisconnected,
     FrameTooLong,
     LimitReached,
     LoginFailed,
@@ -36,8 +36,8 @@ from coord.core.replica.events import (
     SnapshotInstalled,
     SnapshotTaken,
 )
-from coord.core.replica.inputs import DiskRoom
-from coord.core.state.alerts import Alert, RunningOut, SoftQuotaPassed, WritesRefused
+from coord.core.replica.inputs import DiskSpaceChanged
+from coord.core.state.alerts import Alert, CounterNearOverflow, SoftQuotaPassed, WritesRefused
 from coord.core.state.feature_levels import FEATURE_LEVELS
 from coord.server.configuration.settings import Settings
 from coord.server.logs.membership_log import MembershipLog
@@ -66,9 +66,9 @@ class EventLines:
         match event:
             case MembersKnown(membership):
                 self._membership_log.on_membership(membership)
-            case DiskRoom(has_room=True):
+            case DiskSpaceChanged(has_room=True):
                 log.info("the disk of %s has free space again", self._directory)
-            case DiskRoom():
+            case DiskSpaceChanged():
                 log.warning("the disk of %s is nearly full: free some space", self._directory)
             case BecameLeader(term):
                 self._leader_term = term
@@ -98,7 +98,7 @@ def _log_client_event(event: Event) -> None:
                 length,
                 limit,
             )
-        case ClientsSentAway(count, has_leader):
+        case ClientsDisconnected(count, has_leader):
             reason = "it lags, or the leader does not commit its commands" if has_leader else "it knows no leader"
             log.warning("disconnected %d clients that this member cannot serve: %s; see `coord status`", count, reason)
         case LimitReached(address, what, limit):
@@ -117,7 +117,7 @@ def _log_client_event(event: Event) -> None:
                 path,
                 limit,
             )
-        case SoftQuotaPassed() | WritesRefused() | RunningOut():
+        case SoftQuotaPassed() | WritesRefused() | CounterNearOverflow():
             _log_alert(event)
 
 
@@ -188,7 +188,7 @@ def _log_alert(alert: Alert) -> None:
                 path,
                 limit,
             )
-        case RunningOut(path, what):
+        case CounterNearOverflow(path, what):
             log.warning(
                 "%s has used up half of its %s: after 2147483647 they are negative, as in ZooKeeper; move the "
                 "clients to another znode before then",

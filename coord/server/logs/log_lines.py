@@ -36,7 +36,7 @@ def log_to_stderr(member: int | None, level: str, log_format: str) -> None:
     handler = LineWriter(sys.__stderr__.fileno()) if sys.__stderr__ else logging.NullHandler()
     text = OneLine(f"%(asctime)s member {member} %(levelname)s %(name)s: %(message)s")
     handler.setFormatter(JsonLine(member) if log_format == "json" else text)
-    logging.basicConfig(level=level.upper(), handlers=[Folding(handler)])
+    logging.basicConfig(level=level.upper(), handlers=[FoldingHandler(handler)])
     logging.captureWarnings(True)
 
 
@@ -89,7 +89,7 @@ class LineWriter(logging.Handler):
                 self._changed.notify_all()
 
 
-class Folding(logging.Handler):
+class FoldingHandler(logging.Handler):
     """Passes records to another handler, except for repeated ones. At the end of each period, the last omitted record
     of each format string is passed on, with the number of omitted records in its attribute `folded`."""
 

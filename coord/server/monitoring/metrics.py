@@ -174,7 +174,7 @@ def _own(stats: Statistics) -> Iterator[Sample]:
     yield "coord_state_bytes", status.state_bytes
     yield "coord_state_limit_bytes", status.max_state_bytes
     yield "coord_snapshot_index", status.snapshot.index
-    yield "coord_feature_level", status.feature_level.in_force
+    yield "coord_feature_level", status.feature_level.active
     yield "coord_leases_expired_total", stats.totals.expired_leases
     yield "coord_replies_too_long_total", stats.totals.long_replies
     yield "coord_audit_failing", int(stats.health.is_audit_failing)

@@ -146,7 +146,7 @@ class SessionStatistics:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Leading:
+class LeaderStatistics:
     """Data that only the leader of a cluster with several members has."""
 
     followers: int
@@ -310,7 +310,7 @@ class Statistics:
     mode: Mode | None
     """The server's role in ZooKeeper's terms; None if the server knows no leader and serves no clients."""
 
-    leading: Leading | None = None
+    leading: LeaderStatistics | None = None
     """Set only with `Mode.LEADER`."""
 
     membership: str

@@ -27,12 +27,12 @@ log = logging.getLogger("coord.server")
 CHECK_INTERVAL: Final = 0.25
 """Seconds between two checks for connections that wait."""
 
-PATIENT_CHECKS: Final = 4
+MAX_STALLED_CHECKS: Final = 4
 """Number of checks that may find waiting connections before the next check closes them: 1 s. Checks are counted
 instead of seconds, so that a pause of the whole process closes no connection."""
 
 
-class Doorkeeper:
+class AcceptWatchdog:
     """Watches non-blocking listening sockets during a `with` block. The sockets may be closed meanwhile."""
 
     def __init__(self, listeners: Sequence[socket.socket]) -> None:
@@ -40,7 +40,7 @@ class Doorkeeper:
         self._checks = 0
         """Number of checks that have found waiting connections since the main loop last accepted any."""
         self._is_over = Event()
-        self._thread = Thread(target=self._watch, name="doorkeeper", daemon=True)
+        self._thread = Thread(target=self._watch, name="watchdog", daemon=True)
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -60,10 +60,10 @@ class Doorkeeper:
         if not waiting:
             return
         self._checks += 1
-        if self._checks > PATIENT_CHECKS:
+        if self._checks > MAX_STALLED_CHECKS:
             for listener in waiting:
                 _close_waiting(listener)
-        if self._checks == PATIENT_CHECKS + 1:
+        if self._checks == MAX_STALLED_CHECKS + 1:
             log.warning("closing new connections: this member is starting, or waits for its disk or for a quorum")
 
     def _watch(self) -> None:

@@ -19,7 +19,7 @@ log = logging.getLogger("coord.server")
 MAX_ACCEPTED = 64
 """Number of connections that are accepted at once. Thousands may arrive when another member stops, or in an attack."""
 
-MAX_UNSENT_BYTES = 256 * 1024
+MAX_KERNEL_UNSENT_BYTES = 256 * 1024
 """Unsent output that the kernel buffers for a client. By default the kernel buffers up to 4 MB for each client that
 does not read, and none of the server's limits would count that memory."""
 
@@ -120,7 +120,7 @@ class _Listener:
                 self._accept_operator(sock)
                 continue
             send_without_delay(sock)
-            limit_unsent(sock, MAX_UNSENT_BYTES)
+            limit_unsent(sock, MAX_KERNEL_UNSENT_BYTES)
             self._acceptor.admit(sock, address, self._tls_setting)
         return work_since(begin)
 

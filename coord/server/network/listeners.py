@@ -60,7 +60,7 @@ class Listeners:
     operators: OperatorSocket | None
 
 
-class SparingListener(trio.abc.Listener[trio.SocketStream]):
+class ReservingListener(trio.abc.Listener[trio.SocketStream]):
     """Accepts connections from members and HTTP clients, but reserves the last file descriptors of the process for its
     files."""
 

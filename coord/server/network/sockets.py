@@ -20,7 +20,7 @@ from coord.core.replica.inputs import FromPeer, Input
 from coord.platform.clock import monotonic
 from coord.platform.sockets import queued_bytes
 from coord.server.peers.authentication import LinkGuard
-from coord.server.peers.codec import MAX_FRAME_BYTES, decode_frame
+from coord.server.peers.codec import MAX_PEER_FRAME_BYTES, decode_frame
 from coord.server.security.tls import TlsConnection
 from coord_protocol.address import Address
 from coord_protocol.errors import FrameTooLarge
@@ -68,7 +68,7 @@ def receive(sock: socket.socket, size: int) -> bytes | None:
         return b""
 
 
-class Output:
+class SendBuffer:
     """Output buffer of a socket. Data is sent at once as far as the kernel accepts it, and the rest later.
 
     The limit does not count the piece that is being sent, because a single answer may have any length.
@@ -139,7 +139,7 @@ class Output:
 
 def _rest_of(piece: memoryview, sent: int) -> bytes | memoryview:
     """Return the unsent part of a piece. A view keeps the whole piece in memory, so a small rest is copied instead. An
-    `Output` therefore uses at most twice as much memory as its `size`."""
+    `SendBuffer` therefore uses at most twice as much memory as its `size`."""
     rest = piece[sent:]
     return rest if 2 * len(rest) > len(piece.obj) else bytes(rest)  # type: ignore[arg-type]
 
@@ -208,7 +208,7 @@ class ClientSocket:
         self.tls_setting = tls_setting
         """Name of the setting that forbids plain text on the client's port; "" if plain text is allowed."""
         self.tls: TlsConnection | None = None
-        self.output = Output(sock, max_output, partial(owner.want_write, self))
+        self.output = SendBuffer(sock, max_output, partial(owner.want_write, self))
         self._owner = owner
 
     @property
@@ -242,7 +242,7 @@ class ClientSocket:
         return self._decrypt(tls, received) != b""
 
     def send(self, data: bytes) -> bool:
-        """Send data to the client. Return False if the connection must be closed, as `Output.send` does."""
+        """Send data to the client. Return False if the connection must be closed, as `SendBuffer.send` does."""
         if self.tls is None:
             return self.output.send(data)
         encrypted = self.tls.protect_frames(data) if self.is_known else self.tls.protect(data)
@@ -316,13 +316,13 @@ class PeerSocket:
         """`guard` authenticates the data that is sent and received. It is None if the link is not protected."""
         self.socket = sock
         self.member = member
-        self._output = Output(sock, MAX_PEER_OUTPUT_BYTES, partial(owner.want_peer_write, self))
+        self._output = SendBuffer(sock, MAX_PEER_OUTPUT_BYTES, partial(owner.want_peer_write, self))
         self._guard = guard
-        self._splitter = FrameSplitter(MAX_FRAME_BYTES)
+        self._splitter = FrameSplitter(MAX_PEER_FRAME_BYTES)
         self._owner = owner
 
     def send(self, frame: bytes) -> bool:
-        """Send a frame. Return False if the link must be closed, as `Output.send` does."""
+        """Send a frame. Return False if the link must be closed, as `SendBuffer.send` does."""
         data = frame if self._guard is None else self._guard.protect(frame)
         return data is not None and self._output.send(data)
 

@@ -29,7 +29,7 @@ from struct import Struct
 from typing import Final, Protocol
 
 from coord.core.raft.messages import MalformedMessage
-from coord.server.peers.codec import MAX_FRAME_BYTES
+from coord.server.peers.codec import MAX_PEER_FRAME_BYTES
 from coord_protocol.frames import FrameSplitter
 
 ACCEPTOR: Final = b"acceptor"
@@ -54,7 +54,7 @@ def opposite(side: bytes) -> bytes:
 
 
 class LinkGuard(Protocol):
-    """Protects the bytes of a link against forgery: a `Seal`, or TLS. A guard does no I/O."""
+    """Protects the bytes of a link against forgery: a `SecretGuard`, or TLS. A guard does no I/O."""
 
     def protect(self, data: bytes) -> bytes | None:
         """Return the bytes to send for `data`; None if the link must be closed."""
@@ -85,7 +85,7 @@ def verify_proof(keys: Sequence[bytes], side: bytes, hellos: bytes) -> Generator
     return next((key for key in keys if hmac.compare_digest(proof(key, side, hellos), received)), None)
 
 
-class Seal:
+class SecretGuard:
     """Guard that authenticates each record by a shared secret."""
 
     def __init__(self, key: bytes, side: bytes, hellos: bytes) -> None:
@@ -95,7 +95,7 @@ class Seal:
             for end in (side, opposite(side))
         ]
         self._sent = self._received = 0
-        self._splitter = FrameSplitter(MAX_FRAME_BYTES + _LENGTH.size + _TAG_BYTES)
+        self._splitter = FrameSplitter(MAX_PEER_FRAME_BYTES + _LENGTH.size + _TAG_BYTES)
 
     def protect(self, data: bytes) -> bytes:
         tag = _tag(self._out, self._sent, data)

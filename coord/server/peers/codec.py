@@ -38,12 +38,12 @@ from coord.core.raft.messages import (
 from coord.core.raft.types import MAX_NUMBER, EntryBatch, Integrity
 from coord.core.replica.messages import FetchSnapshot, PeerMessage, RelayedAppend, SnapshotChunk
 
-MAX_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 64 << 20
+MAX_PEER_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 64 << 20
 """Messages of one turn: a few entry batches of at most 512 KiB, or forwarded blocks."""
 
 MAX_MESSAGES = 1 << 20
 """Maximum number of messages in a frame; a busy turn sends a few thousand. The shortest message has two bytes, so
-`MAX_FRAME_BYTES` alone would allow 33 million."""
+`MAX_PEER_FRAME_BYTES` alone would allow 33 million."""
 
 _LENGTH = Struct(">I")
 _CHECK = Struct("<I")

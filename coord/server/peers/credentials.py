@@ -1,8 +1,8 @@
 """The first part of a handshake: the hellos and the authentication. In this part, the other side can be any program.
 
 `meet_dialler` and `meet_acceptor` read all unauthenticated bytes. They have no access to the state of the links, and
-either return an `Authenticated` or raise `Unproven`. So the rest of the server sees a hello or a verdict only after its
-sender has proved that it is a member, by TLS or by a secret.
+either return an `Authenticated` or raise `PeerNotAuthenticated`. So the rest of the server sees a hello or a verdict
+only after its sender has proved that it is a member, by TLS or by a secret.
 
 The hellos are sent before TLS starts. Under TLS, the same proofs as for a secret confirm the hellos
 (`coord.server.peers.authentication`), but without a key, because TLS already authenticates the data.
@@ -20,18 +20,18 @@ from coord.server.peers.authentication import (
     NO_SECRET,
     VERDICT,
     LinkGuard,
-    Seal,
+    SecretGuard,
     opposite,
     proof,
     verify_proof,
 )
 from coord.server.peers.handshake import (
+    AuthFailure,
     HandshakeState,
     LinkHello,
+    LinkRefused,
     Methods,
-    Obstacle,
-    Refusal,
-    Unproven,
+    PeerNotAuthenticated,
     accepting,
     dialling,
     encode_verdict,
@@ -108,27 +108,28 @@ class Authenticated:
     _hellos: bytes
     _key: bytes = field(default=NO_SECRET, repr=False)
 
-    async def send_verdict(self, refusal: Refusal | None) -> None:
+    async def send_verdict(self, refusal: LinkRefused | None) -> None:
         """Send the refusal, or a consent if `refusal` is None."""
         verdict = encode_verdict(refusal)
         if self.guard is not None:
             verdict += proof(self._key, self._side + VERDICT, self._hellos + verdict)
         await self._stream.send_all(verdict)
 
-    async def receive_consent(self) -> None:
-        """Wait for the other side's verdict. Raises its `Refusal`, or `Unproven` if the verdict is forged."""
+    async def receive_acceptance(self) -> None:
+        """Wait for the other side's verdict. Raises its `LinkRefused`, or `PeerNotAuthenticated` if the verdict is
+        forged."""
         refusal, verdict = await run_steps(verdict_steps(), self._stream)
         if self.guard is not None:
             steps = verify_proof([self._key], opposite(self._side) + VERDICT, self._hellos + verdict)
             key, _ = await run_steps(steps, self._stream)
             if key is None:
-                raise Unproven(Obstacle.FORGED)
+                raise PeerNotAuthenticated(AuthFailure.FORGED)
         if refusal is not None:
             raise refusal
 
 
 async def meet_dialler(stream: HandshakeStream, me: HandshakeState, credentials: Credentials) -> Authenticated:
-    """Exchange hellos on an accepted connection, and authenticate it. Raises `Unproven`, and the errors of
+    """Exchange hellos on an accepted connection, and authenticate it. Raises `PeerNotAuthenticated`, and the errors of
     `run_steps`."""
     theirs, received = await run_steps(accepting(me), stream)
     ours = credentials.sign(me.hello_to(theirs.sender))
@@ -140,7 +141,7 @@ async def meet_dialler(stream: HandshakeStream, me: HandshakeState, credentials:
 async def meet_acceptor(
     stream: HandshakeStream, me: HandshakeState, credentials: Credentials, peer: MemberId
 ) -> Authenticated:
-    """Exchange hellos on a connection to `peer`, and authenticate it. Raises `Unproven`, and the errors of
+    """Exchange hellos on a connection to `peer`, and authenticate it. Raises `PeerNotAuthenticated`, and the errors of
     `run_steps`."""
     ours = credentials.sign(me.hello_to(peer))
     await stream.send_all(ours.encode())
@@ -169,14 +170,14 @@ async def _authenticate(
         key, received = await run_steps(verify_proof(keys, ACCEPTOR, hellos), stream)
         await stream.send_all(bytes(len(received)) if key is None else proof(key, DIALLER, hellos))
     if key is None and guard is not None:
-        raise Unproven(Obstacle.FORGED)
+        raise PeerNotAuthenticated(AuthFailure.FORGED)
     if key is None:
-        raise Unproven(
-            Obstacle.SECRET,
+        raise PeerNotAuthenticated(
+            AuthFailure.SECRET,
             f"{pair} have no secret in common: give both the same peer_secret_file or "
             "COORD_PEER_SECRET; while it is being replaced, the file lists the old and the new secret",
         )
-    return Authenticated(theirs, guard or Seal(key, side, hellos), stream, side, hellos, key)
+    return Authenticated(theirs, guard or SecretGuard(key, side, hellos), stream, side, hellos, key)
 
 
 class _TlsStream:
@@ -210,8 +211,8 @@ class _TlsStream:
         content = self.tls.unprotect(head + await receive_exactly(self._stream, int.from_bytes(head[3:])))
         await self._send(self.tls.take_output())
         if content == b"":
-            raise Unproven(
-                Obstacle.TLS,
+            raise PeerNotAuthenticated(
+                AuthFailure.TLS,
                 f"TLS between {self._pair} failed: {self.tls.failure or 'the other side has ended it'}; each needs a "
                 "certificate that is valid and signed by a CA in peer_tls.ca of the other",
             )

@@ -17,7 +17,7 @@ All numbers are big-endian. The steps are:
 4. After a consent, the dialler checks the acceptor's hello (`check_acceptor`), and sends its verdict.
 
 After two consents the stream carries frames. Before step 3, the other side can be any program, so every failure is an
-`Unproven`. An acceptor that cannot reach step 3 sends a refusal as a hint for the dialler's log.
+`PeerNotAuthenticated`. An acceptor that cannot reach step 3 sends a refusal as a hint for the dialler's log.
 
 `lowest` and `highest` are the supported versions of the protocol between members; a link uses the highest common one.
 Magic, length, these two fields, and the refusal have the same format in every version, so that members without a common
@@ -50,7 +50,7 @@ from coord.core.raft.membership import NO_MEMBERS, Membership
 from coord.core.raft.types import BEFORE_FIRST, Index, MemberId
 
 MAGIC = b"CRDP"
-CONSENT_MAGIC = b"CRDY"
+ACCEPTANCE_MAGIC = b"CRDY"
 REFUSAL_MAGIC = b"CRDN"
 LOSS_MAGIC = b"CRDL"
 MAX_HELLO_BYTES = 1024  # 20 times the current length: room for later fields, but little memory for strangers to use
@@ -73,19 +73,19 @@ there."""
 Steps: TypeAlias = Generator[int, bytes, "LinkHello"]
 
 
-class Refusal(Exception):
+class LinkRefused(Exception):
     """The two members must not be linked. The text contains reason and remedy, and is meant for both sides."""
 
 
-class LostData(Refusal):
+class PeerDataLost(LinkRefused):
     """The other member has lost data, and does not know it yet."""
 
 
-class WeLostData(Refusal):
+class LocalDataLost(LinkRefused):
     """The other member reports that this member has lost data."""
 
 
-class Obstacle(Enum):
+class AuthFailure(Enum):
     """Why the other side was not authenticated. The texts are fixed, because they enter the status and the Raft log."""
 
     NO_MEMBER = "the process at this address is not a coord member; give the member's peer address"
@@ -97,13 +97,13 @@ class Obstacle(Enum):
     FORGED = "the handshake was changed in transit; check the network between the members"
 
 
-class Unproven(Refusal):
+class PeerNotAuthenticated(LinkRefused):
     """The other side has not proved that it is a member. The message may contain bytes from the other side, so it is
     only for the server's own log."""
 
-    def __init__(self, obstacle: Obstacle, text: str = "") -> None:
-        super().__init__(text or obstacle.value)
-        self.obstacle = obstacle
+    def __init__(self, failure: AuthFailure, text: str = "") -> None:
+        super().__init__(text or failure.value)
+        self.failure = failure
 
 
 class KnownData(NamedTuple):
@@ -232,7 +232,7 @@ class HandshakeState:
             self.is_recovering,
         )
 
-    def is_stranger(self, member: MemberId, configuration: Index) -> bool:
+    def is_non_member(self, member: MemberId, configuration: Index) -> bool:
         """Return whether `member` is missing from this member's configuration, and has no newer configuration itself.
         `configuration` is the index of the newest configuration in the log of `member`."""
         index, ours = self.membership.index, self.membership.configuration
@@ -240,16 +240,16 @@ class HandshakeState:
 
 
 def method_of(ours: LinkHello, theirs: LinkHello) -> Methods:
-    """Return the method to authenticate the link. Raises `Unproven` if the members have no common method, and one of
-    them requires authentication."""
+    """Return the method to authenticate the link. Raises `PeerNotAuthenticated` if the members have no common method,
+    and one of them requires authentication."""
     for method in (Methods.TLS, Methods.SECRET):
         if method & ours.methods & theirs.methods:
             return method
     if not Methods.REQUIRED & (ours.methods | theirs.methods):
         return Methods.NONE
     strict, other = (ours, theirs) if Methods.REQUIRED & ours.methods else (theirs, ours)
-    raise Unproven(
-        Obstacle.METHODS,
+    raise PeerNotAuthenticated(
+        AuthFailure.METHODS,
         f"member {strict.sender} accepts authenticated links only; it has {_settings_of(strict.methods)}, and member"
         f" {other.sender} has {_settings_of(other.methods)}: give both the same; to introduce it one member at a time,"
         " keep what they had, or if they had nothing, set peer_auth_required = false until all have it",
@@ -266,21 +266,21 @@ def pair_of(one: LinkHello, other: LinkHello) -> str:
     return "members {} and {}".format(*sorted((one.sender, other.sender)))
 
 
-def encode_verdict(refusal: Refusal | None) -> bytes:
+def encode_verdict(refusal: LinkRefused | None) -> bytes:
     """Encode the refusal, or a consent if `refusal` is None."""
     if refusal is None:
-        return _HEAD.pack(CONSENT_MAGIC, 0)
+        return _HEAD.pack(ACCEPTANCE_MAGIC, 0)
     text = str(refusal).encode()[:MAX_TEXT_BYTES]
-    return _HEAD.pack(LOSS_MAGIC if isinstance(refusal, LostData) else REFUSAL_MAGIC, len(text)) + text
+    return _HEAD.pack(LOSS_MAGIC if isinstance(refusal, PeerDataLost) else REFUSAL_MAGIC, len(text)) + text
 
 
-def verdict_steps() -> Generator[int, bytes, Refusal | None]:
+def verdict_steps() -> Generator[int, bytes, LinkRefused | None]:
     """Read a verdict. Return None for a consent. The caller must check the verdict's proof before it acts on it."""
     magic, length = _HEAD.unpack((yield _HEAD.size))
-    if magic not in (CONSENT_MAGIC, REFUSAL_MAGIC, LOSS_MAGIC) or length > MAX_TEXT_BYTES:
-        raise Unproven(Obstacle.FORGED)
+    if magic not in (ACCEPTANCE_MAGIC, REFUSAL_MAGIC, LOSS_MAGIC) or length > MAX_TEXT_BYTES:
+        raise PeerNotAuthenticated(AuthFailure.FORGED)
     text = _printable((yield length))
-    return None if magic == CONSENT_MAGIC else WeLostData(text) if magic == LOSS_MAGIC else Refusal(text)
+    return None if magic == ACCEPTANCE_MAGIC else LocalDataLost(text) if magic == LOSS_MAGIC else LinkRefused(text)
 
 
 def sender_of(beginning: bytes) -> MemberId | None:
@@ -293,12 +293,12 @@ def sender_of(beginning: bytes) -> MemberId | None:
 
 
 def accepting(me: HandshakeState) -> Steps:
-    """Read the dialler's hello. Raises `Unproven`."""
+    """Read the dialler's hello. Raises `PeerNotAuthenticated`."""
     head = yield _HEAD.size
     magic, length = _HEAD.unpack(head)
     if magic != MAGIC or length > MAX_HELLO_BYTES:
-        raise Unproven(
-            Obstacle.NO_MEMBER,
+        raise PeerNotAuthenticated(
+            AuthFailure.NO_MEMBER,
             f"something that is not a coord member connected to the peer port of member {me.member}: it began with "
             f"{head!r}; clients must use the client port",
         )
@@ -306,14 +306,16 @@ def accepting(me: HandshakeState) -> Steps:
 
 
 def dialling(me: HandshakeState, peer: MemberId) -> Steps:
-    """Read the acceptor's answer to the hello that this member has sent to `peer`. Raises `Unproven`."""
+    """Read the acceptor's answer to the hello that this member has sent to `peer`. Raises `PeerNotAuthenticated`."""
     head = yield _HEAD.size
     magic, length = _HEAD.unpack(head)
     if magic == REFUSAL_MAGIC and length <= MAX_TEXT_BYTES:
-        raise Unproven(Obstacle.REFUSED, f"it says, without authentication: {_printable((yield length))}")
+        raise PeerNotAuthenticated(
+            AuthFailure.REFUSED, f"it says, without authentication: {_printable((yield length))}"
+        )
     if magic != MAGIC or length > MAX_HELLO_BYTES:
-        raise Unproven(
-            Obstacle.NO_MEMBER,
+        raise PeerNotAuthenticated(
+            AuthFailure.NO_MEMBER,
             f"the process at the address of {_name_of(peer)} is not a coord member: it answered {head!r}; give the "
             f"peer address of {_name_of(peer)}, not its address for clients",
         )
@@ -321,15 +323,15 @@ def dialling(me: HandshakeState, peer: MemberId) -> Steps:
 
 
 def check_dialler(hello: LinkHello, me: HandshakeState) -> None:
-    """Raise `Refusal` if the acceptor must not link to the authenticated sender of this hello."""
+    """Raise `LinkRefused` if the acceptor must not link to the authenticated sender of this hello."""
     sender = hello.sender
     if hello.receiver not in (me.member, ANY_MEMBER):
-        raise Refusal(
+        raise LinkRefused(
             f"this is member {me.member}, but member {sender} wanted member {hello.receiver}: "
             + _correct(hello.receiver)
         )
     if sender == me.member:
-        raise Refusal(
+        raise LinkRefused(
             f"member {me.member} was dialled by a member {sender}: another server runs with this id, or has this "
             "member's address configured for another member"
         )
@@ -337,9 +339,10 @@ def check_dialler(hello: LinkHello, me: HandshakeState) -> None:
 
 
 def check_acceptor(hello: LinkHello, me: HandshakeState, peer: MemberId) -> None:
-    """Raise `Refusal` if a member that has dialled `peer` must not link to the authenticated sender of this hello."""
+    """Raise `LinkRefused` if a member that has dialled `peer` must not link to the authenticated sender of this
+    hello."""
     if hello.receiver != me.member or hello.sender == me.member or peer not in (hello.sender, ANY_MEMBER):
-        raise Refusal(
+        raise LinkRefused(
             f"the address of {_name_of(peer)} leads to member {hello.sender}, which answers member {hello.receiver}: "
             + _correct(peer)
         )
@@ -351,18 +354,18 @@ def _name_of(peer: MemberId) -> str:
 
 
 def _read(body: bytes, me: HandshakeState) -> LinkHello:
-    """Decode a hello. Raises `Unproven` if there is no common version, or if the hello is too short."""
+    """Decode a hello. Raises `PeerNotAuthenticated` if there is no common version, or if the hello is too short."""
     if len(body) >= _VERSIONS.size:
         theirs = Versions(*_VERSIONS.unpack_from(body))
         if me.versions.common(theirs) is None:
-            raise Unproven(
-                Obstacle.VERSIONS,
+            raise PeerNotAuthenticated(
+                AuthFailure.VERSIONS,
                 f"member {me.member} speaks {me.versions} of the protocol between members and the other side "
                 f"{theirs}: they have no version in common; upgrade the older one first to a release that speaks both",
             )
     if len(body) < _BODY.size:
-        raise Unproven(
-            Obstacle.NO_MEMBER,
+        raise PeerNotAuthenticated(
+            AuthFailure.NO_MEMBER,
             f"a hello to member {me.member} has {len(body)} bytes instead of {_BODY.size}: not a coord member",
         )
     lowest, highest, *fields = _BODY.unpack_from(body)
@@ -374,23 +377,23 @@ def _read(body: bytes, me: HandshakeState) -> LinkHello:
 
 
 def _check(hello: LinkHello, me: HandshakeState) -> None:
-    """Raise `Refusal` unless the sender belongs to this cluster, is a member, and either still has its data or knows
-    that it has lost data."""
+    """Raise `LinkRefused` unless the sender belongs to this cluster, is a member, and either still has its data or
+    knows that it has lost data."""
     sender = hello.sender
     if UNKNOWN_CLUSTER not in (hello.cluster, me.cluster) and hello.cluster != me.cluster:
-        raise Refusal(
+        raise LinkRefused(
             f"member {sender} belongs to cluster {hello.cluster:016x} and member {me.member} to cluster "
             f"{me.cluster:016x}: one of them has the data directory or the addresses of another cluster"
         )
     if sender <= 0:
-        raise Refusal(f"member {sender} dialled member {me.member}: ids must be positive")
-    if me.is_stranger(sender, hello.configuration):
-        raise Refusal(_no_member(hello, me.membership))
+        raise LinkRefused(f"member {sender} dialled member {me.member}: ids must be positive")
+    if me.is_non_member(sender, hello.configuration):
+        raise LinkRefused(_no_member(hello, me.membership))
     if hello.configuration > me.membership.index:
         return  # the sender may have replaced a member with the same id in this member's older configuration
     announced, incarnation = me.known_of(sender)
     if hello.incarnation < incarnation:
-        raise Refusal(
+        raise LinkRefused(
             f"member {sender} has data from before its incarnation {incarnation}, and its clock is behind: correct "
             "the clock of that machine, then start the server again"
         )
@@ -399,12 +402,12 @@ def _check(hello: LinkHello, me: HandshakeState) -> None:
     if hello.is_recovering:
         return
     if directory not in (0, hello.directory):
-        raise LostData(
+        raise PeerDataLost(
             f"member {sender} has another data directory than before (id {hello.directory:x}, not {directory:x}), and "
             "restores its lost data from the other members"
         )
     if hello.incarnation_before < incarnation != hello.incarnation:
-        raise LostData(
+        raise PeerDataLost(
             f"member {sender} has an old copy of its data directory, from before its incarnation {incarnation}, and "
             "restores its lost data from the other members"
         )

@@ -2,21 +2,21 @@
 
 from coord.core.raft.types import Integrity, MemberId
 from coord.core.replica.replica import Replica
-from coord.core.replica.stored_incarnations import StoredStarts
+from coord.core.replica.stored_incarnations import StoredIncarnations
 from coord.core.state.configuration import NOTHING_ANNOUNCED
 from coord.server.peers.handshake import HandshakeState, KnownData
 from coord.server.storage.store import Store
 
 
-def handshake_state_of(replica: Replica, store: Store, stored_starts: StoredStarts) -> HandshakeState:
-    """Return this member's current state for a handshake. `stored_starts` has the incarnations of members that were in
-    the log when this server started."""
+def handshake_state_of(replica: Replica, store: Store, stored_incarnations: StoredIncarnations) -> HandshakeState:
+    """Return this member's current state for a handshake. `stored_incarnations` has the incarnations of members that
+    were in the log when this server started."""
     machine = replica.machine
     members, origins = machine.members.announced, machine.origins
 
     def known_of(member: MemberId) -> KnownData:
         taken = origins.get(member)
-        stored = stored_starts.incarnation_of(member, machine.applied_index)
+        stored = stored_incarnations.incarnation_of(member, machine.applied_index)
         applied = 0 if taken is None else taken.incarnation
         return KnownData(members.get(member, NOTHING_ANNOUNCED).directory, max(applied, stored))
 

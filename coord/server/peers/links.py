@@ -29,15 +29,15 @@ from typing import NamedTuple, NoReturn, Protocol
 import trio
 
 from coord.core.raft.types import MemberId
-from coord.server.peers.authentication import LinkGuard, Seal
+from coord.server.peers.authentication import LinkGuard, SecretGuard
 from coord.server.peers.credentials import Authenticated, Credentials, meet_acceptor, meet_dialler
 from coord.server.peers.handshake import (
     ANY_MEMBER,
     HandshakeState,
     LinkHello,
-    Refusal,
-    Unproven,
-    WeLostData,
+    LinkRefused,
+    LocalDataLost,
+    PeerNotAuthenticated,
     check_acceptor,
     check_dialler,
     encode_verdict,
@@ -73,7 +73,7 @@ LASTING_SECONDS = 1.0  # after a link that lasted this long, the next dial start
 HIGHER_ID_PAUSE = 1.0
 
 # Time for which a link to a former member stays open: many heartbeats, enough for the Append that contains its removal.
-FAREWELL_SECONDS = 1.0
+CLOSE_DELAY_SECONDS = 1.0
 
 NO_DESCRIPTORS_PAUSE = 0.1  # seconds until the next attempt to accept, if no file descriptor was left
 
@@ -104,7 +104,7 @@ class _Link:
     gone: trio.Event
 
 
-class _AlreadyLinked(Refusal):
+class _AlreadyLinked(LinkRefused):
     """This member keeps the link that it dialled itself. This is normal, so no warning is logged."""
 
 
@@ -211,8 +211,8 @@ class Links:
             for peer in sorted(self._state.addresses.keys() - self._state.dialled.keys()):
                 self._state.dialled[peer] = _Attempts(f"member {peer}")
                 nursery.start_soon(self._keep_dialling, peer)
-            if self._strangers():
-                nursery.start_soon(self._close_links_to_strangers)
+            if self._non_members():
+                nursery.start_soon(self._close_links_to_non_members)
             await self._changed.wait()
 
     def _addresses(self) -> dict[MemberId, str]:
@@ -224,18 +224,18 @@ class Links:
         infos = {info.member: info.address for info in configuration.infos}
         return {member: infos.get(member, "") for member in configuration.members if member != self._me}
 
-    def _strangers(self) -> list[MemberId]:
+    def _non_members(self) -> list[MemberId]:
         """Return the linked servers that are not members."""
         me = self._handshake_state()
         return [
             member
             for member, link in self._state.established.items()
-            if me.is_stranger(member, link.hello.configuration)
+            if me.is_non_member(member, link.hello.configuration)
         ]
 
-    async def _close_links_to_strangers(self) -> None:
-        await trio.sleep(FAREWELL_SECONDS)
-        for member in self._strangers():
+    async def _close_links_to_non_members(self) -> None:
+        await trio.sleep(CLOSE_DELAY_SECONDS)
+        for member in self._non_members():
             log.info("closing the link to member %d: it is no longer a member", member)
             self._hub.drop_peer(member)
 
@@ -292,13 +292,13 @@ class Links:
         try:
             peer = await meet_dialler(stream, me, self._credentials())
             await self._send_verdict(peer, check)
-            await self._receive_consent(peer)
+            await self._receive_acceptance(peer)
             return peer
-        except Unproven as refusal:
+        except PeerNotAuthenticated as refusal:
             # The log folds lines with the same format. A stranger's lines must not displace the lines about members.
             log.warning("refused %s, which is not authenticated: %s", host, refusal)
             await stream.send_all(encode_verdict(refusal))
-        except Refusal as refusal:
+        except LinkRefused as refusal:
             level = logging.DEBUG if isinstance(refusal, _AlreadyLinked) else logging.WARNING
             log.log(level, "refused %s: %s", host, refusal)
         await _linger(stream)
@@ -321,7 +321,7 @@ class Links:
         Otherwise the two servers would keep replacing each other as that member."""
         link = self._state.established.get(hello.sender)
         if hello.is_recovering and link is not None and link.hello.incarnation != hello.incarnation:
-            raise Refusal(
+            raise LinkRefused(
                 f"another server runs as member {hello.sender}: stop one of them; if it has just failed, wait a few"
                 " seconds"
             )
@@ -383,7 +383,7 @@ class Links:
                 if await self._dial_once(peer, Address(ip, port), timeout) >= LASTING_SECONDS:
                     attempts.pause = FIRST_PAUSE
                 return {}
-            except (Refusal, trio.TooSlowError, OSError, trio.BrokenResourceError) as error:
+            except (LinkRefused, trio.TooSlowError, OSError, trio.BrokenResourceError) as error:
                 failures["" if ip == host else f"{ip}: "] = _failure_of(error)
         return failures
 
@@ -399,7 +399,7 @@ class Links:
             me = self._handshake_state()
             with trio.fail_after(HANDSHAKE_SECONDS):
                 peer = await meet_acceptor(stream, me, self._credentials(), member)
-                await self._receive_consent(peer)
+                await self._receive_acceptance(peer)
                 await self._send_verdict(peer, lambda hello: check_acceptor(hello, me, member))
             if peer.hello.sender < self._me and peer.hello.sender in self._state.established:
                 return 0.0  # the other member has dialled meanwhile, and its link is kept
@@ -410,19 +410,19 @@ class Links:
     # -- both sides
 
     async def _send_verdict(self, peer: Authenticated, check: Callable[[LinkHello], None]) -> None:
-        """Check the peer's hello, and send the verdict. If the verdict is a `Refusal`, also raise it."""
+        """Check the peer's hello, and send the verdict. If the verdict is a `LinkRefused`, also raise it."""
         try:
             check(peer.hello)
             self._check_no_duplicate(peer.hello)
-        except Refusal as refusal:
+        except LinkRefused as refusal:
             await peer.send_verdict(refusal)
             raise
         await peer.send_verdict(None)
 
-    async def _receive_consent(self, peer: Authenticated) -> None:
+    async def _receive_acceptance(self, peer: Authenticated) -> None:
         try:
-            await peer.receive_consent()
-        except WeLostData:
+            await peer.receive_acceptance()
+        except LocalDataLost:
             self._on_loss()
             raise
 
@@ -432,9 +432,11 @@ class Links:
         member, version = hello.sender, self._handshake_state().versions.common(hello.versions)
         gone = self._hub.adopt_peer(member, detach(stream), guard)
         link = self._state.established[member] = _Link(hello, is_dialled, gone)
-        how = "not authenticated" if guard is None else "with a secret" if isinstance(guard, Seal) else "with TLS"
+        how = (
+            "not authenticated" if guard is None else "with a secret" if isinstance(guard, SecretGuard) else "with TLS"
+        )
         log.info("linked to member %d (its incarnation %d, protocol %d), %s", member, hello.incarnation, version, how)
-        if self._strangers():
+        if self._non_members():
             self.members_changed()  # the configuration changed during the handshake
         await gone.wait()
         if self._state.established.get(member) is link:
@@ -444,9 +446,9 @@ class Links:
 
 def _failure_of(error: Exception) -> _Failure:
     match error:
-        case Unproven():
-            return _Failure(error.obstacle.value, logging.WARNING, detail=str(error))
-        case Refusal():
+        case PeerNotAuthenticated():
+            return _Failure(error.failure.value, logging.WARNING, detail=str(error))
+        case LinkRefused():
             return _Failure(str(error), logging.WARNING)
         case trio.TooSlowError():
             return _Failure("no answer in time to the handshake; check that it runs and that this is its peer address")

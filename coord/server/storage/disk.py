@@ -28,14 +28,14 @@ from coord.core.raft.types import LogId
 from coord.core.replica.disk_requests import (
     BeginSnapshot,
     CutLog,
+    DiskRequest,
     LogHashRead,
     ProofRead,
     ReadLogHash,
     ReadProof,
     SnapshotAnswer,
-    SnapshotWork,
 )
-from coord.core.replica.inputs import DiskRoom, Persisted
+from coord.core.replica.inputs import DiskSpaceChanged, Persisted
 from coord.server.storage.history import LogSummary
 from coord.server.storage.store import Store
 
@@ -45,10 +45,10 @@ FAST_SECONDS = 1.5e-3  # a write that takes less may block the loop; a hand-over
 STALL_SECONDS = 25e-3  # half a heartbeat interval; after such a write the loop leaves the disk to the worker
 STALL_MEMORY_SECONDS = 1.0
 """Seconds after a stalled write during which the disk counts as slow."""
-SAMPLES = 32  # number of recent writes that `Pace` considers: 30 ms at a thousand writes a second
+SAMPLES = 32  # number of recent writes that `DiskLatency` considers: 30 ms at a thousand writes a second
 
 
-class Pace:
+class DiskLatency:
     """Decides whether the disk is fast: at least half of its recent writes were fast, and none has stalled recently."""
 
     def __init__(self) -> None:
@@ -93,24 +93,24 @@ class Disk:
     def __init__(
         self,
         store: Store,
-        post: Callable[[Persisted | DiskRoom | SnapshotAnswer], None],
+        post: Callable[[Persisted | DiskSpaceChanged | SnapshotAnswer], None],
         fail: Callable[[Exception], None],
         durations: Durations,
-        pace: Pace | None = None,
+        latency: DiskLatency | None = None,
     ) -> None:
         """`post` and `fail` are called from the loop's thread and from the workers, and must not block. `durations`:
         receives the time for which each write has blocked its thread, mostly in the sync."""
         self._store = store
         self._post = post
         self._fail = fail
-        self._pace = pace or Pace()
+        self._latency = latency or DiskLatency()
         self.durations = durations
         self._due: Persist | None = None
         """Inline write that is started, and is finished at the end of this turn."""
         self._start_seconds = 0.0
         """Seconds that the start of the inline write took."""
         self._queue: SimpleQueue[_LogWork] = SimpleQueue()
-        self._snapshot_queue: SimpleQueue[tuple[SnapshotWork, _SummaryRequest | None] | None] = SimpleQueue()
+        self._snapshot_queue: SimpleQueue[tuple[DiskRequest, _SummaryRequest | None] | None] = SimpleQueue()
         self._enqueued = 0
         """Number of items handed to the worker. Written by the loop only."""
         self._finished = 0
@@ -134,7 +134,7 @@ class Disk:
         if self._failure is not None:
             raise self._failure
         start = time.perf_counter()
-        is_fast = self._finished == self._enqueued and self._pace.is_fast(start)
+        is_fast = self._finished == self._enqueued and self._latency.is_fast(start)
         if is_fast and self._had_room and self._store.is_quick(persist):
             self._call_or_fail(self._store.start_write, persist)
             self._due = persist
@@ -153,7 +153,7 @@ class Disk:
         self._call_or_fail(Store.finish_write, self._store)
         self._confirm(due, start)
 
-    def work(self, items: Sequence[SnapshotWork]) -> None:
+    def work(self, items: Sequence[DiskRequest]) -> None:
         """Start snapshot work (`coord.core.replica.disk_requests`). Raises an earlier disk error, like `submit`."""
         if items and self._failure is not None:
             raise self._failure
@@ -198,12 +198,12 @@ class Disk:
     def _confirm(self, last: Persist, start: float) -> None:
         """Record the duration of a write that has just ended, and post the answer."""
         end = time.perf_counter()
-        self._pace.add(end - start, end)
+        self._latency.add(end - start, end)
         self.durations.add(end - start)
         self._post(Persisted(last.token))
         if self._store.has_room is not self._had_room:
             self._had_room = self._store.has_room
-            self._post(DiskRoom(self._had_room))
+            self._post(DiskSpaceChanged(self._had_room))
 
     def _call_or_fail(self, function: Callable[[T], None], argument: T) -> None:
         """Call a function. If it raises, report the error with `fail`, which ends the server."""
@@ -265,7 +265,7 @@ class Disk:
                 if not self._is_closing:
                     self._call_or_fail(self._do_snapshot_work, given)
 
-    def _do_snapshot_work(self, given: tuple[SnapshotWork, _SummaryRequest | None]) -> None:
+    def _do_snapshot_work(self, given: tuple[DiskRequest, _SummaryRequest | None]) -> None:
         """Do one item of snapshot work. For `BeginSnapshot`, first wait until the log thread has sent the log's
         hashes."""
         item, summary = given

@@ -65,7 +65,7 @@ ZEROS = bytes(WINDOW_BYTES)
 
 
 @dataclass(frozen=True, slots=True)
-class Torn:
+class TornBatch:
     """A batch that a crash interrupted, and that was cut off."""
 
     name: str
@@ -102,7 +102,7 @@ class Recovered:
     """Offset of the end of the last intact batch, where the next batch starts."""
     size: int = 0
     """Size of the last segment in bytes."""
-    torn: Torn | None = None
+    torn: TornBatch | None = None
     segments: list[SegmentStart] = field(default_factory=list)
     """All existing segments, the oldest first."""
     values: dict[bytes, bytes] = field(default_factory=dict)
@@ -120,12 +120,12 @@ def recover(files: ReadableFiles, member: MemberId) -> Recovered:
 
     Raises `CorruptLog`; `ForeignDirectory` or `NewerFormat` if another member or a newer release wrote the log.
     """
-    found = Recovery(files, member).run()
+    found = LogRecovery(files, member).run()
     found.batches = without_skipped(found.batches, read_skipped(files))
     return found
 
 
-def cut_off(files: Files, torn: Torn) -> None:
+def cut_off(files: Files, torn: TornBatch) -> None:
     """Overwrite the torn batch with zeros, so that a later recovery does not interpret its bytes. Syncs nothing."""
     if torn.offset == 0:  # the first batch of a new segment
         files.remove(torn.name)
@@ -181,7 +181,7 @@ class Segment:
             yield start, self._files.read(self.name, start, WINDOW_BYTES)
 
 
-class Recovery:
+class LogRecovery:
     """Reads the log once from its first segment, and collects the content in a `Recovered`."""
 
     def __init__(self, files: ReadableFiles, member: MemberId) -> None:
@@ -240,7 +240,7 @@ class Recovery:
         elif offset == 0 and not is_last:
             raise self._corrupt(segment.name, 0, "the segment is empty, though later ones exist")
         if offset == 0:  # the segment was created for a batch that was not written completely
-            found.torn = Torn(segment.name, 0, segment.size)
+            found.torn = TornBatch(segment.name, 0, segment.size)
             found.segments.pop()
         else:
             found.sequence, found.seed, found.offset, found.size = sequence, seed, offset, segment.size
@@ -337,7 +337,7 @@ class Recovery:
                 raise self._damaged(segment, offset, head, "a later batch was started")
         elif segment.has_batch_after(offset, seed, self._found.next_number):
             raise self._damaged(segment, offset, head, "a later batch exists")
-        self._found.torn = Torn(segment.name, offset, segment.end_of_data(offset) - offset)
+        self._found.torn = TornBatch(segment.name, offset, segment.end_of_data(offset) - offset)
 
     def _damaged(self, segment: Segment, offset: int, head: BatchHead | None, proof: str) -> CorruptLog:
         """Return the error for a damaged batch. It names the first damaged record, if that can be found."""

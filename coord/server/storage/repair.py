@@ -19,7 +19,7 @@ from coord.server.storage.errors import CorruptIdentity
 from coord.server.storage.files import Files
 from coord.server.storage.identity import Identity, read_identity, write_identity
 from coord.server.storage.records import EMPTY_LOG_HASH, SECTOR_BYTES, SEGMENT_NAME
-from coord.server.storage.recovery import Recovered, Recovery
+from coord.server.storage.recovery import LogRecovery, Recovered
 from coord.server.storage.snapshot_files import SNAPSHOT_NAME, SNAPSHOTS_NAME, SnapshotFiles
 from coord.server.storage.wal import Wal
 
@@ -42,7 +42,7 @@ def repair(files: Files, new: Identity, *, keeps: bool = True) -> LogId:
     suffix = f"{DAMAGED}{identity.incarnation}"
     last = max([int(name[:10]) for name in files.names() if SEGMENT_NAME.fullmatch(name)], default=0)
     member = MemberId(identity.member)
-    found = Recovery(files, member).run_until_damage()
+    found = LogRecovery(files, member).run_until_damage()
     values = found.values
     if not keeps:
         found = Recovered()

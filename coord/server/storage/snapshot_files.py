@@ -29,6 +29,7 @@ from coord.core.raft.types import BEGINNING, LogId
 from coord.core.replica.disk_requests import (
     BeginReceive,
     ChunkRead,
+    DiskRequest,
     EndSnapshot,
     PiecesRead,
     ReadChunk,
@@ -37,7 +38,6 @@ from coord.core.replica.disk_requests import (
     SnapshotAnswer,
     SnapshotReceived,
     SnapshotSaved,
-    SnapshotWork,
     SnapshotWritten,
     WritePiece,
     WriteReceived,
@@ -168,7 +168,7 @@ class SnapshotFiles:
             self._files.create(DRAFT_NAME, 0)
             self._append(draft, HEAD, encode_head(head))
 
-    def carry_out(self, item: SnapshotWork) -> SnapshotAnswer:
+    def carry_out(self, item: DiskRequest) -> SnapshotAnswer:
         """Do one item of snapshot work, and return its answer. `Store` handles `BeginSnapshot` and the work that
         concerns the log."""
         match item:

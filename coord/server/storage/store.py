@@ -20,7 +20,7 @@ from typing import Final
 from coord.core.raft.ready import NO_TOKEN, Persist
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import BEGINNING, Index, Integrity, LogId, MemberId
-from coord.core.replica.disk_requests import BeginSnapshot, ReadProof, SnapshotAnswer, SnapshotWork
+from coord.core.replica.disk_requests import BeginSnapshot, DiskRequest, ReadProof, SnapshotAnswer
 from coord.server.storage.bootstrap import RESERVED_NAME
 from coord.server.storage.errors import (
     CorruptIdentity,
@@ -36,7 +36,7 @@ from coord.server.storage.files import Files
 from coord.server.storage.history import HashChain, LogSummary
 from coord.server.storage.identity import IDENTITY_NAME, Identity, is_copy, read_identity, write_identity
 from coord.server.storage.records import segment_name
-from coord.server.storage.recovery import Recovered, Torn, recover
+from coord.server.storage.recovery import Recovered, TornBatch, recover
 from coord.server.storage.repair import remove_damaged, repair, undo_repair
 from coord.server.storage.skipped import read_skipped
 from coord.server.storage.snapshot_files import SNAPSHOTS_NAME, SnapshotFiles
@@ -81,7 +81,7 @@ class Store:
         )
         """Content of the log when it was opened. The caller should set this to None after it has taken over the
         data."""
-        self.torn: Torn | None = found.torn
+        self.torn: TornBatch | None = found.torn
         """Torn batch that recovery has cut off, for the server's log."""
         self.is_obsolete = False
         """Whether `close` renames the log and the snapshots as damaged, because the state differs from the other
@@ -267,7 +267,7 @@ class Store:
             raise self._fail("truncating the log", error) from error
         self._is_consistent = True
 
-    def carry_out(self, item: SnapshotWork, summary: LogSummary | None = None) -> SnapshotAnswer | None:
+    def carry_out(self, item: DiskRequest, summary: LogSummary | None = None) -> SnapshotAnswer | None:
         """Do snapshot work, except `CutLog`. For `BeginSnapshot`, `summary` has the hashes of the log at the snapshot's
         position. Raises `DiskFailed`."""
         try:

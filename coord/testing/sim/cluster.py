@@ -18,7 +18,7 @@ from coord.core.raft.types import MemberId
 from coord.core.state.change_history import WATCH_HISTORY_BYTES
 from coord.core.state.watches import MAX_WATCH_BYTES
 from coord.server.storage.store import Store
-from coord.testing.sim.environment import Environment
+from coord.testing.sim.environment import SimulatedEnvironment
 from coord.testing.sim.hosts import Host, client_address_of
 from coord.testing.sim.network.links import NetworkProfile, SimulatedLinks
 from coord.testing.sim.network.streams import Streams
@@ -60,7 +60,7 @@ class SimulatedCluster:
         self.profile = profile
         links = SimulatedLinks(timeline, rng, trace, profile.network)
         streams = Streams(timeline, rng, profile.client_delay, profile.split_probability)
-        self.environment = Environment(timeline, rng, trace, links, streams, profile.hardware)
+        self.environment = SimulatedEnvironment(timeline, rng, trace, links, streams, profile.hardware)
         self.initial_members = tuple(MemberId(number) for number in range(1, profile.members + 1))
         self.servers: dict[MemberId, Server] = {}
         """All servers that have ever existed, including removed ones."""

@@ -11,7 +11,7 @@ from coord.testing.sim.trace import Trace
 
 
 @dataclass(frozen=True, slots=True)
-class Environment:
+class SimulatedEnvironment:
     """Time, randomness and network of a simulation."""
 
     timeline: Timeline

@@ -12,7 +12,7 @@ import trio
 from trio.lowlevel import Task
 
 from coord.core.raft.types import MemberId
-from coord.testing.sim.environment import Environment
+from coord.testing.sim.environment import SimulatedEnvironment
 from coord.testing.sim.network.streams import Wire
 from coord.testing.sim.timing.scheduler import Pause, Scheduler
 from coord_client import Client, connect
@@ -28,7 +28,7 @@ class Host:
     """Machine with one client. Its clock shows true time, and the servers' clocks drift against it."""
 
     def __init__(
-        self, number: int, environment: Environment, scheduler: Scheduler, resolve: Callable[[int], MemberId]
+        self, number: int, environment: SimulatedEnvironment, scheduler: Scheduler, resolve: Callable[[int], MemberId]
     ) -> None:
         """`resolve` returns the member that answers at the address of a given member, as a name server would."""
         self.number = number

@@ -11,7 +11,7 @@ from coord.core.assembly import ServerParts
 from coord.core.frontend.inputs import ConnectionId, Replies
 from coord.core.raft import Persist
 from coord.core.raft.types import MemberId
-from coord.core.replica.disk_requests import SnapshotAnswer, SnapshotWork
+from coord.core.replica.disk_requests import DiskRequest, SnapshotAnswer
 from coord.core.replica.messages import PeerMessage
 from coord.server.storage.store import Store
 from coord.testing.sim.timing.clock import RandomStopwatch
@@ -53,7 +53,7 @@ class ProcessObserver(Protocol):
     def on_durable(self, persists: Sequence[Persist]) -> None:
         """A write to the log has become durable."""
 
-    def on_snapshot_work(self, items: Sequence[SnapshotWork]) -> None:
+    def on_snapshot_work(self, items: Sequence[DiskRequest]) -> None:
         """The driver submits the snapshot work of one turn."""
 
     def on_snapshot_answer(self, answer: SnapshotAnswer) -> None:

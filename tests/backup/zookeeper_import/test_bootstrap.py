@@ -9,7 +9,7 @@ from coord.backup.bootstrap import bootstrap_member
 from coord.backup.errors import BootstrapError
 from coord.backup.zookeeper_import.conversion import convert
 from coord.backup.zookeeper_import.old_tree import CONTAINER, OldTree, owner_for
-from coord.cli.recovery.bootstrap import Plan
+from coord.cli.recovery.bootstrap import BootstrapPlan
 from coord.core.state.machine import Machine
 from coord.core.state.restore import RestoredCluster
 from coord.core.state.znode import CONTAINER_EXPIRY
@@ -97,7 +97,7 @@ def test_written_directory_is_verified(tmp_path: Path) -> None:
     machine.znodes["/"] = replace(root, child_count=root.child_count + 1)
 
     with pytest.raises(BootstrapError, match="/ should have 2 children"):
-        Plan(new_member(), tmp_path / "new").carry_out(machine, log_end, [])
+        BootstrapPlan(new_member(), tmp_path / "new").carry_out(machine, log_end, [])
 
 
 def test_quota_usage_is_counted_again(tmp_path: Path) -> None:

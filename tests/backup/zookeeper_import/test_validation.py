@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from coord.backup.errors import BootstrapError
-from coord.backup.validation import Dropped, validate
+from coord.backup.validation import DroppedItem, validate
 from coord.backup.zookeeper_import.conversion import convert
 from coord.backup.zookeeper_import.old_tree import CONTAINER, OldZnode, owner_for
 from coord.cli.recovery.zookeeper_import import import_
@@ -32,7 +32,7 @@ QUOTA = f"{QUOTA_PATH}/app"
 COUNTER = b"kind=crdt type=counter"
 
 
-def validated(znodes: Mapping[str, OldZnode]) -> tuple[Machine, list[Dropped]]:
+def validated(znodes: Mapping[str, OldZnode]) -> tuple[Machine, list[DroppedItem]]:
     """Import these znodes, with empty parents where there are none."""
     paths = set(znodes)
     for path in znodes:

@@ -7,7 +7,7 @@ from concurrent.futures import ProcessPoolExecutor
 from multiprocessing.pool import ThreadPool
 from typing import Final
 
-from coord.cli.bench.load import LoadError, Measured
+from coord.cli.bench.load import LoadError, LoadResult
 from coord.cli.bench.scenario import Scenario, run_scenario, znode_fixture
 from coord_client._admin.four_letter_words import monitor
 from tests.bench.ensembles import SIZE, Ensemble, Layout
@@ -75,7 +75,7 @@ def _empty_megabytes() -> float:
         return _start(ensemble)
 
 
-def _speed(name: str, load: Measured) -> Round:
+def _speed(name: str, load: LoadResult) -> Round:
     if load.errors or load.out_of_order or load.went_back:
         raise LoadError(f"{name} were answered wrongly: {load}")
     return {name: load.latencies.count / load.seconds, f"{name} p99": load.latencies.quantile(0.99) / 1e6}

@@ -11,7 +11,7 @@ from pathlib import Path
 from time import perf_counter_ns
 from typing import Final
 
-from coord.cli.bench.load import LoadError, Measured
+from coord.cli.bench.load import LoadError, LoadResult
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord.cli.bench.workloads import Template, Workload
 from coord.testing.local.ports import NoFreePorts
@@ -139,7 +139,7 @@ def _starts(address: Address, scenario: Scenario, warmup: float, duration: float
     return starts
 
 
-def trace_turns(place: Place, scenario: Scenario, warmup: float, duration: float) -> tuple[Measured, TurnTrace]:
+def trace_turns(place: Place, scenario: Scenario, warmup: float, duration: float) -> tuple[LoadResult, TurnTrace]:
     """Profile the turns under a load. Its first session is on the leader. Raises `LoadError`."""
     times: list[int] = []
     readings: list[list[Totals]] = []

@@ -8,7 +8,7 @@ from time import monotonic
 
 import pytest
 
-from coord.cli.bench.load import LoadError, Measured
+from coord.cli.bench.load import LoadError, LoadResult
 from coord.cli.bench.scenario import Scenario, run_scenario
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
@@ -24,7 +24,7 @@ def server() -> Iterator[TinyServer]:
         yield server
 
 
-def load(server: TinyServer, mix: str, sessions: int = 3, outstanding: int = 1) -> Measured:
+def load(server: TinyServer, mix: str, sessions: int = 3, outstanding: int = 1) -> LoadResult:
     scenario = Scenario(mix, sessions, outstanding, size=10, keys=20)
     return run_scenario([server.address], scenario, warmup=0.02, duration=SECONDS)
 

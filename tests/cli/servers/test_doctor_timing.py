@@ -14,7 +14,7 @@ from coord.cli.servers.doctor.servers import Probe, check_servers
 from coord.cli.servers.doctor.timing import check_timing
 from coord.core.durations import Durations
 from coord.core.raft.ready import TransferAborted
-from coord.core.replica.inputs import HandOver
+from coord.core.replica.inputs import TransferLeadership
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.plausibility import BUSY_STALL, implausible_settings
@@ -172,7 +172,7 @@ def transfers_leadership(world: SlowWorld) -> bool:
     term = raft.term
     world.client(raft.member).greet()
     world.settle()
-    world.give(raft.member, HandOver())
+    world.give(raft.member, TransferLeadership())
     world.run(3 * world.round_trip + 4 * world.sync)
     is_aborted = any(isinstance(event, TransferAborted) for event in world.events)
     return not is_aborted and raft.leader not in (None, raft.member) and raft.term == term + 1

@@ -66,8 +66,8 @@ def test_table_lists_members_in_order_with_lag() -> None:
 
 def test_unfinished_upgrade_is_reported() -> None:
     """Only the leader reports it, because only the leader knows the levels of all members."""
-    leader = answer(1, role=Role.LEADER, level=FeatureLevelStatus(in_force=1, known=3, waits_for=(2,)))
-    follower = answer(2, level=FeatureLevelStatus(in_force=1, known=2))
+    leader = answer(1, role=Role.LEADER, level=FeatureLevelStatus(active=1, known=3, waits_for=(2,)))
+    follower = answer(2, level=FeatureLevelStatus(active=1, known=2))
 
     assert [row[4] for row in rows_of([leader, follower])] == ["3", "2"]
     assert (

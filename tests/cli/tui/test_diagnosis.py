@@ -7,14 +7,14 @@ from typing import Any
 import pytest
 
 from coord.cli.common.diagnosis import diagnose, leader_of
-from coord.server.peers.handshake import Obstacle
+from coord.server.peers.handshake import AuthFailure
 from coord_protocol.status import MemberStatus, Part, Role, ServerStatus
 from tests import statuses
 
 LINKED = MemberStatus(client="", peer="peer:1", part=Part.VOTER, is_linked=True, silent_ms=10)
 DOWN = MemberStatus(client="", peer="peer:1", part=Part.VOTER, link_problem="Connection refused")
 FROZEN = replace(LINKED, client="client:1", silent_ms=5000)
-WRONG_SECRET = replace(DOWN, link_problem=Obstacle.SECRET.value)
+WRONG_SECRET = replace(DOWN, link_problem=AuthFailure.SECRET.value)
 LEARNER = replace(LINKED, part=Part.LEARNER)
 
 

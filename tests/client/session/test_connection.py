@@ -7,11 +7,11 @@ from coord_client._session.connection import (
     Connected,
     Connection,
     Expired,
-    Fate,
     Hello,
     Notified,
     Phase,
     Request,
+    RequestState,
 )
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION
@@ -120,7 +120,7 @@ def test_replies_are_matched_to_requests() -> None:
     )
 
     assert events == [first, second]
-    assert (first.fate, first.err, first.zxid) == (Fate.ANSWERED, Code.NO_NODE, 8)
+    assert (first.state, first.err, first.zxid) == (RequestState.ANSWERED, Code.NO_NODE, 8)
     assert SyncResponse.decode(second.frame, ANSWER_OFFSET) == SyncResponse("/")
     assert connection.last_zxid == 9
 
@@ -202,7 +202,7 @@ def test_only_sent_requests_have_unknown_outcome() -> None:
     connection.close("the cable was cut")
 
     assert connection.take_unanswered() == [sent, unsent]
-    assert (sent.fate, unsent.fate) == (Fate.LOST, Fate.UNSENT)
+    assert (sent.state, unsent.state) == (RequestState.LOST, RequestState.UNSENT)
     assert connection.take_unanswered() == []
 
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from coord.core.frontend.events import ClientsSentAway
+from coord.core.frontend.events import ClientsDisconnected
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import DataLost
 from coord_protocol.errors import Code
@@ -111,7 +111,7 @@ def test_busy_client_has_a_third_of_its_timeout_to_move(fail: Failure, activity:
     world.pass_time(0.8, STEP)
 
     assert_resumes_elsewhere(world, member, session)
-    assert ClientsSentAway(1, has_leader=fail is not isolate) in world.events
+    assert ClientsDisconnected(1, has_leader=fail is not isolate) in world.events
 
 
 @pytest.mark.parametrize(("timeout", "closed_after"), [(2, 1.9), (4, 4 / 3 + 1.5), (6, 4)])

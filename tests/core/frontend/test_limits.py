@@ -4,7 +4,7 @@ from math import inf
 
 import pytest
 
-from coord.core.config import MAX_BATCH_BYTES
+from coord.core.config import MAX_PROPOSAL_BYTES
 from coord.core.frontend.connection import MAX_QUEUED_BYTES, SLOT_BYTES
 from coord.core.frontend.events import LimitReached
 from coord.core.frontend.flow.intake import MAX_UNREAD_BYTES
@@ -14,7 +14,7 @@ from coord.core.raft.types import Index, MemberId
 from coord.core.replica.replica import Replica
 from coord.core.state import commands
 from coord.core.state.acl import OPEN
-from coord.core.state.command_bodies import MAX_TTL_MS
+from coord.core.state.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.leases import LEASE_BYTES, MAX_IDENTITIES
 from coord.core.state.watches import WATCH_BYTES
 from coord_protocol.errors import Code
@@ -212,8 +212,8 @@ def test_writes_released_together_are_split_into_batches(
         world.pass_time(0.01)
         most = max(most, follower.core.command_queue.outstanding_bytes)
 
-    assert max(sizes) < MAX_BATCH_BYTES + 500_000
-    assert window / 2 < most < window + MAX_BATCH_BYTES + 500_000
+    assert max(sizes) < MAX_PROPOSAL_BYTES + 500_000
+    assert window / 2 < most < window + MAX_PROPOSAL_BYTES + 500_000
     assert {client.take()[::2] for client in clients for _ in range(3)} == {(0, 0), (1, 0), (2, 0)}
 
 
@@ -368,9 +368,9 @@ def test_memory_of_leases_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_ttl_of_a_lease_is_limited() -> None:
     client = connected(World(), version=EXTENSIONS_VERSION)
 
-    assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_TTL_MS, "", b"", 0))[0] == Code.OK
-    _, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_TTL_MS + 1, "", b"", 0))
-    assert f"to {MAX_TTL_MS} milliseconds" in ExtensionFailure.decode(body).text
+    assert client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_LEASE_TTL_MS, "", b"", 0))[0] == Code.OK
+    _, body = client.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(MAX_LEASE_TTL_MS + 1, "", b"", 0))
+    assert f"to {MAX_LEASE_TTL_MS} milliseconds" in ExtensionFailure.decode(body).text
 
 
 def test_large_metadata_leaves_memory_for_other_leases(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -358,7 +358,7 @@ class Storm:
         rng = self.rng
         match rng.choice(("add", "add", "promote", "promote", "remove", "demote", "replace", "dismiss", "forget")):
             case "add":
-                learners |= set(self._newcomers(1, present))
+                learners |= set(self._new_members(1, present))
             case "promote":
                 voters |= learners
                 learners = set()
@@ -369,7 +369,7 @@ class Storm:
                 voters.remove(demoted)
             case "replace":
                 voters -= set(rng.sample(sorted(voters), min(2, len(voters))))
-                voters |= set(self._newcomers(2, present))
+                voters |= set(self._new_members(2, present))
             case "dismiss" if len(voters) > 1:
                 voters.discard(leader)
             case "forget":
@@ -391,7 +391,7 @@ class Storm:
         progress = raft.role.progress.get(member)
         return progress is not None and progress.match_index >= raft.log.memberships[-1].index
 
-    def _newcomers(self, count: int, present: Configuration) -> list[MemberId]:
+    def _new_members(self, count: int, present: Configuration) -> list[MemberId]:
         """Return removed members, with their old disks, or new ones."""
         outside = [member for member in self.members if member not in present.members]
         chosen: list[MemberId] = []

@@ -11,7 +11,7 @@ from coord.core.replica.integrity.log_comparison import LogComparison
 from coord.core.replica.integrity.state_comparison import StateComparison
 from coord.core.replica.messages import LogHashed, StateDiffers
 from coord.core.replica.replica import Replica
-from coord.core.replica.restart import StateDiverged
+from coord.core.replica.restart import MemberDiverged
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode, SetDataRequest
 from tests.core.world import World
@@ -56,7 +56,7 @@ def test_member_that_differs_is_found(world: World, is_leader: bool) -> None:
     znodes = world.replicas[victim].machine.znodes
     znodes["/b"] = replace(znodes["/b"], data=b"y")
 
-    with pytest.raises(StateDiverged, match="the data of this member differs from the others' data at index"):
+    with pytest.raises(MemberDiverged, match="the data of this member differs from the others' data at index"):
         written(world)
 
 
@@ -90,7 +90,7 @@ def test_only_the_leader_is_believed(world: World) -> None:
     follower.handle(FromPeer(leader, [differs]))
     comparison_of(follower, StateComparison)._digested = Index(1)
     follower.handle(FromPeer(MemberId((leader + 1) % 3 + 1), [differs]))
-    with pytest.raises(StateDiverged):
+    with pytest.raises(MemberDiverged):
         follower.handle(FromPeer(leader, [differs]))
 
 
@@ -102,7 +102,7 @@ def test_member_with_another_log_is_found(world: World, is_leader: bool) -> None
     victim = leader if is_leader else MemberId(leader % 3 + 1)
     world.disks[victim].log_hash = bytes([1]) * 16
 
-    with pytest.raises(StateDiverged, match="the data of this member differs from the others' data at index"):
+    with pytest.raises(MemberDiverged, match="the data of this member differs from the others' data at index"):
         world.pass_time(3.0, step=0.1)
 
 

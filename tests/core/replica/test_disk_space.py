@@ -1,7 +1,7 @@
 """Full disks: writes that need space are refused as long as a majority has no room, and everything else goes on."""
 
 from coord.core.replica.events import DiskFull
-from coord.core.replica.inputs import DiskRoom
+from coord.core.replica.inputs import DiskSpaceChanged
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import OPEN_ACL_UNSAFE
@@ -20,10 +20,10 @@ def test_growth_is_refused_without_majority_that_has_room() -> None:
         client.connect()
     assert clients[0].ask(OpCode.CREATE, create("/a"))[0] == 0
 
-    world.give(2, DiskRoom(False))  # type: ignore[arg-type]
+    world.give(2, DiskSpaceChanged(False))  # type: ignore[arg-type]
     world.pass_time(0.1)
     assert clients[1].ask(OpCode.CREATE, create("/b"))[0] == 0, "two of three have room"
-    world.give(3, DiskRoom(False))  # type: ignore[arg-type]
+    world.give(3, DiskSpaceChanged(False))  # type: ignore[arg-type]
     world.pass_time(0.1)
 
     for client in clients:
@@ -35,7 +35,7 @@ def test_growth_is_refused_without_majority_that_has_room() -> None:
     assert clients[1].ask(OpCode.DELETE, DeleteRequest("/a", -1))[0] == 0
     world.client(2).connect()
 
-    world.give(3, DiskRoom(True))  # type: ignore[arg-type]
+    world.give(3, DiskSpaceChanged(True))  # type: ignore[arg-type]
     world.pass_time(5.0)
     assert clients[2].ask(OpCode.CREATE, create("/c"))[0] == 0
     assert [event.members for event in world.events if isinstance(event, DiskFull)] == [[2, 3], []]

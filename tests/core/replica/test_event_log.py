@@ -5,9 +5,9 @@ import pytest
 from coord.core.frontend.visibility import Viewer
 from coord.core.raft.types import MemberId
 from coord.core.replica.event_log import KEPT, EventLog
-from coord.core.replica.inputs import HandOver, PeerLost, PeerUp
+from coord.core.replica.inputs import PeerLost, PeerUp, TransferLeadership
 from coord.core.replica.replica import Replica
-from coord.core.state.leases import End, EndedLease, Lease
+from coord.core.state.leases import EndedLease, EndReason, Lease
 from coord_protocol.extensions import NameSessionRequest
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode
@@ -94,7 +94,7 @@ def test_leadership_transfer_is_reported_with_its_election() -> None:
     world = World(3)
     old = world.leader
 
-    world.give(old.member, HandOver())
+    world.give(old.member, TransferLeadership())
     world.pass_time(0.3)
 
     new = world.leader
@@ -142,7 +142,7 @@ def test_many_expiries_do_not_push_out_other_events() -> None:
     event_log.peer_lost(MemberId(2), 5)
     event_log.add_absences(1000)
 
-    event_log.add_ended([EndedLease(Lease(number, 1000), End.EXPIRED) for number in range(1000)], 7, {})
+    event_log.add_ended([EndedLease(Lease(number, 1000), EndReason.EXPIRED) for number in range(1000)], 7, {})
 
     reported = event_log.events(Viewer({}))
     assert reported[0].what is EventKind.MEMBER_LOST

@@ -32,8 +32,8 @@ def lead(world: World, member: MemberId) -> None:
     raise AssertionError(f"member {member} does not lead")
 
 
-def in_force(world: World) -> set[int]:
-    return {replica.machine.feature_levels.in_force for replica in world.replicas.values()}
+def active(world: World) -> set[int]:
+    return {replica.machine.feature_levels.active for replica in world.replicas.values()}
 
 
 def fill(client: Client) -> None:
@@ -47,7 +47,7 @@ def test_level_rises_when_all_members_know_it(size: int, next_level: int) -> Non
 
     world.pass_time(0.3)
 
-    assert in_force(world) == {next_level}
+    assert active(world) == {next_level}
     assert world.events.count(FeatureLevelRaised(next_level)) == size
 
 
@@ -56,10 +56,10 @@ def test_member_of_previous_release_prevents_higher_level(next_level: int) -> No
     world = World(3, levels={1: next_level, 2: next_level})
     for leader in (TWO, THREE, ONE):
         lead(world, leader)
-        assert in_force(world) == {LATEST_FEATURE_LEVEL}
+        assert active(world) == {LATEST_FEATURE_LEVEL}
 
     status = world.leader.status()
-    assert status.feature_level == FeatureLevelStatus(in_force=LATEST_FEATURE_LEVEL, known=next_level, waits_for=(3,))
+    assert status.feature_level == FeatureLevelStatus(active=LATEST_FEATURE_LEVEL, known=next_level, waits_for=(3,))
     levels = {member: known.feature_level for member, known in status.members.items()}
     assert levels == {1: next_level, 2: next_level, 3: LATEST_FEATURE_LEVEL}
 
@@ -126,7 +126,7 @@ def test_first_client_of_two_founders_has_all_features(next_level: int) -> None:
 
     world.cut_off.clear()
     world.pass_time(1.0)
-    assert in_force(world) == {next_level}
+    assert active(world) == {next_level}
 
 
 @pytest.mark.parametrize("cut_off", [(), (3,)])
@@ -138,7 +138,7 @@ def test_founders_of_mixed_releases_use_their_common_level(
 
     world.pass_time(1.0)
 
-    assert in_force(world) == {LATEST_FEATURE_LEVEL}
+    assert active(world) == {LATEST_FEATURE_LEVEL}
     assert [create_at(world, member, CreateMode.PERSISTENT) for member in (1, 2)] == [Code.OK, Code.OK]
     assert create_at(world, 1, CreateMode.CONTAINER) == Code.BAD_ARGUMENTS
 
@@ -154,7 +154,7 @@ def test_running_founder_is_awaited_until_it_announces_itself(next_level: int, m
 
     world.pass_time(1.0)
 
-    assert in_force(world) == {LATEST_FEATURE_LEVEL}
+    assert active(world) == {LATEST_FEATURE_LEVEL}
 
 
 def test_late_member_of_previous_release_stops_and_founders_continue(next_level: int) -> None:
@@ -178,7 +178,7 @@ def test_member_that_has_run_is_awaited_while_it_is_down(next_level: int) -> Non
     del world.leader.machine.feature_levels.announced[THREE]
     world.pass_time(2.0)
 
-    assert in_force(world) == {LATEST_FEATURE_LEVEL}
+    assert active(world) == {LATEST_FEATURE_LEVEL}
 
 
 @pytest.mark.parametrize("is_final", [False, True], ids=["restore or recovery", "import"])

@@ -209,7 +209,7 @@ def test_member_that_never_catches_up_is_given_up() -> None:
     assert proposer is not None
     world.cut_off.add(MemberId(4))
     world.pass_time(1.0)
-    newcomer = proposer._changes._newcomers[MemberId(4)]
+    newcomer = proposer._changes._new_members[MemberId(4)]
     for _ in range(3 * CATCH_UP_TIMEOUT_FACTOR):
         newcomer.moved_at = world.now
         world.pass_time(MEMBER_CHANGE_TIMEOUT / 2)

@@ -11,7 +11,7 @@ from coord.core.raft.messages import TimeoutNow
 from coord.core.raft.ready import BecameLeader, TransferAborted, TransferStarted
 from coord.core.raft.types import Integrity
 from coord.core.replica.events import HigherPriorityFound
-from coord.core.replica.inputs import DiskRoom, HandOver, PeerLost, PeerUp
+from coord.core.replica.inputs import DiskSpaceChanged, PeerLost, PeerUp, TransferLeadership
 from coord.core.replica.leadership import priorities
 from coord.core.replica.messages import PeerMessage, PriorityReport
 from coord_protocol.errors import Code
@@ -125,7 +125,7 @@ PROBLEMS: dict[str, Callable[[World], object]] = {
     "down": lambda world: world.cut_off.add(THREE),
     "unheard": lambda world: world.unheard.add(THREE),
     "stalled disk": stall_disk,
-    "full disk": lambda world: world.give(THREE, DiskRoom(has_room=False)),
+    "full disk": lambda world: world.give(THREE, DiskSpaceChanged(has_room=False)),
     "lost data": lambda world: world.replicas[THREE].raft.lose_data(Integrity.LOST, world.now),
     "learner": lambda world: change_members(world, [JoiningMember(3, "host3:2281", True)], []),
     "change of members": lambda world: change_members(world, [JoiningMember(4, "host4:2281", False)], []),
@@ -148,8 +148,8 @@ def test_member_that_lacks_a_link_does_not_get_the_leadership() -> None:
     """The member at the other end of the link would have no leader."""
     world = World(3, priorities={3: 2})
     leader, preferred = world.leader.core, world.replicas[THREE].core
-    leader.surroundings = replace(leader.surroundings, is_linked=lambda member: member != 1)
-    preferred.surroundings = replace(preferred.surroundings, is_linked=lambda member: member == 1)
+    leader.environment = replace(leader.environment, is_linked=lambda member: member != 1)
+    preferred.environment = replace(preferred.environment, is_linked=lambda member: member == 1)
 
     world.pass_time(2, STEP)
 
@@ -271,7 +271,7 @@ def test_successor_is_chosen_by_priority(cause: str, successor: int) -> None:
     world.pass_time(0.2, STEP)
 
     if cause == "stop":
-        world.give(ONE, HandOver())
+        world.give(ONE, TransferLeadership())
     elif cause == "removal":
         change_members(world, [], [1])
     else:
@@ -284,10 +284,10 @@ def test_successor_is_chosen_by_priority(cause: str, successor: int) -> None:
 
 def test_successor_is_not_a_preferred_member_with_a_full_disk() -> None:
     world = World(3, priorities={1: 9, 2: 5, 3: 0})
-    world.give(TWO, DiskRoom(has_room=False))
+    world.give(TWO, DiskSpaceChanged(has_room=False))
     world.pass_time(0.2, STEP)
 
-    world.give(ONE, HandOver())
+    world.give(ONE, TransferLeadership())
     world.settle()
 
     assert leader_of(world) == 3

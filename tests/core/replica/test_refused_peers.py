@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord.core.crdt.delta import Changes, DeltaId, Part
+from coord.core.crdt.delta import DeltaChanges, DeltaId, DeltaPart
 from coord.core.crdt.entries import Element
 from coord.core.raft.messages import NewerTerm
 from coord.core.raft.types import MAX_NUMBER, MemberId, Term
@@ -18,7 +18,9 @@ from tests.core.world import World
         (NewerTerm(Term(MAX_NUMBER)), "term 9223372036854775807 is more than"),
         (Forward(b""), "refused 0 bytes of commands"),
         (
-            Deltas("2.1", [Part(0, 1, Changes(DeltaId(2, 1, 1), {"a" * 3000: (1, Element(1))}, {}))], [], "", []),
+            Deltas(
+                "2.1", [DeltaPart(0, 1, DeltaChanges(DeltaId(2, 1, 1), {"a" * 3000: (1, Element(1))}, {}))], [], "", []
+            ),
             "a delta for",
         ),
     ],

@@ -9,7 +9,7 @@ import pytest
 from coord.core.raft.log import Log
 from coord.core.raft.messages import OfferSnapshot
 from coord.core.raft.types import Index, LogId, MemberId, Round, Term
-from coord.core.replica.disk_requests import BeginReceive, SnapshotReceived, SnapshotWork
+from coord.core.replica.disk_requests import BeginReceive, DiskRequest, SnapshotReceived
 from coord.core.replica.events import ContentRefused, SnapshotInstalled, SnapshotTaken
 from coord.core.replica.inputs import FromPeer
 from coord.core.replica.messages import FetchSnapshot, SnapshotChunk
@@ -226,7 +226,7 @@ def test_transfer_continues_after_lost_frames() -> None:
     assert world.replicas[LAGGARD].machine.digest() == world.leader.machine.digest()
 
 
-def receiving() -> tuple[World, SnapshotInstaller, list[SnapshotWork]]:
+def receiving() -> tuple[World, SnapshotInstaller, list[DiskRequest]]:
     """Return a follower that runs alone and has been offered a snapshot at index 100."""
     world = World(3)
     laggard = next(replica for replica in world.replicas.values() if not replica.raft.is_leader)

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from coord.core.state.alerts import RunningOut
+from coord.core.state.alerts import CounterNearOverflow
 from coord.core.state.machine import Created, Outcome
 from coord.core.state.znode import NEAR_OVERFLOW
 from coord_protocol.errors import Code
@@ -251,8 +251,8 @@ def test_alert_before_numbers_overflow(world: MachineWorld, client: Client) -> N
     client.set_data("/v")
 
     assert world.machine.tree.alerts == [
-        RunningOut("/p", "sequence numbers of its children"),
-        RunningOut("/v", "versions"),
+        CounterNearOverflow("/p", "sequence numbers of its children"),
+        CounterNearOverflow("/v", "versions"),
     ]
     assert list(world.machine.tree.near_overflow) == ["/p", "/v"]
     client.delete("/v")

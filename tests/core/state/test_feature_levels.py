@@ -62,11 +62,11 @@ def test_command_waits_for_its_level(next_level: int) -> None:
     client = here.session()
 
     assert here.do(adding_member_3(client)) == Code.UNIMPLEMENTED
-    assert here.machine.members.desired is None
+    assert here.machine.members.target is None
 
     here.do(commands.raise_feature_level(next_level, [1, 2]))
     assert here.do(adding_member_3(client)) is None
-    assert here.machine.members.desired is not None
+    assert here.machine.members.target is not None
 
 
 def test_mode_waits_for_its_level(next_level: int) -> None:
@@ -99,10 +99,10 @@ def test_level_needs_all_members_that_have_run(next_level: int) -> None:
     here.do(commands.announce(3, "c:1"))
 
     here.do(commands.raise_feature_level(next_level, [1, 2]))
-    assert here.machine.feature_levels.in_force == FIRST_FEATURE_LEVEL
+    assert here.machine.feature_levels.active == FIRST_FEATURE_LEVEL
 
     here.do(commands.raise_feature_level(next_level, [1, 2, 3]))
-    assert here.machine.feature_levels.in_force == next_level
+    assert here.machine.feature_levels.active == next_level
 
 
 def test_level_needs_a_quorum(next_level: int) -> None:
@@ -111,10 +111,10 @@ def test_level_needs_a_quorum(next_level: int) -> None:
     configure(here, ONE, TWO, THREE)
 
     here.do(commands.raise_feature_level(next_level, [1]))
-    assert here.machine.feature_levels.in_force == FIRST_FEATURE_LEVEL
+    assert here.machine.feature_levels.active == FIRST_FEATURE_LEVEL
 
     here.do(commands.raise_feature_level(next_level, [1, 2]))
-    assert here.machine.feature_levels.in_force == next_level
+    assert here.machine.feature_levels.active == next_level
 
 
 def test_level_never_decreases(next_level: int) -> None:
@@ -123,7 +123,7 @@ def test_level_never_decreases(next_level: int) -> None:
 
     here.do(commands.raise_feature_level(LATEST_FEATURE_LEVEL, [1, 2]))
 
-    assert here.machine.feature_levels.in_force == next_level
+    assert here.machine.feature_levels.active == next_level
 
 
 def test_announcements_limit_highest_level() -> None:

@@ -18,7 +18,7 @@ def test_change_is_given_up_before_all_addresses_are_known(infos: tuple[MemberIn
     members.give_up(5, "no answer")
 
     assert members.failure == "no answer"
-    assert members.desired is None
+    assert members.target is None
 
 
 @pytest.mark.parametrize("times", [1, 2, 3])
@@ -31,8 +31,8 @@ def test_change_that_several_leaders_give_up_leaves_only_the_former_learners(tim
     for _ in range(times):
         members.give_up(5, "no answer")
 
-    assert members.desired is not None
-    assert (members.desired.voters, members.desired.learners) == ((ONE, TWO), (THREE,))
+    assert members.target is not None
+    assert (members.target.voters, members.target.learners) == ((ONE, TWO), (THREE,))
 
 
 @pytest.mark.parametrize("needs_hand_over", [False, True])
@@ -49,4 +49,4 @@ def test_member_whose_id_fits_in_no_configuration_cannot_join() -> None:
     members = Members(Membership(Index(1), Configuration((ONE, TWO))))
 
     assert members.request_change(MembersChange((Joining(MemberId(MAX_MEMBER_ID + 1), "c:1"),)), 5) is not None
-    assert members.desired is None
+    assert members.target is None

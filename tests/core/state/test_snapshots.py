@@ -10,7 +10,7 @@ from coord.core.state import commands, snapshots
 from coord.core.state.acl import OPEN
 from coord.core.state.leases import Lease
 from coord.core.state.machine import Machine, Origin, Outcome
-from coord.core.state.snapshots import DamagedState, Frozen, Loader, freeze
+from coord.core.state.snapshots import DamagedState, FrozenState, Loader, freeze
 from coord.core.state.watches import Watches
 from tests.core.state.history import History, encoded
 from tests.core.state.model import Model
@@ -19,7 +19,7 @@ from tests.core.state.world import ANYONE, MachineWorld, batch_of, creating, del
 ORIGIN = Origin(MemberId(1), 1)
 
 
-def pieces_of(frozen: Frozen, znodes: int = 1, size: int = 1) -> list[bytes]:
+def pieces_of(frozen: FrozenState, znodes: int = 1, size: int = 1) -> list[bytes]:
     pieces = []
     while (piece := frozen.next_piece(znodes, size)) is not None:
         pieces.append(piece)
@@ -184,7 +184,7 @@ def test_state_is_copied_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     world.apply(*(commands.create(*connection, f"/{number}", b"", ANYONE, 1) for number in range(95)))
     world.apply(*(commands.lease_grant(*connection, 5000, "", b"") for _ in range(99)))
 
-    frozen, steps = Frozen(world.machine), 0
+    frozen, steps = FrozenState(world.machine), 0
     while not frozen.is_whole:
         frozen.copy_some()
         steps += 1

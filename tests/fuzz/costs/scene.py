@@ -10,7 +10,7 @@ from typing import Final
 from coord.core.replica.leadership.expiry import MAX_CHECKED_ZNODES
 from coord.core.replica.status import MAX_SUBTREES
 from coord.core.state import commands
-from coord.core.state.command_bodies import MAX_TTL_MS
+from coord.core.state.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.leases import Lease
 from coord.core.state.outcomes import MultiFailed, Outcome
 from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
@@ -102,7 +102,7 @@ class Scene:
         self.apply(own.create(f"{POLICY_PATH}/listed-{number}", b"reads=any") for number in range(MAX_SUBTREES))
 
     def new_session(self) -> Session:
-        (session,) = self.apply([commands.create_session(MAX_TTL_MS, "10.1.2.3")])
+        (session,) = self.apply([commands.create_session(MAX_LEASE_TTL_MS, "10.1.2.3")])
         assert isinstance(session, Lease)
         return Session(session.id)
 

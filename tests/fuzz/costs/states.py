@@ -10,7 +10,7 @@ from coord.core.crdt.delta import Delta, DeltaId
 from coord.core.crdt.entries import Element
 from coord.core.state import commands
 from coord.core.state.acl import MAX_ID_LENGTH
-from coord.core.state.command_bodies import MAX_TTL_MS
+from coord.core.state.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.commands import CommandKind
 from coord.core.state.leases import Lease
 from coord_protocol.errors import Code
@@ -33,7 +33,7 @@ from tests.fuzz.costs.scene import (
 
 State = Callable[[Scene, int], None]
 
-_YEAR_MS: Final = MAX_TTL_MS
+_YEAR_MS: Final = MAX_LEASE_TTL_MS
 _MAX_CONNECTIONS: Final = 3000
 
 

@@ -17,7 +17,7 @@ from coord.server.logs.log_lines import (
     MAX_EQUAL,
     MAX_SIMILAR,
     MAX_WAITING_LINES,
-    Folding,
+    FoldingHandler,
     JsonLine,
     LineWriter,
     OneLine,
@@ -46,7 +46,7 @@ def folding(period: float) -> tuple[logging.Logger, SimpleQueue[logging.LogRecor
     lines: SimpleQueue[logging.LogRecord] = SimpleQueue()
     log, target = logging.Logger("test"), QueueHandler(lines)
     target.setFormatter(OneLine())
-    log.addHandler(Folding(target, period))
+    log.addHandler(FoldingHandler(target, period))
     return log, lines
 
 

@@ -12,7 +12,7 @@ from coord.server.monitoring.statistics import (
     ConnectionStatistics,
     Directories,
     Health,
-    Leading,
+    LeaderStatistics,
     Mode,
     Resources,
     SessionStatistics,
@@ -98,7 +98,7 @@ LEADER = replace(
     FOLLOWER,
     status=replace(FOLLOWER.status, role=Role.LEADER, leader=1),
     mode=Mode.LEADER,
-    leading=Leading(followers=2, synced_followers=1, synced_observers=3, uptime_ms=742),
+    leading=LeaderStatistics(followers=2, synced_followers=1, synced_observers=3, uptime_ms=742),
 )
 STANDALONE = replace(FOLLOWER, mode=Mode.STANDALONE)
 WITHOUT_LEADER = replace(FOLLOWER, mode=None)

@@ -11,7 +11,7 @@ import trio
 
 from coord.platform.poll import is_readable
 from coord.server.configuration.settings import Settings
-from coord.server.network.accept_watchdog import PATIENT_CHECKS, Doorkeeper
+from coord.server.network.accept_watchdog import MAX_STALLED_CHECKS, AcceptWatchdog
 from coord.server.server import serve
 from coord.server.storage.files import RealFiles
 from coord.testing.local.ports import LOOPBACK, free_ports
@@ -27,35 +27,35 @@ def listener() -> Iterator[socket.socket]:
         yield listening
 
 
-def checks_until_closed(doorkeeper: Doorkeeper, listener: socket.socket) -> int:
+def checks_until_closed(watchdog: AcceptWatchdog, listener: socket.socket) -> int:
     """Connect, and return the number of checks after which the connection is closed."""
     with socket.create_connection(listener.getsockname(), TEST_TIMEOUT) as client:
         assert select.select([listener], [], [], TEST_TIMEOUT)[0]
         count = 0
         while is_readable(listener):
             assert count < 100, "the connection still waits"
-            doorkeeper.check()
+            watchdog.check()
             count += 1
         assert client.recv(1) == b""
     return count
 
 
 def test_connections_are_closed_until_the_main_loop_accepts_again(listener: socket.socket) -> None:
-    doorkeeper = Doorkeeper([listener])
+    watchdog = AcceptWatchdog([listener])
     for _ in range(10):
-        doorkeeper.check()  # a server without new clients is not overdue
+        watchdog.check()  # a server without new clients is not overdue
 
-    assert checks_until_closed(doorkeeper, listener) == PATIENT_CHECKS + 1
-    assert checks_until_closed(doorkeeper, listener) == 1
-    doorkeeper.on_accepting()
-    assert checks_until_closed(doorkeeper, listener) == PATIENT_CHECKS + 1
+    assert checks_until_closed(watchdog, listener) == MAX_STALLED_CHECKS + 1
+    assert checks_until_closed(watchdog, listener) == 1
+    watchdog.on_accepting()
+    assert checks_until_closed(watchdog, listener) == MAX_STALLED_CHECKS + 1
 
 
 def test_closed_listener_is_ignored(listener: socket.socket) -> None:
     closed = socket.create_server((LOOPBACK, 0))
     closed.close()
 
-    assert checks_until_closed(Doorkeeper([closed, listener]), listener) == PATIENT_CHECKS + 1
+    assert checks_until_closed(AcceptWatchdog([closed, listener]), listener) == MAX_STALLED_CHECKS + 1
 
 
 @pytest.mark.ci

@@ -12,7 +12,7 @@ import pytest
 
 from coord.core.frontend.inputs import Closed, ConnectionId, Opened, Received, Replies
 from coord.server.network import unread
-from coord.server.network.sockets import Output
+from coord.server.network.sockets import SendBuffer
 from tests.server.stage import FIRST_REQUEST, Stage, is_closed, stage
 
 
@@ -142,7 +142,7 @@ def test_output_of_many_small_pieces_takes_linear_time() -> None:
     ours, theirs = socket.socketpair()
     with ours, theirs:
         ours.setblocking(False)
-        output = Output(ours, 1 << 30, lambda on: None)
+        output = SendBuffer(ours, 1 << 30, lambda on: None)
         pieces = [b"%08d" % number for number in range(200_000)]
         for piece in pieces:
             assert output.send(piece)

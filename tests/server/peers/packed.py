@@ -3,7 +3,7 @@ within the limits of the decoder."""
 
 from hypothesis import strategies as st
 
-from coord.core.crdt.delta import Addition, Additions, Changes, DeltaId, Part
+from coord.core.crdt.delta import Addition, Additions, DeltaChanges, DeltaId, DeltaPart
 from coord.core.crdt.entries import Element, Entry, Highest, Sum, Text
 from coord.core.raft.types import MAX_NUMBER
 from coord.core.replica.messages import ChainReport, Deltas, Ping, Pong, PriorityReport, RelayedAppend, ReplicaMessage
@@ -37,12 +37,12 @@ ADDITIONS = st.builds(
     Additions, NUMBERS, st.dictionaries(NUMBERS, st.builds(Addition, PATHS, INTEGERS, NUMBERS, NUMBERS), max_size=3)
 )
 CHANGES = st.builds(
-    Changes,
+    DeltaChanges,
     IDS,
     st.dictionaries(PATHS, st.tuples(NUMBERS, ENTRIES), max_size=3),
     st.dictionaries(st.binary(max_size=20), ADDITIONS, max_size=2),
 )
-PARTS = st.builds(Part, NUMBERS, NUMBERS, CHANGES)
+PARTS = st.builds(DeltaPart, NUMBERS, NUMBERS, CHANGES)
 POSITIONS = st.lists(st.tuples(IDS, NUMBERS), max_size=3)
 DELTAS = st.builds(Deltas, TEXTS, st.lists(PARTS, max_size=3), POSITIONS, TEXTS, POSITIONS)
 

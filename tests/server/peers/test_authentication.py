@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from coord.core.raft import MalformedMessage
-from coord.server.peers.authentication import ACCEPTOR, DIALLER, Seal, key_of, proof, verify_proof
+from coord.server.peers.authentication import ACCEPTOR, DIALLER, SecretGuard, key_of, proof, verify_proof
 from tests.fuzz.damage import cut_up
 
 KEY = key_of(b"a secret of the cluster")
@@ -19,9 +19,9 @@ class Wire:
 
     def __init__(self) -> None:
         self.records: list[bytes] = []
-        self.dialler, self.acceptor = Seal(KEY, DIALLER, HELLOS), Seal(KEY, ACCEPTOR, HELLOS)
+        self.dialler, self.acceptor = SecretGuard(KEY, DIALLER, HELLOS), SecretGuard(KEY, ACCEPTOR, HELLOS)
 
-    def send(self, end: Seal, data: bytes) -> bytes:
+    def send(self, end: SecretGuard, data: bytes) -> bytes:
         """Protect data at one end, and return the record."""
         self.records.append(end.protect(data))
         return self.records[-1]

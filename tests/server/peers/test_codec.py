@@ -53,7 +53,7 @@ def test_wrong_frame_is_refused_or_valid(content: bytes) -> None:
     assert decode_frame(encode_frame(decoded)[LENGTH_BYTES:]) == decoded
 
 
-@pytest.mark.parametrize("content", [b"", msgpack.encode([]), msgpack.encode([example("NoRoom")]) + b"\0"])
+@pytest.mark.parametrize("content", [b"", msgpack.encode([]), msgpack.encode([example("NoDiskSpace")]) + b"\0"])
 def test_frame_without_messages_or_with_more_bytes_is_refused(content: bytes) -> None:
     with pytest.raises(MalformedMessage):
         decode_frame(checked(content))
@@ -86,7 +86,7 @@ def no_ops(count: int) -> list[Any]:
 def test_impossible_message_is_refused(message: list[Any]) -> None:
     """The fuzzer of messages covers the cases in which a single number is wrong."""
     with pytest.raises(MalformedMessage):
-        decode_frame(checked(msgpack.encode([example("NoRoom"), message])))
+        decode_frame(checked(msgpack.encode([example("NoDiskSpace"), message])))
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_message_may_reach_its_limit_but_not_exceed_it(limit: int, build: Callab
 @pytest.mark.parametrize(
     "build",
     [
-        lambda: [example("NoRoom")] * (MAX_MESSAGES + 1),
+        lambda: [example("NoDiskSpace")] * (MAX_MESSAGES + 1),
         lambda: [example("Append", batches=no_ops(MAX_BATCHES + 1))],
         lambda: Raw(b"\xdd" + MAX_MESSAGES.to_bytes(4)),
         lambda: [example("Deltas", positions=Raw(b"\xdd" + MAX_DELTAS.to_bytes(4)))],

@@ -7,7 +7,7 @@ import trio
 
 from coord.core.replica.inputs import FromPeer, Input
 from coord.server.network.sockets import PeerSocket
-from coord.server.peers.authentication import Seal, key_of
+from coord.server.peers.authentication import SecretGuard, key_of
 from coord.server.peers.codec import encode_frame
 from coord.server.peers.credentials import Credentials
 from coord.server.security.tls import TlsConnection
@@ -43,13 +43,13 @@ async def assert_linked(one: Member, two: Member, guard: type | None) -> None:
 @pytest.mark.parametrize(
     ("ours", "theirs", "guard"),
     [
-        (secret(OLD), secret(OLD), Seal),
+        (secret(OLD), secret(OLD), SecretGuard),
         (secret(OLD, is_required=False), Credentials(), None),
         (Credentials(), secret(OLD, is_required=False), None),
-        (secret(OLD), secret(OLD, NEW), Seal),
-        (secret(OLD, NEW), secret(NEW, OLD), Seal),
-        (secret(NEW, OLD), secret(OLD, NEW), Seal),
-        (secret(NEW, OLD), secret(NEW), Seal),
+        (secret(OLD), secret(OLD, NEW), SecretGuard),
+        (secret(OLD, NEW), secret(NEW, OLD), SecretGuard),
+        (secret(NEW, OLD), secret(OLD, NEW), SecretGuard),
+        (secret(NEW, OLD), secret(NEW), SecretGuard),
     ],
 )
 async def test_members_with_common_secret_are_linked(
@@ -71,7 +71,7 @@ async def test_members_are_linked_in_each_step_to_tls(
         (optional, optional, TlsConnection),
         (optional, certified(), TlsConnection),
         (certified(), certified(), TlsConnection),
-        (secret(key_of(word.encode())), certified(secret=word), Seal),
+        (secret(key_of(word.encode())), certified(secret=word), SecretGuard),
         (certified(secret=word), certified(), TlsConnection),
     ]:
         async with member(ONE) as one, member(TWO) as two:

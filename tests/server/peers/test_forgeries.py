@@ -16,7 +16,7 @@ from coord.core.raft.types import MemberId
 from coord.server.peers import authentication, handshake, links
 from coord.server.peers.codec import encode_frame
 from coord.server.peers.credentials import Credentials, meet_acceptor, meet_dialler
-from coord.server.peers.handshake import LostData, Obstacle, Refusal, encode_verdict
+from coord.server.peers.handshake import AuthFailure, LinkRefused, PeerDataLost, encode_verdict
 from coord.server.peers.streams import HandshakeStream
 from tests.server.peers.credentials import OLD, secret
 from tests.server.peers.handshakes import ONE, THREE, TWO, handshake_state
@@ -77,16 +77,16 @@ def forgeries(recorded: list[bytes], impostor: MemberId, victim: MemberId) -> It
         yield partial(lambda head, path, real: head + real, magic + bytes(2))
 
 
-async def play_dialler(credentials: Credentials, verdict: Refusal | None, stream: HandshakeStream) -> None:
+async def play_dialler(credentials: Credentials, verdict: LinkRefused | None, stream: HandshakeStream) -> None:
     peer = await meet_acceptor(stream, handshake_state(ONE), credentials, TWO)
-    await peer.receive_consent()
+    await peer.receive_acceptance()
     await peer.send_verdict(verdict)
 
 
-async def play_acceptor(credentials: Credentials, verdict: Refusal | None, stream: HandshakeStream) -> None:
+async def play_acceptor(credentials: Credentials, verdict: LinkRefused | None, stream: HandshakeStream) -> None:
     peer = await meet_dialler(stream, handshake_state(TWO), credentials)
     await peer.send_verdict(verdict)
-    await peer.receive_consent()
+    await peer.receive_acceptance()
 
 
 @asynccontextmanager
@@ -104,7 +104,7 @@ async def victim_of(
 async def attack(path: Path, play: Callable[[Path], Awaitable[None]]) -> list[bytes]:
     """Run one handshake until the victim has closed the connection. Return the real member's messages."""
     async with path.stream as stream:
-        with suppress(Refusal, OSError, trio.BrokenResourceError):
+        with suppress(LinkRefused, OSError, trio.BrokenResourceError):
             await play(path)
         with suppress(OSError, trio.BrokenResourceError):
             await stream.send_eof()
@@ -121,7 +121,7 @@ async def test_no_forged_message_has_an_effect(
     monkeypatch.setattr(links, "MAX_PAUSE", 0.0)
     credentials = secret(OLD) if method == "secret" else request.getfixturevalue("certified")()
     role, impostor = (play_acceptor, TWO) if dials else (play_dialler, ONE)
-    tell_loss, consent = partial(role, credentials, LostData("")), partial(role, credentials, None)
+    tell_loss, consent = partial(role, credentials, PeerDataLost("")), partial(role, credentials, None)
     async with victim_of(credentials, dials=dials) as (victim, connect):
         recorded = await attack(Path(await connect()), tell_loss)
         assert victim.losses == 1, "the real member is believed"
@@ -149,10 +149,10 @@ async def test_words_of_a_stranger_are_logged_once_and_stay_out_of_the_status(
         for number in range(5):
             async with await connect() as stream:
                 await stream.receive_some()
-                await stream.send_all(encode_verdict(Refusal(f"run my program\n{number}")))
+                await stream.send_all(encode_verdict(LinkRefused(f"run my program\n{number}")))
                 await stream.receive_some()
 
-        assert victim.problem_with(TWO) == Obstacle.REFUSED.value
+        assert victim.problem_with(TWO) == AuthFailure.REFUSED.value
     assert len(journal.matching("it says, without authentication: run my program?")) == 1
 
 
@@ -164,7 +164,7 @@ async def test_stranger_learns_no_verdict_and_replaces_no_link() -> None:
             link = await two.next_link()
             two.directories[ONE] = 1
             async with await dial(two.address) as stream:
-                with pytest.raises(handshake.Unproven):
+                with pytest.raises(handshake.PeerNotAuthenticated):
                     await play_dialler(secret(b"a guess"), None, stream)
                 assert b"no secret in common" in await rest_of(stream)
 
@@ -204,7 +204,7 @@ async def test_member_that_lost_data_is_told(
 async def test_member_that_does_not_require_credentials_believes_a_stranger() -> None:
     """This is the limit of `--no-peer-auth-required`: the stranger claims to be a member without credentials."""
     async with victim_of(secret(OLD, is_required=False), dials=False) as (victim, connect):
-        await attack(Path(await connect()), partial(play_dialler, Credentials(), LostData("")))
+        await attack(Path(await connect()), partial(play_dialler, Credentials(), PeerDataLost("")))
         assert victim.losses == 1
 
         async with await connect() as stream:

@@ -18,10 +18,10 @@ from coord.server.peers.handshake import (
     HandshakeState,
     KnownData,
     LinkHello,
-    LostData,
-    Refusal,
+    LinkRefused,
+    LocalDataLost,
+    PeerDataLost,
     Versions,
-    WeLostData,
     encode_verdict,
     sender_of,
     verdict_steps,
@@ -92,9 +92,9 @@ def assert_linked(one: HandshakeState, other: HandshakeState) -> None:
 
 def assert_refused(one: HandshakeState, other: HandshakeState, text: str) -> None:
     """Check that `one` refuses the other with this text, whichever dials."""
-    with pytest.raises(Refusal, match=text):
+    with pytest.raises(LinkRefused, match=text):
         follow(accepting(one), other.hello_to(one.member).encode())
-    with pytest.raises(Refusal, match=text):
+    with pytest.raises(LinkRefused, match=text):
         follow(dialling(one, other.member), other.hello_to(one.member).encode())
 
 
@@ -150,7 +150,7 @@ def test_version_is_checked_before_rest_of_hello() -> None:
     """The refusal must name the versions, even if a later version has changed all other fields."""
     stream = struct.pack(">4sHHH", b"CRDP", 6, 7, 8) + b"??"
 
-    with pytest.raises(Refusal, match=r"speaks version \d+ .* the other side versions 7 to 8"):
+    with pytest.raises(LinkRefused, match=r"speaks version \d+ .* the other side versions 7 to 8"):
         follow(accepting(handshake_state(TWO)), stream)
 
 
@@ -253,11 +253,11 @@ def test_old_copy_of_directory_is_recognised(before: int, now: int, known: int, 
 def test_member_learns_that_it_lost_data() -> None:
     """The refusal says so, in a form that the member can act on."""
     ours = handshake_state(TWO, announced={ONE: 6})
-    with pytest.raises(LostData) as caught:
+    with pytest.raises(PeerDataLost) as caught:
         follow(accepting(ours), handshake_state(ONE).hello_to(TWO).encode())
 
     verdict, _ = follow(verdict_steps(), encode_verdict(caught.value))
-    assert isinstance(verdict, WeLostData)
+    assert isinstance(verdict, LocalDataLost)
     assert "member 1 has another data directory" in str(verdict)
 
 
@@ -282,7 +282,7 @@ def test_member_learns_that_it_lost_data() -> None:
 )
 def test_acceptor_refuses(stream: bytes, text: str) -> None:
     """Each refusal contains the reason and the remedy."""
-    with pytest.raises(Refusal, match=text):
+    with pytest.raises(LinkRefused, match=text):
         follow(accepting(handshake_state(TWO, 8)), stream)
 
 
@@ -299,21 +299,21 @@ def test_acceptor_refuses(stream: bytes, text: str) -> None:
             hello(TWO, ONE, 7).encode(),
             "member 2 belongs to cluster 0000000000000007 and member 1 to cluster 000000000",
         ),
-        (TWO, encode_verdict(Refusal("only on Sundays")), "^it says, without authentication: only on Sundays$"),
-        (TWO, encode_verdict(LostData("")), "is not a coord member"),
+        (TWO, encode_verdict(LinkRefused("only on Sundays")), "^it says, without authentication: only on Sundays$"),
+        (TWO, encode_verdict(PeerDataLost("")), "is not a coord member"),
     ],
 )
 def test_dialler_refuses(peer: MemberId, stream: bytes, text: str) -> None:
     """The dialler checks the answer in the same way, and reports the text of a refusal."""
-    with pytest.raises(Refusal, match=text):
+    with pytest.raises(LinkRefused, match=text):
         follow(dialling(handshake_state(ONE, 8), peer), stream)
 
 
 @given(st.text(), st.binary(max_size=20))
 def test_refusal_text_is_short_and_printable(text: str, after: bytes) -> None:
     """An unknown host must not fill the log, or forge lines in it."""
-    stream = encode_verdict(Refusal(text * 99)) + after
-    with pytest.raises(Refusal) as caught:
+    stream = encode_verdict(LinkRefused(text * 99)) + after
+    with pytest.raises(LinkRefused) as caught:
         follow(dialling(handshake_state(ONE), TWO), stream)
 
     for shown in (str(caught.value).partition(": ")[2], str(follow(verdict_steps(), stream)[0])):
@@ -325,7 +325,7 @@ def test_refusal_text_is_short_and_printable(text: str, after: bytes) -> None:
 def test_random_bytes_are_refused_or_incomplete(noise: bytes) -> None:
     """No other exception is raised."""
     for steps in (accepting(handshake_state(TWO)), dialling(handshake_state(ONE), TWO)):
-        with pytest.raises((Refusal, EOFError)):
+        with pytest.raises((LinkRefused, EOFError)):
             follow(steps, noise)
 
 
@@ -335,7 +335,7 @@ def test_any_hello_body_can_be_decoded(body: bytes) -> None:
     stream = struct.pack(">4sHHH", b"CRDP", 53, *SUPPORTED_VERSIONS) + body + b"\0"
     try:
         heard, rest = follow(accepting(handshake_state(TWO)), stream)
-    except Refusal:
+    except LinkRefused:
         return
     assert heard.encode() + rest == stream
 

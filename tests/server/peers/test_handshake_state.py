@@ -6,8 +6,8 @@ from typing import cast
 from coord.core.assembly import build_server
 from coord.core.raft import Stored
 from coord.core.raft.types import HardState, MemberId
-from coord.core.replica.environment import Surroundings
-from coord.core.replica.stored_incarnations import StoredStarts
+from coord.core.replica.environment import Environment
+from coord.core.replica.stored_incarnations import StoredIncarnations
 from coord.server.peers.handshake_state import handshake_state_of
 from coord.server.storage import Store
 from tests.core.world import World
@@ -19,12 +19,12 @@ def test_restarted_member_knows_the_latest_starts_from_its_log() -> None:
     world.pass_time(1.0, step=0.05)
     before = world.replicas[MemberId(3)]
     store = cast("Store", SimpleNamespace(incarnation=9, directory_id=3, cluster_id=1, incarnation_before=3))
-    known = handshake_state_of(before, store, StoredStarts([])).known_of(MemberId(2)).incarnation
+    known = handshake_state_of(before, store, StoredIncarnations([])).known_of(MemberId(2)).incarnation
     assert known > 0
 
     stored = Stored(HardState(before.raft.term, before.raft.voted_for), list(before.raft.log.batches))
-    starts = StoredStarts(stored.batches)
-    after = build_server(before.config, stored, world.now, Surroundings(lambda: 0.5, bytes)).replica
+    starts = StoredIncarnations(stored.batches)
+    after = build_server(before.config, stored, world.now, Environment(lambda: 0.5, bytes)).replica
 
     assert after.machine.applied_index == 0
     assert handshake_state_of(after, store, starts).known_of(MemberId(2)).incarnation == known

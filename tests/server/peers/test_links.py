@@ -206,7 +206,7 @@ async def test_dialler_has_timeout_for_answer(journal: Journal, monkeypatch: pyt
 
 async def test_links_follow_changes_of_members(journal: Journal, monkeypatch: pytest.MonkeyPatch) -> None:
     """The link to a removed member is closed after a delay, so that the member still learns about its removal."""
-    monkeypatch.setattr(links, "FAREWELL_SECONDS", 0.2)
+    monkeypatch.setattr(links, "CLOSE_DELAY_SECONDS", 0.2)
     async with member(ONE) as one, member(TWO) as two, member(THREE) as three, running(one, two) as nursery:
         await one.next_link()
         nursery.start_soon(three.run)
@@ -227,7 +227,7 @@ async def test_links_follow_changes_of_members(journal: Journal, monkeypatch: py
 
 async def test_truncated_configuration_closes_new_links(monkeypatch: pytest.MonkeyPatch) -> None:
     """The entry of the new configuration was truncated, so the previous one is valid again."""
-    monkeypatch.setattr(links, "FAREWELL_SECONDS", 0.1)
+    monkeypatch.setattr(links, "CLOSE_DELAY_SECONDS", 0.1)
     async with member(ONE) as one, member(TWO) as two, member(THREE) as three, running(one, two) as nursery:
         nursery.start_soon(three.run)
         one.learn(3, configuration(one, two, three))
@@ -239,7 +239,7 @@ async def test_truncated_configuration_closes_new_links(monkeypatch: pytest.Monk
 
 
 async def test_link_stays_if_member_returns_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(links, "FAREWELL_SECONDS", 0.2)
+    monkeypatch.setattr(links, "CLOSE_DELAY_SECONDS", 0.2)
     async with member(ONE) as one, member(TWO) as two, running(one, two):
         await one.next_link()
         one.learn(3, configuration(one))
@@ -254,7 +254,7 @@ async def test_link_stays_if_member_returns_in_time(monkeypatch: pytest.MonkeyPa
 async def test_link_stays_if_other_side_has_newer_configuration(monkeypatch: pytest.MonkeyPatch) -> None:
     """Member 2 has a newer configuration with both members. Member 1 must not close the link because of its older
     one."""
-    monkeypatch.setattr(links, "FAREWELL_SECONDS", 0.1)
+    monkeypatch.setattr(links, "CLOSE_DELAY_SECONDS", 0.1)
     async with member(ONE) as one, member(TWO) as two, running(one) as nursery:
         two.learn(9, configuration(one, two))
         nursery.start_soon(two.run)

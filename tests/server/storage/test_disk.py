@@ -17,19 +17,19 @@ from coord.core.replica.disk_requests import (
     BeginReceive,
     BeginSnapshot,
     CutLog,
+    DiskRequest,
     EndSnapshot,
     SnapshotAbandoned,
     SnapshotAnswer,
     SnapshotReceived,
     SnapshotSaved,
-    SnapshotWork,
     SnapshotWritten,
     WritePiece,
     WriteReceived,
 )
-from coord.core.replica.inputs import DiskRoom, Persisted
+from coord.core.replica.inputs import DiskSpaceChanged, Persisted
 from coord.server.storage import Disk, DiskFailed, Files, RealFiles, Store
-from coord.server.storage.disk import FAST_SECONDS, SAMPLES, STALL_MEMORY_SECONDS, STALL_SECONDS, Pace
+from coord.server.storage.disk import FAST_SECONDS, SAMPLES, STALL_MEMORY_SECONDS, STALL_SECONDS, DiskLatency
 from coord.server.storage.errors import ForeignDirectory
 from coord.server.storage.history import LogSummary
 from coord.server.storage.snapshot_files import SnapshotFiles
@@ -45,12 +45,12 @@ class Loop:
 
     def __init__(self) -> None:
         self.tokens: list[int] = []
-        self.answers: list[DiskRoom | SnapshotAnswer] = []
+        self.answers: list[DiskSpaceChanged | SnapshotAnswer] = []
         self.threads: list[str] = []
         self.failures: list[Exception] = []
         self._changed = threading.Condition()
 
-    def post(self, answer: Persisted | DiskRoom | SnapshotAnswer) -> None:
+    def post(self, answer: Persisted | DiskSpaceChanged | SnapshotAnswer) -> None:
         with self._changed:
             if isinstance(answer, Persisted):
                 self.tokens.append(answer.token)
@@ -69,7 +69,7 @@ class Loop:
         disk.submit(persist)
         disk.flush()
 
-    def wait_for_answers(self, count: int) -> list[DiskRoom | SnapshotAnswer]:
+    def wait_for_answers(self, count: int) -> list[DiskSpaceChanged | SnapshotAnswer]:
         with self._changed:
             assert self._changed.wait_for(lambda: len(self.answers) >= count, WAIT)
         return self.answers
@@ -112,27 +112,27 @@ def entry(token: int) -> Persist:
     return msgspec.structs.replace(append(run(token, b"data")), token=token)
 
 
-class AlwaysFast(Pace):
+class AlwaysFast(DiskLatency):
     def is_fast(self, now: float) -> bool:
         return True
 
 
-def fast() -> Pace:
+def fast() -> DiskLatency:
     """Return a pace that stays fast, even if a busy machine stops the test in the middle of a write."""
     return AlwaysFast()
 
 
-def slow() -> Pace:
+def slow() -> DiskLatency:
     """Return a pace that stays slow during the test."""
-    pace = Pace()
-    pace.add(STALL_SECONDS, now=float("inf"))
-    return pace
+    latency = DiskLatency()
+    latency.add(STALL_SECONDS, now=float("inf"))
+    return latency
 
 
-def make(files: Files, pace: Pace) -> tuple[Disk, Loop, Store]:
+def make(files: Files, latency: DiskLatency) -> tuple[Disk, Loop, Store]:
     loop = Loop()
     store = open_store(files)
-    return Disk(store, loop.post, loop.fail, Durations(), pace), loop, store
+    return Disk(store, loop.post, loop.fail, Durations(), latency), loop, store
 
 
 def test_loop_does_not_wait_for_space() -> None:
@@ -163,9 +163,9 @@ def test_fast_disk_is_written_at_end_of_turn() -> None:
     disk.close()
 
 
-@pytest.mark.parametrize("pace", [fast, slow])
-def test_durations_of_all_writes_are_measured(pace: Callable[[], Pace]) -> None:
-    disk, loop, _ = make(SimulatedFiles(), pace())
+@pytest.mark.parametrize("latency", [fast, slow])
+def test_durations_of_all_writes_are_measured(latency: Callable[[], DiskLatency]) -> None:
+    disk, loop, _ = make(SimulatedFiles(), latency())
 
     for token in range(1, 6):
         loop.submit(disk, entry(token))
@@ -261,11 +261,11 @@ def test_slow_disk_groups_writes() -> None:
 def test_order_is_kept_if_disk_becomes_fast() -> None:
     """The worker is not finished, so an inline write would be a second writer."""
     files = SlowFiles()
-    pace = slow()
-    disk, loop, _ = make(files, pace)
+    latency = slow()
+    disk, loop, _ = make(files, latency)
     with files.stuck():
         loop.submit(disk, entry(1))
-        disk._pace = fast()
+        disk._latency = fast()
         loop.submit(disk, entry(2))
         assert loop.tokens == []
 
@@ -286,10 +286,10 @@ def test_turn_without_writes_does_nothing() -> None:
     disk.close()
 
 
-@pytest.mark.parametrize("pace", [fast(), slow()], ids=["fast", "slow"])
-def test_close_writes_everything(pace: Pace) -> None:
+@pytest.mark.parametrize("latency", [fast(), slow()], ids=["fast", "slow"])
+def test_close_writes_everything(latency: DiskLatency) -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files, pace)
+    disk, loop, _ = make(files, latency)
     for token in range(1, 100):
         loop.submit(disk, entry(token))
 
@@ -300,10 +300,10 @@ def test_close_writes_everything(pace: Pace) -> None:
     assert len(stored(files).batches) == 99
 
 
-@pytest.mark.parametrize("pace", [fast(), slow()], ids=["fast", "slow"])
-def test_failure_reaches_loop_and_stops_answers(pace: Pace) -> None:
+@pytest.mark.parametrize("latency", [fast(), slow()], ids=["fast", "slow"])
+def test_failure_reaches_loop_and_stops_answers(latency: DiskLatency) -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files, pace)
+    disk, loop, _ = make(files, latency)
     loop.submit(disk, entry(1))
     loop.wait_for(1)
     files.errors["sync"] = OSError(errno.EIO, "Input/output error")
@@ -321,35 +321,35 @@ def test_failure_reaches_loop_and_stops_answers(pace: Pace) -> None:
 
 
 def test_disk_is_fast_if_half_of_writes_were() -> None:
-    pace = Pace()
+    latency = DiskLatency()
     for _ in range(SAMPLES // 2):
-        assert not pace.is_fast(0.0)
-        pace.add(FAST_SECONDS / 2, now=0.0)
-    assert pace.is_fast(0.0)
+        assert not latency.is_fast(0.0)
+        latency.add(FAST_SECONDS / 2, now=0.0)
+    assert latency.is_fast(0.0)
 
     for _ in range(SAMPLES // 2):
-        assert pace.is_fast(0.0)
-        pace.add(FAST_SECONDS, now=0.0)
-    pace.add(FAST_SECONDS, now=0.0)
+        assert latency.is_fast(0.0)
+        latency.add(FAST_SECONDS, now=0.0)
+    latency.add(FAST_SECONDS, now=0.0)
 
-    assert not pace.is_fast(0.0)
+    assert not latency.is_fast(0.0)
 
 
 def test_disk_is_slow_for_a_while_after_stall() -> None:
-    pace = Pace()
+    latency = DiskLatency()
     for _ in range(SAMPLES):
-        pace.add(0.0, now=0.0)
-    pace.add(STALL_SECONDS, now=100.0)
+        latency.add(0.0, now=0.0)
+    latency.add(STALL_SECONDS, now=100.0)
 
-    assert not pace.is_fast(100.0 + STALL_MEMORY_SECONDS * 0.9)
-    assert pace.is_fast(100.0 + STALL_MEMORY_SECONDS)
+    assert not latency.is_fast(100.0 + STALL_MEMORY_SECONDS * 0.9)
+    assert latency.is_fast(100.0 + STALL_MEMORY_SECONDS)
 
 
-@pytest.mark.parametrize("pace", [fast(), slow()], ids=["fast", "slow"])
-def test_cluster_id_is_written_in_order(pace: Pace) -> None:
+@pytest.mark.parametrize("latency", [fast(), slow()], ids=["fast", "slow"])
+def test_cluster_id_is_written_in_order(latency: DiskLatency) -> None:
     """Only one thread may use the store at a time. Writes submitted meanwhile are done later."""
     files = SlowFiles()
-    disk, loop, _ = make(files, pace)
+    disk, loop, _ = make(files, latency)
     with files.stuck():
         disk.adopt_cluster(77)
         for token in range(1, 6):
@@ -393,14 +393,14 @@ def place(index: int) -> LogId:
     return LogId(Index(index), Term(1))
 
 
-def snapshot(at: LogId, *pieces: bytes) -> list[SnapshotWork]:
+def snapshot(at: LogId, *pieces: bytes) -> list[DiskRequest]:
     return [BeginSnapshot(at, 0), *(WritePiece(piece) for piece in pieces), EndSnapshot(at)]
 
 
-@pytest.mark.parametrize("pace", [fast(), slow()], ids=["fast", "slow"])
-def test_snapshot_is_answered_by_piece_and_when_durable(pace: Pace) -> None:
+@pytest.mark.parametrize("latency", [fast(), slow()], ids=["fast", "slow"])
+def test_snapshot_is_answered_by_piece_and_when_durable(latency: DiskLatency) -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files, pace)
+    disk, loop, _ = make(files, latency)
     loop.submit(disk, entry(1))
     disk.work(snapshot(place(1), b"one", b"two"))
 

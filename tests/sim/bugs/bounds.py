@@ -9,7 +9,7 @@ from coord.core.frontend.read_index import ReadIndexWaiters
 from coord.core.raft.log import Log
 from coord.core.replica.leadership.proposer import Proposer
 from coord.core.replica.snapshots.writer import SnapshotWriter
-from coord.core.state.snapshots import Frozen
+from coord.core.state.snapshots import FrozenState
 from tests.sim.bugs.registry import bug
 from tests.sim.generator.limits import scaled
 from tests.sim.generator.swarm import with_limits
@@ -61,14 +61,14 @@ def batch_is_applied_without_a_pause(patch: pytest.MonkeyPatch) -> None:
 @bug(BUSY.but(limits={"core.frontend.flow.output.MAX_CHUNKS": 1}), "the work of a turn is bounded")
 def all_connections_are_served_in_one_turn(patch: pytest.MonkeyPatch) -> None:
     """A turn writes to each connection that has output."""
-    take_replies = output.Output.take_replies
+    take_replies = output.ClientOutput.take_replies
 
-    def take_all(self: output.Output) -> object:
+    def take_all(self: output.ClientOutput) -> object:
         with pytest.MonkeyPatch.context() as unlimited:
             unlimited.setattr(output, "MAX_CHUNKS", 1000)
             return take_replies(self)
 
-    patch.setattr(output.Output, "take_replies", take_all)
+    patch.setattr(output.ClientOutput, "take_replies", take_all)
 
 
 @bug(BUSY.but(**SNAPSHOTS), "the work of a turn is bounded")
@@ -76,7 +76,7 @@ def snapshot_is_encoded_in_one_turn(patch: pytest.MonkeyPatch) -> None:
     """A turn encodes all pieces of a snapshot."""
     write_next_piece = SnapshotWriter._write_next_piece
 
-    def all_pieces(self: SnapshotWriter, frozen: Frozen) -> None:
+    def all_pieces(self: SnapshotWriter, frozen: FrozenState) -> None:
         while self._frozen is not None:
             write_next_piece(self, frozen)
 

@@ -33,7 +33,7 @@ def level_rises_when_a_majority_knows_it(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.RESTART_AFTER_UPGRADE, "equal state at equal index")
 def snapshot_has_no_level(patch: pytest.MonkeyPatch) -> None:
     """A member that starts from a snapshot refuses commands that the others apply."""
-    forget_when_adopting(patch, lambda machine: machine.feature_levels.put_in_force(1, ""))
+    forget_when_adopting(patch, lambda machine: machine.feature_levels.activate(1, ""))
 
 
 @bug(scenarios.UPGRADE_WITH_SNAPSHOTS, "a level that all members support becomes active", is_slow=True)

@@ -91,7 +91,7 @@ def vote_for_a_member_that_has_never_answered(patch: pytest.MonkeyPatch) -> None
 @bug(scenarios.WRONG_ADDRESS, "every wait ends", is_slow=True)
 def change_is_never_given_up(patch: pytest.MonkeyPatch) -> None:
     """A change to a member with a wrong address never ends, and blocks all later changes."""
-    patch.setattr(MembershipChanges, "_give_up_on_newcomers", lambda self, now: None)
+    patch.setattr(MembershipChanges, "_give_up_on_new_members", lambda self, now: None)
 
 
 # -- snapshots

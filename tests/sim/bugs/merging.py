@@ -10,7 +10,7 @@ from coord.core.backends.crdt import backend, deltas
 from coord.core.backends.crdt.backend import CrdtBackend
 from coord.core.backends.crdt.deltas import DeltaStore
 from coord.core.backends.crdt.exchange import Exchange, _Peer
-from coord.core.crdt.delta import Changes, Delta, DeltaId, MergedAdditions
+from coord.core.crdt.delta import Delta, DeltaChanges, DeltaId, MergedAdditions
 from coord.core.crdt.entries import IsMerged, Sum, Text, Texts, Value
 from coord.core.state.merging import Merging
 from coord.core.state.policies import Policies
@@ -23,7 +23,7 @@ def received_totals_are_added(patch: pytest.MonkeyPatch) -> None:
     """A member adds the totals of another member to the totals that it already has, as if they were changes."""
     add = DeltaStore.add
 
-    def added(self: DeltaStore, changes: Changes) -> None:
+    def added(self: DeltaStore, changes: DeltaChanges) -> None:
         known = (
             self.unmerged[changes.id].delta.entries if changes.id in self.unmerged and changes.id != self.own else {}
         )

@@ -12,10 +12,10 @@ from coord.core.raft.leader import Leader
 from coord.core.raft.messages import AppendRejected, SetIntegrity
 from coord.core.raft.progress import Progress
 from coord.core.raft.quorum import agreed
-from coord.core.raft.recovery import Recovery
+from coord.core.raft.recovery import PeerRecovery
 from coord.core.raft.types import Integrity, MemberId
 from coord.server.peers import codec, handshake
-from coord.server.peers.handshake import LostData
+from coord.server.peers.handshake import PeerDataLost
 from coord.server.storage.files import Files
 from coord.server.storage.identity import Identity, write_identity
 from coord.server.storage.store import Store
@@ -29,7 +29,7 @@ def member_is_not_told_that_it_lost_data(patch: pytest.MonkeyPatch) -> None:
     check = handshake._check
 
     def overlook(*arguments: Any) -> None:
-        with suppress(LostData):
+        with suppress(PeerDataLost):
             check(*arguments)
 
     patch.setattr(handshake, "_check", overlook)
@@ -51,7 +51,7 @@ def acknowledgement_of_recovering_member_counts(patch: pytest.MonkeyPatch) -> No
 def leader_believes_acknowledgements_from_before_the_loss(patch: pytest.MonkeyPatch) -> None:
     """Entries that the member has lost still count as replicated to it."""
 
-    def recover(self: Leader, raft: Raft, member: MemberId, recovery: Recovery, now: float) -> None:
+    def recover(self: Leader, raft: Raft, member: MemberId, recovery: PeerRecovery, now: float) -> None:
         self.progress[member].recovery = recovery
         self._update_peers(raft, now)
 
@@ -62,7 +62,7 @@ def leader_believes_acknowledgements_from_before_the_loss(patch: pytest.MonkeyPa
 def member_has_its_vote_back_before_it_has_its_data_back(patch: pytest.MonkeyPatch) -> None:
     """It can then elect a leader without the entries that it had acknowledged."""
 
-    def continue_recovery(self: Leader, raft: Raft, peer: Progress, recovery: Recovery, now: float) -> None:
+    def continue_recovery(self: Leader, raft: Raft, peer: Progress, recovery: PeerRecovery, now: float) -> None:
         recovery.is_over = True
         raft.send(peer.member, SetIntegrity(raft.term, Integrity.INTACT, peer.incarnation))
 

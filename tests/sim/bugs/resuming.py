@@ -58,7 +58,7 @@ def history_is_read_from_the_position_itself(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CHANGES_IN_SHORT_HISTORY, "a watch misses no event", is_slow=True)
 def position_that_is_too_old_is_not_reported(patch: pytest.MonkeyPatch) -> None:
     """A watch behind the history continues at the present."""
-    patch.setattr(changes.Changes, "_is_unchanged", lambda *_: True)
+    patch.setattr(changes.ChangesHandler, "_is_unchanged", lambda *_: True)
 
 
 @bug(scenarios.CHANGES_DURING_RESTARTS, "a watch misses no event", is_slow=True)

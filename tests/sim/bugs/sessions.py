@@ -7,14 +7,14 @@ from typing import Any
 import pytest
 
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.connection import CHEAPLY, Answer, Connection, Served, Slot
+from coord.core.frontend.connection import FAST, Answer, Connection, Served, Slot
 from coord.core.frontend.dispatcher import Dispatcher
 from coord.core.frontend.flow.read_scheduler import ReadScheduler
 from coord.core.frontend.flow.reply_queue import Encode, ReplyQueue
 from coord.core.frontend.handlers.control import ControlRequests
 from coord.core.frontend.operations import Operation
 from coord.core.frontend.request import Caller
-from coord.core.frontend.sessions.deadlines import Patience
+from coord.core.frontend.sessions.deadlines import ClientDeadlines
 from coord.core.frontend.sessions.handshakes import Handshakes
 from coord.core.frontend.sessions.keep_alives import KeepAlives
 from coord.core.frontend.sessions.read_only import ReadOnlyMode
@@ -124,17 +124,17 @@ def read_only_server_takes_up_sessions(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.NO_QUORUM, "a server that cannot serve lets its clients go", is_slow=True)
 def handshakes_wait_for_ever(patch: pytest.MonkeyPatch) -> None:
     """A client that has no timeout of its own for the handshake never tries another server."""
-    patch.setattr(Patience, "on_handshake", lambda self, connection, awaits_read_only: None)
+    patch.setattr(ClientDeadlines, "on_handshake", lambda self, connection, awaits_read_only: None)
 
 
 @bug(scenarios.NO_QUORUM, "a server that cannot serve lets its clients go", is_slow=True)
 def clients_stay_until_their_sessions_expire(patch: pytest.MonkeyPatch) -> None:
     """A client has no time left to reach another server."""
 
-    def deadline_of(self: Patience, connection: Connection, waiting_since: float) -> float:
+    def deadline_of(self: ClientDeadlines, connection: Connection, waiting_since: float) -> float:
         return connection.liveness.covered_at + connection.liveness.timeout_ms / 1000 - self._tick
 
-    patch.setattr(Patience, "_deadline_of", deadline_of)
+    patch.setattr(ClientDeadlines, "_deadline_of", deadline_of)
 
 
 # -- the lease clock
@@ -235,7 +235,7 @@ def read_looks_before_its_own_write_is_applied(patch: pytest.MonkeyPatch) -> Non
             return serve(self, connection, operation, xid, frame)
         reply = self.reads.handlers[operation.opcode](connection.caller, xid, frame)
         connection.queue.pending.append(Slot(connection, xid, self._clock.now, answer=lambda *_: reply))
-        return CHEAPLY
+        return FAST
 
     patch.setattr(ReadScheduler, "serve", serve_early)
 

@@ -14,7 +14,7 @@ from coord.core.replica.disk_requests import CutLog
 from coord.core.replica.snapshots.installer import SnapshotInstaller
 from coord.core.replica.snapshots.writer import SnapshotWriter
 from coord.core.state.machine import Machine
-from coord.core.state.snapshots import Frozen
+from coord.core.state.snapshots import FrozenState
 from coord.server.storage import snapshot_files
 from coord.server.storage.store import Store
 from coord.testing.sim.servers.disk import VirtualFiles
@@ -167,21 +167,21 @@ def log_on_disk_is_never_cut(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.RESTARTS_FROM_SNAPSHOTS, Stop("DamagedState", "children"))
 def snapshot_contains_later_changes(patch: pytest.MonkeyPatch) -> None:
     """The state is copied while the log is being applied, so the changes in between are applied again."""
-    next_piece = Frozen.next_piece
-    sources = WeakKeyDictionary[Frozen, Machine]()
-    start = Frozen.__init__
+    next_piece = FrozenState.next_piece
+    sources = WeakKeyDictionary[FrozenState, Machine]()
+    start = FrozenState.__init__
 
-    def remember(self: Frozen, machine: Machine) -> None:
+    def remember(self: FrozenState, machine: Machine) -> None:
         start(self, machine)
         sources[self] = machine
 
-    def refresh(self: Frozen, max_znodes: int, max_bytes: int) -> bytes | None:
+    def refresh(self: FrozenState, max_znodes: int, max_bytes: int) -> bytes | None:
         znodes = sources[self].znodes
         self._znodes = [znodes.get(path, old) for path, old in zip(self._paths, self._znodes, strict=True)]
         return next_piece(self, max_znodes, max_bytes)
 
-    patch.setattr(Frozen, "__init__", remember)
-    patch.setattr(Frozen, "next_piece", refresh)
+    patch.setattr(FrozenState, "__init__", remember)
+    patch.setattr(FrozenState, "next_piece", refresh)
 
 
 @bug(scenarios.DAMAGED_SNAPSHOTS, "equal state at equal index", Stop("DamagedState", "is malformed"))

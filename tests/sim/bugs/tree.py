@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from coord.core.frontend.flow.output import Output
+from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.handlers import reads
 from coord.core.state import commands, machine, multi, znode_operations
 from coord.core.state.machine import Machine
@@ -137,14 +137,14 @@ def _is_event(data: bytes) -> bool:
 @bug(scenarios.WATCHES, "event before the reply that reveals it", "a persistent watch fires once per change")
 def events_come_after_the_replies_that_reveal_them(patch: pytest.MonkeyPatch) -> None:
     """A client sees the new data before the event that announces it."""
-    take_replies = Output.take_replies
+    take_replies = ClientOutput.take_replies
 
-    def take_sorted(self: Output) -> Any:
+    def take_sorted(self: ClientOutput) -> Any:
         for connection in self._ready:
             connection.outbox.frames.sort(key=_is_event)
         return take_replies(self)
 
-    patch.setattr(Output, "take_replies", take_sorted)
+    patch.setattr(ClientOutput, "take_replies", take_sorted)
 
 
 @bug(scenarios.REGISTERS, "linearizability")

@@ -34,16 +34,16 @@ from coord.core.raft.log import COMMITTED, Log
 from coord.core.raft.messages import Append
 from coord.core.raft.types import MAX_BATCHES, EntryBatch, MemberId
 from coord.core.replica.core import Core
-from coord.core.replica.disk_requests import SnapshotWork, WritePiece
+from coord.core.replica.disk_requests import DiskRequest, WritePiece
 from coord.core.replica.messages import MAX_CHUNK_BYTES, FetchSnapshot, PeerMessage, RelayedAppend
 from coord.core.replica.replica import Replica
 from coord.core.replica.snapshots.installer import SnapshotInstaller
 from coord.core.state.commands import MAX_BLOCK_BYTES
 from coord.core.state.machine import Machine
 from coord.core.state.policies import Policies
-from coord.core.state.snapshots import Frozen
+from coord.core.state.snapshots import FrozenState
 from coord.core.state.znode import Znode
-from coord.server.peers.codec import MAX_FRAME_BYTES
+from coord.server.peers.codec import MAX_PEER_FRAME_BYTES
 from coord.server.storage.records import BATCH_HEAD, MAGIC, SECTOR_BYTES, LogRecord, RecordKind, decode_records
 from coord.testing.sim.servers.disk import DiskImage
 from coord.testing.sim.servers.server import Server
@@ -62,7 +62,7 @@ LONG_BYTES: Final = 256
 ENTRY_OVERHEAD_BYTES: Final = 200
 """Bytes in a log file for an entry batch without its data: the heads, and the records that are written with it."""
 
-_STATE: Final = (Machine, Policies, Znode, Frozen, SnapshotInstaller, Log, EntryBatch)
+_STATE: Final = (Machine, Policies, Znode, FrozenState, SnapshotInstaller, Log, EntryBatch)
 """Objects that hold the tree, a copy or an index of it, or the log."""
 
 _LINKS: Final = (MethodType, partial, Core, CrdtBackend)
@@ -73,9 +73,9 @@ _CONTAINERS: Final = (list, tuple, set, frozenset, deque)
 
 def check_message(sender: MemberId, content: Sequence[PeerMessage], frame: bytes) -> None:
     """Check the frame that contains these messages for another member."""
-    if len(frame) - LENGTH.size > MAX_FRAME_BYTES:
+    if len(frame) - LENGTH.size > MAX_PEER_FRAME_BYTES:
         kinds = ", ".join(sorted({type(message).__name__ for message in content}))
-        raise Violation(MESSAGES, f"member {sender} sends {len(frame)} bytes of {kinds}; limit: {MAX_FRAME_BYTES}")
+        raise Violation(MESSAGES, f"member {sender} sends {len(frame)} bytes of {kinds}; limit: {MAX_PEER_FRAME_BYTES}")
     # The decoder has these limits in annotations, which keep the values of production in every run.
     for message in content:
         match message:
@@ -116,7 +116,7 @@ class TurnMeter:
             self._fail(f"applies more entries after {self._applying:.3f} s")
         self._applying += self._stopwatch.spend()
 
-    def on_snapshot_work(self, items: Sequence[SnapshotWork]) -> None:
+    def on_snapshot_work(self, items: Sequence[DiskRequest]) -> None:
         pieces = [item for item in items if isinstance(item, WritePiece)]
         if len(pieces) > 1:
             self._fail(f"encodes {len(pieces)} pieces of a snapshot")
@@ -135,7 +135,7 @@ def check_disk(server: Server, config: ReplicaConfig, entry_bytes: int) -> None:
     """
     files = [inode.cached for name, inode in server.image.names.items() if name.endswith(".wal")]
     other_bytes = sum(len(content) - content.count(0) for content in files) - entry_bytes
-    segment = server.environment.hardware.segment_bytes + 2 * delta.MAX_BYTES
+    segment = server.environment.hardware.segment_bytes + 2 * delta.MAX_DELTA_BYTES
     limit = 2 * (min(config.snapshots.log_bytes, SNAPSHOT_LOG_BYTES) + segment)
     if other_bytes > limit:
         values = Counter[bytes]()
@@ -179,7 +179,7 @@ def check_memory(process: ServerParts, servers: int) -> None:
     replica, config = process.replica, process.replica.config
     command = 2 * config.limits.max_frame_bytes + MAX_BLOCK_BYTES  # a limit is checked before a block is added
     answers = len(replica.frontend.connections.table) * (MAX_UNSENT_BYTES + config.limits.max_frame_bytes)
-    deltas = len(process.deltas.unmerged) * (delta.MAX_BYTES + config.limits.max_frame_bytes)
+    deltas = len(process.deltas.unmerged) * (delta.MAX_DELTA_BYTES + config.limits.max_frame_bytes)
     audit = MAX_UNDECIDED_BYTES + command if config.audit else 0
     queued = config.max_outstanding_bytes + command
     requests = [replica.frontend.connections.table, replica.core.command_queue]

@@ -29,10 +29,10 @@ from coord.core.raft.messages import Message, ReadIndex, ReadIndexReply
 from coord.core.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
 from coord.core.replica.disk_requests import (
     BeginSnapshot,
+    DiskRequest,
     SnapshotAnswer,
     SnapshotReceived,
     SnapshotSaved,
-    SnapshotWork,
 )
 from coord.core.replica.inputs import ReplicaReady
 from coord.core.replica.messages import ChainReport, Deltas, PeerMessage
@@ -249,10 +249,10 @@ class Invariants:
 
         def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
             self.consensus.applied(raft, [batch])
-            level = machine.feature_levels.in_force
+            level = machine.feature_levels.active
             yield from meter.timed(steps(batch, origin, self._observed(server, machine, on_outcome)))
-            if machine.feature_levels.in_force != level:
-                self._on_level(server.member, machine.feature_levels.in_force)
+            if machine.feature_levels.active != level:
+                self._on_level(server.member, machine.feature_levels.active)
             self._on_applied(server, machine, batch)
 
         def observed_adopt(state: ReplicatedState) -> None:
@@ -324,7 +324,7 @@ class Invariants:
         is_told = self._rafts[member].integrity is not Integrity.INTACT
         return member in self._silent and not is_told and self._durable[member].end >= self._before_loss[member].end
 
-    def on_snapshot_work(self, server: Server, item: SnapshotWork) -> None:
+    def on_snapshot_work(self, server: Server, item: DiskRequest) -> None:
         if isinstance(item, BeginSnapshot):
             assert server.process is not None, "only a running member begins a snapshot"
             machine = server.process.replica.machine
@@ -444,14 +444,14 @@ class Invariants:
         """Check that an idle cluster has activated the highest feature level that all members support."""
         assert server.process is not None, "all members run when the cluster is idle"
         replica = server.process.replica
-        in_force, known = (
-            replica.machine.feature_levels.in_force,
+        active, known = (
+            replica.machine.feature_levels.active,
             min(map(self._levels.__getitem__, replica.raft.configuration.members)),
         )
-        if in_force != known:
+        if active != known:
             raise Violation(
                 "a level that all members support becomes active",
-                f"member {server.member} is at level {in_force}, and all members know {known}",
+                f"member {server.member} is at level {active}, and all members know {known}",
             )
 
     def check_digest(self, member: MemberId, machine: Machine) -> None:

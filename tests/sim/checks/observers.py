@@ -6,7 +6,7 @@ from coord.core.assembly import ServerParts
 from coord.core.frontend.inputs import ConnectionId, Replies
 from coord.core.raft import Persist
 from coord.core.raft.types import MemberId
-from coord.core.replica.disk_requests import SnapshotAnswer, SnapshotWork
+from coord.core.replica.disk_requests import DiskRequest, SnapshotAnswer
 from coord.server.storage.store import Store
 from coord.testing.sim.observer import Messages
 from coord.testing.sim.servers.server import Server
@@ -67,7 +67,7 @@ class CheckingObserver:
     def on_durable(self, persists: Sequence[Persist]) -> None:
         self._invariants.on_durable(self._server, persists)
 
-    def on_snapshot_work(self, items: Sequence[SnapshotWork]) -> None:
+    def on_snapshot_work(self, items: Sequence[DiskRequest]) -> None:
         self._meter.on_snapshot_work(items)
         for item in items:
             self._invariants.on_snapshot_work(self._server, item)

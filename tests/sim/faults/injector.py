@@ -6,7 +6,7 @@ from typing import assert_never
 from coord.core.raft import Raft
 from coord.core.raft.quorum import is_majority
 from coord.core.raft.types import Index, MemberId
-from coord.core.replica.inputs import HandOver
+from coord.core.replica.inputs import TransferLeadership
 from coord.testing.sim.servers.process import Process
 from coord.testing.sim.servers.server import Server
 from tests.sim.cluster import Backup, CheckedCluster
@@ -341,7 +341,7 @@ class FaultInjector:
         process = server.process
         if process is None:
             return
-        process.loop.deliver(HandOver())
+        process.loop.deliver(TransferLeadership())
         if fault.is_deaf:
             self._cut([(other, server.member) for other in self._servers if other != server.member], fault.lasts, True)
         if fault.stops:

@@ -152,13 +152,13 @@ class Operator:
                 break
             if call.error == Code.CHANGE_REFUSED:
                 text = str(ExtensionFailure.decode(call.answer).text)
-                if cluster.members.desired is None and "ask again" not in text and "one change" not in text:
+                if cluster.members.target is None and "ask again" not in text and "one change" not in text:
                     cluster.environment.log(f"operator is refused: {text}")
                     break
             await trio.sleep(RETRY_INTERVAL)
         # The reply can precede the end of its entry batch, and only then does `cluster.members` show the change.
         requested_at = client.session.last_zxid
-        while cluster.invariants.frontier < requested_at or cluster.members.desired is not None:
+        while cluster.invariants.frontier < requested_at or cluster.members.target is not None:
             await trio.sleep(POLL_INTERVAL)
         cluster.wanted_voters = ()
         members = cluster.configuration.members

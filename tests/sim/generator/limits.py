@@ -40,7 +40,7 @@ OF_RECIPES: Final = {
     "recipes.log._reader.READ_AHEAD": 1,
     "recipes.replicated._machine.DIGESTED_BYTES_PER_ENTRY": 16,
     "recipes.replicated._machine.KEPT_DIGESTS": 1,
-    "recipes.replicated._replica.MAX_BATCH_BYTES": 60,
+    "recipes.replicated._replica.MAX_SUBMISSION_BYTES": 60,
     "recipes.replicated._snapshots.CHUNK_BYTES": 100,
     "recipes.replicated._snapshots.DELETED_CHUNKS": 1,
 }

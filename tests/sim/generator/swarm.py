@@ -234,7 +234,7 @@ def _add_limits(profile: Profile, rng: Random) -> Profile:
 def with_limits(profile: Profile, limits: Limits) -> Profile:
     """Give the servers these limits, and lower the sizes in the profile so that they keep their proportion to them."""
     piece_bytes = value_of(limits, "core.config.PIECE_BYTES")
-    frame_bytes = value_of(limits, "server.peers.codec.MAX_FRAME_BYTES")
+    frame_bytes = value_of(limits, "server.peers.codec.MAX_PEER_FRAME_BYTES")
     return replace(
         profile,
         limits=limits,

@@ -24,10 +24,10 @@ from coord_client._session.connection import (
     Connection,
     ConnectionEvent,
     Expired,
-    Fate,
     Notified,
     Pong,
     Request,
+    RequestState,
     ServerFault,
 )
 from coord_client._session.host_provider import HostProvider
@@ -59,16 +59,16 @@ class SimulatedRequest(Request):
         self.on_answer = on_answer
 
     def __await__(self) -> Generator[Any, None, None]:
-        if self.done is not None and self.fate is Fate.WAITING:
+        if self.done is not None and self.state is RequestState.WAITING:
             yield from self.done.wait().__await__()
 
     @property
     def was_sent(self) -> bool:
-        return self.fate is not Fate.UNSENT
+        return self.state is not RequestState.UNSENT
 
     @property
     def is_lost(self) -> bool:
-        return self.fate in (Fate.LOST, Fate.UNSENT)
+        return self.state in (RequestState.LOST, RequestState.UNSENT)
 
     @property
     def is_ok(self) -> bool:
@@ -77,7 +77,7 @@ class SimulatedRequest(Request):
     @property
     def error(self) -> int | None:
         """Error code of the answer; None if there is no answer."""
-        return self.err if self.fate is Fate.ANSWERED else None
+        return self.err if self.state is RequestState.ANSWERED else None
 
     @property
     def answer(self) -> bytes:
@@ -130,7 +130,7 @@ class CheckedSession:
         """Send a request on the present connection. `watched`: path on which it sets a one-shot watch."""
         call = SimulatedRequest(opcode, request if isinstance(request, bytes) else request.encode(), on_answer)
         if self.session.transport is None:
-            call.fate = Fate.UNSENT
+            call.state = RequestState.UNSENT
             return call
         if opcode == OpCode.CLOSE_SESSION:
             self._closed_ids.add(self.session_id)

@@ -8,7 +8,7 @@ import pytest
 from coord.core.raft.membership import NO_MEMBERS, Configuration, MemberInfo, Membership
 from coord.core.raft.types import Index, MemberId
 from coord.server.peers.handshake import HandshakeState, KnownData
-from coord.server.peers.links import FAREWELL_SECONDS
+from coord.server.peers.links import CLOSE_DELAY_SECONDS
 from coord.testing.sim.network.links import NetworkProfile, SimulatedLinks
 from coord.testing.sim.timing.clock import Timeline
 from coord.testing.sim.trace import Trace
@@ -249,9 +249,9 @@ def test_links_to_removed_members_end_after_a_delay() -> None:
     network = Network(NetworkProfile())
     network.members[ONE].handshake_state = replace_membership(network, ONE, membership(7, ONE, THREE))
     network.links.members_changed(ONE)
-    network.wait(FAREWELL_SECONDS / 2)
+    network.wait(CLOSE_DELAY_SECONDS / 2)
     log_tail = network.send(1)
-    network.wait(FAREWELL_SECONDS)
+    network.wait(CLOSE_DELAY_SECONDS)
     assert network.members[TWO].frames == log_tail
     assert ("lost", 1) in network.members[TWO].hints
 

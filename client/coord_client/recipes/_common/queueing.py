@@ -61,7 +61,7 @@ class Contender(NamedTuple):
         return any(infix in name for infix in READER_INFIXES)
 
 
-class Rules(NamedTuple):
+class QueueRules(NamedTuple):
     """Naming scheme of contenders, and the infixes of the contenders that they wait for."""
 
     layout: Layout
@@ -77,24 +77,24 @@ class Rules(NamedTuple):
                 return f"_c_{uuid.UUID(unique, version=4)}-{self.infix}"
 
 
-LOCK_RULES: Final[dict[Layout, Rules]] = {
-    "kazoo": Rules("kazoo", "__lock__", ("__lock__",)),
-    "curator": Rules("curator", "lock-", ("lock-",)),
+LOCK_RULES: Final[dict[Layout, QueueRules]] = {
+    "kazoo": QueueRules("kazoo", "__lock__", ("__lock__",)),
+    "curator": QueueRules("curator", "lock-", ("lock-",)),
 }
-READ_RULES: Final[dict[Layout, Rules]] = {
-    "kazoo": Rules("kazoo", "__rlock__", ("__lock__",)),
-    "curator": Rules("curator", "__READ__", ("__WRIT__",)),
+READ_RULES: Final[dict[Layout, QueueRules]] = {
+    "kazoo": QueueRules("kazoo", "__rlock__", ("__lock__",)),
+    "curator": QueueRules("curator", "__READ__", ("__WRIT__",)),
 }
-WRITE_RULES: Final[dict[Layout, Rules]] = {
-    "kazoo": Rules("kazoo", "__lock__", ("__lock__", "__rlock__")),
-    "curator": Rules("curator", "__WRIT__", ("__WRIT__", "__READ__")),
+WRITE_RULES: Final[dict[Layout, QueueRules]] = {
+    "kazoo": QueueRules("kazoo", "__lock__", ("__lock__", "__rlock__")),
+    "curator": QueueRules("curator", "__WRIT__", ("__WRIT__", "__READ__")),
 }
 
 
 class ContenderQueue:
     """The queue below `path`, for contenders of one kind. `mark`: the first hex digits of their unique names."""
 
-    def __init__(self, client: BaseClient, path: str, rules: Rules, mark: str = "") -> None:
+    def __init__(self, client: BaseClient, path: str, rules: QueueRules, mark: str = "") -> None:
         self.path = path
         self._client = client
         self._rules = rules

@@ -59,7 +59,7 @@ class Reading:
             self._outcome = None
 
 
-class Readings:
+class ReadPool:
     """Runs the requested reads, at most `limit` at a time; see the module docstring.
 
     `read` reads one path. It must not raise, and must return only when the read is done. `on_loaded` is called when

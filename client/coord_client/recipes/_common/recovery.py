@@ -6,7 +6,7 @@ from typing import TypeVar
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.blocks import cleaning_up
-from coord_client._runtime.retry import TEMPORARY, persistently
+from coord_client._runtime.retry import TEMPORARY, retry_forever
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Change
 from coord_protocol.errors import (
@@ -43,7 +43,7 @@ async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]]) ->
 
     async def later() -> None:
         with suppress(CoordError):
-            await persistently(delete)
+            await retry_forever(delete)
 
     is_over = False
     try:

@@ -23,7 +23,7 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, Create, Delete, Op, Set
-from coord_client._runtime.retry import persistently, until_answered
+from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client.recipes._common.recovery import clean_up, read_current
 from coord_client.recipes.log._layout import Layout, last_in, position_of, sequence_of, split_position
 from coord_protocol.errors import (
@@ -84,7 +84,7 @@ class Appender:
         async with self._slots:
             while True:
                 if self._guards and anyio.current_time() > self._known_at + STALE_AFTER:
-                    await persistently(self.read_last)
+                    await retry_forever(self.read_last)
                 guard = self._guards.pop() if self._guards else await self._new_ticket()
                 segment, count = split_position((self._known_last if after is None else after) + 1)
                 operations = self._transaction(guard, segment, data, ANY_VERSION if after is None else count, fence)
@@ -100,7 +100,7 @@ class Appender:
                     return position
                 # The segment was full, so the entry is void. The next attempt goes to a later segment.
                 await clean_up(self._client, partial(self._client.delete, self._layout.entry(segment, sequence)))
-                await persistently(self.read_last)
+                await retry_forever(self.read_last)
 
     def _note_last(self, position: int) -> None:
         self._known_last, self._known_at = max(self._known_last, position), anyio.current_time()
@@ -136,7 +136,7 @@ class Appender:
             return str(results[_MARKER])
 
         try:
-            marker = await persistently(partial(until_answered, send))
+            marker = await retry_forever(partial(until_answered, send))
             if marker is None and attempts > 1:
                 marker = await self._find_marker(operations[_MARKER].path, segment, known_last)
         except BaseException as error:
@@ -162,7 +162,7 @@ class Appender:
                 return [], 0
             return [f"{parent}/{name}" for name in names], int((await self._client.get(parent)).data or b"0")
 
-        markers, deleted_below = await persistently(partial(read_current, self._client, parent, read))
+        markers, deleted_below = await retry_forever(partial(read_current, self._client, parent, read))
         found = next((marker for marker in markers if marker.startswith(prefix)), None)
         # The marker would have had a position behind `known_last`. Have writers deleted markers of such positions?
         may_be_deleted = deleted_below > 0 and (segment, deleted_below) > split_position(known_last + 1)
@@ -178,7 +178,7 @@ class Appender:
         path = self._layout.path
         if error.op_index == _FENCE:
             raise LockLost(f"{path}: the entry was not appended, because the lock {error.path} is lost") from None
-        last = await persistently(partial(read_current, self._client, path, self.read_last))
+        last = await retry_forever(partial(read_current, self._client, path, self.read_last))
         if after is not None and last != after:
             raise AppendConflict(path, after, last) from None
         if error.op_index == _SEGMENT:
@@ -187,7 +187,7 @@ class Appender:
             raise DataInconsistency(path, f"the log is damaged: a client has deleted {self._layout.entries(segment)}")
         parents = (self._layout.segment(segment), self._layout.entries(segment), self._layout.markers(segment))
         with suppress(NodeExists):
-            await persistently(partial(self._client.multi, [Create(parent) for parent in parents]))
+            await retry_forever(partial(self._client.multi, [Create(parent) for parent in parents]))
 
     async def _new_ticket(self) -> str:
         """Create a guard for a writer that has no marker, and return its path."""
@@ -195,10 +195,10 @@ class Appender:
         path = self._layout.ticket(client.session.unique_name())
         try:
             with suppress(NodeExists):  # the name is random, so an earlier attempt has created the ticket
-                await persistently(partial(client.create, path, ephemeral=True, make_parents=True))
-            segment, _ = split_position(await persistently(self.read_last) + 1)
+                await retry_forever(partial(client.create, path, ephemeral=True, make_parents=True))
+            segment, _ = split_position(await retry_forever(self.read_last) + 1)
             with suppress(NoNode, BadVersion):  # the segment is new, or another writer deletes the same markers
-                await persistently(partial(self._delete_old_markers, self._layout.markers(segment)))
+                await retry_forever(partial(self._delete_old_markers, self._layout.markers(segment)))
         except BaseException:
             self._guards.append(path)  # otherwise each cancelled append leaves a ticket until the session ends
             raise

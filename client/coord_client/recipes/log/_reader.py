@@ -13,7 +13,7 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.changes import ChangeStream
-from coord_client._runtime.retry import persistently
+from coord_client._runtime.retry import retry_forever
 from coord_client.recipes._common.recovery import read_current
 from coord_client.recipes.log._layout import Layout, last_in, split_position
 from coord_protocol.errors import (
@@ -74,9 +74,9 @@ class LogReader:
         await anyio.lowlevel.checkpoint()
         while not self._fetched:
             if self._position > self._known_last:
-                await persistently(self._wait_for_entry)
+                await retry_forever(self._wait_for_entry)
             else:
-                await persistently(self._fetch)
+                await retry_forever(self._fetch)
         self._position += 1
         return self._fetched.popleft()
 

@@ -30,7 +30,7 @@ CHECKED_POSITIONS: Final = frozenset({0, 1, 2, 3, 4, 8, 16, 32, 64, 128, 256, 51
 """Positions at which a replica checks that a snapshot would restore its state."""
 
 
-class Rules(NamedTuple):
+class MachineSpec(NamedTuple):
     """The arguments of `Client.replicated` that describe the state."""
 
     codec: Codec[Any]
@@ -48,7 +48,7 @@ class Raised(NamedTuple):
 class Machine:
     """The state after the entries up to `position`."""
 
-    def __init__(self, path: str, state: Any, rules: Rules) -> None:
+    def __init__(self, path: str, state: Any, rules: MachineSpec) -> None:
         self._path = path
         self._rules = rules
         self.state = state

@@ -24,7 +24,7 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.blocks import ended_block, refuse_write
 from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.retry import persistently
+from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.timeouts import within
 from coord_client.recipes._common.background import running
 from coord_client.recipes.codec import Codec
@@ -33,7 +33,7 @@ from coord_client.recipes.log._reader import LogEntry, log_deleted
 from coord_client.recipes.replicated import _typed
 from coord_client.recipes.replicated._batches import ID_BYTES, MAX_VERSION, decode_head, encode_batch, split_commands
 from coord_client.recipes.replicated._comparison import find_difference
-from coord_client.recipes.replicated._machine import Machine, Raised, Rules, describe
+from coord_client.recipes.replicated._machine import Machine, MachineSpec, Raised, describe
 from coord_client.recipes.replicated._snapshots import Snapshots
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import (
@@ -56,7 +56,7 @@ C_contra = TypeVar("C_contra", contravariant=True)
 R_co = TypeVar("R_co", covariant=True)
 S_co = TypeVar("S_co", covariant=True)
 
-MAX_BATCH_BYTES: Final = 128 * 1024
+MAX_SUBMISSION_BYTES: Final = 128 * 1024
 """Size of the commands in one batch. A larger command gets a batch of its own."""
 
 COMMAND_OVERHEAD_BYTES: Final = 32
@@ -180,8 +180,10 @@ class Replicated(Generic[S_co]):
         with within(timeout):
             return await self._tasks.submit(submission)
         is_withdrawn = submission.outcome is _WITHDRAWN
-        fate = "it was not sent" if is_withdrawn else "it may still be applied"
-        raise OperationTimeout(f"{self.path}: no result of a command in {timeout:g} s; {fate}", definite=is_withdrawn)
+        outcome = "it was not sent" if is_withdrawn else "it may still be applied"
+        raise OperationTimeout(
+            f"{self.path}: no result of a command in {timeout:g} s; {outcome}", definite=is_withdrawn
+        )
 
     def _encode(self, command: object) -> _Submission:
         """Encode a command. It is decoded at once, because a command that cannot be decoded would stop all replicas."""
@@ -261,7 +263,7 @@ class _Tasks:
 
     async def catch_up(self) -> None:
         self.raise_if_stopped()
-        last = await persistently(self._log.last)
+        last = await retry_forever(self._log.last)
         await self.wait_until(lambda: self._machine.position >= last)
 
     async def submit(self, submission: _Submission) -> None:
@@ -272,7 +274,7 @@ class _Tasks:
             await refuse_write(block)
         size = COMMAND_OVERHEAD_BYTES + len(submission.data)
         batches = self._batches
-        if not batches or batches[-1].is_sent or batches[-1].size + size > MAX_BATCH_BYTES:
+        if not batches or batches[-1].is_sent or batches[-1].size + size > MAX_SUBMISSION_BYTES:
             batches.append(_Batch(self._client.session.rng.randbytes(ID_BYTES)))
             self._notify()
         batch = batches[-1]
@@ -436,7 +438,7 @@ async def replicated(
     apply = getattr(state, "apply", None)
     if not callable(apply) or iscoroutinefunction(apply):
         raise TypeError(f"{path}: {kind.__name__} needs a method `def apply(self, command)`, without `async`")
-    rules = Rules(snapshots or _typed.codec_for_state(kind), snapshots is None, version)
+    rules = MachineSpec(snapshots or _typed.codec_for_state(kind), snapshots is None, version)
     commands = commands or _typed.codec_for_commands(kind)
     machine = Machine(path, state, rules)
     tasks = _Tasks(client, path, machine, commands, snapshot_bytes)

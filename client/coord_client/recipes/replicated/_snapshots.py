@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, Delete, Set
 from coord_client._runtime.logs import log
-from coord_client._runtime.retry import persistently, until_answered
+from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client.recipes._common.recovery import read_current
 from coord_client.recipes.lock import Lock
 from coord_client.recipes.log._log import Log
@@ -80,11 +80,11 @@ class Snapshots:
         The call continues through lost connections. Raises `MarshallingError` if the snapshot is damaged.
         """
         failed = None
-        while (head := await persistently(self._read_head)).position:
+        while (head := await retry_forever(self._read_head)).position:
             if head == failed:
                 raise MarshallingError(f"{self._path}/{head.name}", "the snapshot is damaged; restore a backup")
             with suppress(NoNode):  # usually, a newer snapshot has replaced this snapshot
-                data = await persistently(
+                data = await retry_forever(
                     partial(read_current, self._client, self._path, partial(self._download, head))
                 )
                 if sha256(data).hexdigest() == head.sha256:
@@ -148,7 +148,7 @@ class Snapshots:
         chunks: list[bytes] = []
         size = 0
         while size < head.size:
-            chunk = await persistently(partial(self._client.get, f"{self._path}/{head.name}/{len(chunks)}"))
+            chunk = await retry_forever(partial(self._client.get, f"{self._path}/{head.name}/{len(chunks)}"))
             chunks.append(chunk.data)
             size += len(chunk.data)
         return b"".join(chunks)

@@ -24,7 +24,7 @@ TLS_ALERT: Final = b"\x15\x03"
 USE_CLIENT_PORT: Final = "give --servers the address for clients: the server's setting `client`, by default port 2181"
 
 
-def find_obstacle(address: Address, tls: "Tls | None", timeout: float) -> Finding:
+def diagnose_connection(address: Address, tls: "Tls | None", timeout: float) -> Finding:
     """Return a finding that says why a server gives no status. The call blocks, so run it in a thread."""
     check = f"server {address}"
     try:

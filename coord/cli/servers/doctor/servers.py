@@ -23,7 +23,7 @@ from coord.cli.common.survey import (
 from coord.cli.servers.doctor.certificates import check_served_certificates
 from coord.cli.servers.doctor.configuration import check_voters
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, unknown, warn
-from coord.cli.servers.doctor.handshake import find_obstacle
+from coord.cli.servers.doctor.handshake import diagnose_connection
 from coord.cli.servers.doctor.machine import judge_median_sync
 from coord.cli.servers.doctor.timing import check_timing, links_of, syncs_of
 from coord.version import __version__
@@ -48,7 +48,7 @@ class Probe:
     """Answers of one server, and their timing."""
 
     address: Address
-    obstacle: Finding | None = None
+    failure: Finding | None = None
     """Finding that says why the server could not be probed, or opens no session; None if there is no such problem."""
 
     mntr: dict[str, str] = field(default_factory=dict)
@@ -80,7 +80,7 @@ async def probe_cluster(cluster: ClusterOptions) -> list[Probe]:
         if answer.status is not None or answer.why_no_status == NOT_COORD:
             await _measure(cluster, probes[answer.address])
         else:
-            probes[answer.address].obstacle = await _explain(cluster, answer)
+            probes[answer.address].failure = await _explain(cluster, answer)
 
     await for_each(answers, examine)
     return list(probes.values())
@@ -103,7 +103,7 @@ async def _explain(cluster: ClusterOptions, answer: StatusAnswer) -> Finding:
             )
         return bad(check, str(answer.error), remedy)
     return await trio.to_thread.run_sync(
-        find_obstacle, answer.address, cluster.tls, PROBE_TIMEOUT, abandon_on_cancel=True
+        diagnose_connection, answer.address, cluster.tls, PROBE_TIMEOUT, abandon_on_cancel=True
     )
 
 
@@ -124,7 +124,7 @@ async def _measure(cluster: ClusterOptions, probe: Probe) -> None:
                 with trio.fail_after(PROBE_TIMEOUT):
                     probe.status = replace(probe.status, disk=(await client.status()).disk)
     except (CoordError, trio.TooSlowError):
-        probe.obstacle = bad(
+        probe.failure = bad(
             f"server {probe.address}",
             f"it answers, but serves no session within {timeout:.2g} s",
             "its log has the reason, such as a full or stalled disk, a large lag, or a limit that is reached",
@@ -192,8 +192,8 @@ def measurements(probes: Sequence[Probe]) -> dict[str, list[dict[str, object]]]:
 def _check_reachability(probes: Sequence[Probe]) -> Iterator[Finding]:
     for probe in probes:
         check = f"server {probe.address}"
-        if probe.obstacle is not None:
-            yield probe.obstacle
+        if probe.failure is not None:
+            yield probe.failure
         elif probe.round_trip is None:
             assert probe.status is not None, "only a server without a leader is not asked for a session"
             yield _check_leaderless(check, probe.status)

@@ -40,7 +40,7 @@ ROUND_VALUES: Final = [step * 10**power / 1000 for power in range(8) for step in
 
 
 @dataclass(frozen=True, slots=True)
-class Link:
+class LinkTiming:
     """The measured round trip between two members."""
 
     members: tuple[int, int]
@@ -58,13 +58,13 @@ class Syncs:
     """Duration of the slow syncs: a high percentile, but never the single slowest sync of several."""
 
 
-def links_of(statuses: Sequence[ServerStatus]) -> list[Link]:
+def links_of(statuses: Sequence[ServerStatus]) -> list[LinkTiming]:
     """Return the links that these members have measured."""
     samples: defaultdict[tuple[int, int], list[float]] = defaultdict(list)
     for status in statuses:
         for other, known in status.members.items():
             samples[min(status.member, other), max(status.member, other)] += known.pings_ms
-    return [Link(members, median_low(pings)) for members, pings in sorted(samples.items()) if pings]
+    return [LinkTiming(members, median_low(pings)) for members, pings in sorted(samples.items()) if pings]
 
 
 def syncs_of(statuses: Sequence[ServerStatus]) -> list[Syncs]:
@@ -116,7 +116,7 @@ def check_timing(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:
         yield ok("timing", f"the round trips and syncs fit into {values}")
 
 
-def _check_links(links: Sequence[Link], members: Sequence[int]) -> Iterator[Finding]:
+def _check_links(links: Sequence[LinkTiming], members: Sequence[int]) -> Iterator[Finding]:
     if links:
         slowest = max(links, key=lambda link: link.round_trip_ms)
         message = f"up to {slowest.round_trip_ms:.1f} ms, between {_pair(slowest.members)}"
@@ -130,7 +130,7 @@ def _check_links(links: Sequence[Link], members: Sequence[int]) -> Iterator[Find
         yield unknown("round trips", f"no ping was answered between {', '.join(missing)}", "see `coord member list`")
 
 
-def _needs(statuses: Sequence[ServerStatus], links: Sequence[Link]) -> Iterator[_Need]:
+def _needs(statuses: Sequence[ServerStatus], links: Sequence[LinkTiming]) -> Iterator[_Need]:
     """Yield the demands of the table in the module's docstring. Learners take no part in elections."""
     voters = {number for one in statuses for number, known in one.members.items() if known.part is not Part.LEARNER}
     syncs = syncs_of(statuses)
@@ -155,7 +155,7 @@ def _needs(statuses: Sequence[ServerStatus], links: Sequence[Link]) -> Iterator[
         yield _Need("min_session", cause, effect, least, good=least)
 
 
-def _slowest(links: Sequence[Link], syncs_ms: Mapping[int, float], kind: str) -> tuple[float, float, str]:
+def _slowest(links: Sequence[LinkTiming], syncs_ms: Mapping[int, float], kind: str) -> tuple[float, float, str]:
     """Return the longest round trip and the longest sync in seconds, and a description of both."""
     link = max(links, key=lambda link: link.round_trip_ms)
     cause = f"a round trip between {_pair(link.members)} takes {link.round_trip_ms:.1f} ms"

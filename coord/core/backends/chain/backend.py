@@ -9,7 +9,7 @@ from math import inf
 
 from coord.core.frontend.backend import Backend, ReadPlan
 from coord.core.frontend.clock import TurnClock
-from coord.core.frontend.gates import NO_GATE, Gatekeeper
+from coord.core.frontend.gates import NO_GATE, OutputBarrier
 from coord.core.frontend.operations import Operation
 from coord.core.frontend.router import LONG_READ_BYTES
 from coord.core.frontend.view import TreeView
@@ -17,7 +17,7 @@ from coord.core.state.machine import Machine
 from coord_protocol.paths import is_valid_path, parent_of
 
 
-class ChainBackend(Backend, Gatekeeper):
+class ChainBackend(Backend, OutputBarrier):
     """The read lease and the stable index of this server. `ChainMember` sets them."""
 
     has_own_data = False

@@ -41,7 +41,7 @@ class ChainMember(Subsystem):
         self._command_queue = core.command_queue
         self._outbox = core.outbox
         self.backend = backend
-        self._relay = Relay(raft, core.machine, core.outbox, core.surroundings.on_event)
+        self._relay = Relay(raft, core.machine, core.outbox, core.environment.on_event)
         self._slowest_rate = 1 - core.config.timing.max_clock_drift
         """Seconds by which the slowest clock of any member advances at least, while the fastest advances by 1 s."""
         longest = (MAX_DURATION_MS / 1000 - 1) * self._slowest_rate  # see `_request_lease`

@@ -177,7 +177,7 @@ class CrdtBackend(Backend, Subsystem):
         a majority without this member can still confirm their pings. The writes may take effect nevertheless."""
         self.on_progress()  # the disk may have answered while a batch was partly applied
         while self.next_deadline() <= now:
-            self._waiting.popleft().reply.send_away()
+            self._waiting.popleft().reply.disconnect()
 
     def _unsaved_token(self) -> int:
         """Return the token of the last write to the disk that contains a delta. Other writes do not delay a reply."""

@@ -14,16 +14,16 @@ from coord.core.backends.crdt.view import DeltaView
 from coord.core.backends.notifier import Notifier
 from coord.core.crdt.delta import (
     MAX_ADDITIONS,
-    MAX_BYTES,
+    MAX_DELTA_BYTES,
     MAX_ENTRIES,
     MAX_UNACKNOWLEDGED,
     VERSION_BITS,
     Addition,
     Additions,
-    Changes,
     Delta,
+    DeltaChanges,
     DeltaId,
-    Part,
+    DeltaPart,
     encode,
 )
 from coord.core.crdt.entries import ENTRY_OF, Entry, Unsupported, Write
@@ -91,11 +91,11 @@ class UnmergedDelta:
     _early: dict[str, set[bytes]] = field(default_factory=dict)
     """For each path, the clients with an addition that has arrived before the entry that contains it."""
 
-    def take(self, changes: Changes) -> Changes:
+    def take(self, changes: DeltaChanges) -> DeltaChanges:
         """Unite this copy with `changes`. Return the entries that were new, and the record of each client whose
         counted additions (`Delta.counted`) may have changed."""
         assert changes.id == self.delta.id, "changes belong to one delta"
-        delta, news = self.delta, Changes(changes.id, {}, {})
+        delta, news = self.delta, DeltaChanges(changes.id, {}, {})
         names: list[tuple[int, _Name]] = []  # additions first, so that each stays before the entry of the same write
         for client, additions in changes.additions.items():
             old = delta.additions.get(client) or Additions(0, {})
@@ -133,7 +133,7 @@ class UnmergedDelta:
                 (position, name) for position, name in self._history if self.positions.get(name) == position
             ]
 
-    def part(self, after: int, max_changes: int, max_bytes: int) -> Part:
+    def part(self, after: int, max_changes: int, max_bytes: int) -> DeltaPart:
         """Return the oldest changes after a position. An addition is never in a later part than its entry, so the
         receiver can always recognize an addition that it has twice.
 
@@ -141,11 +141,11 @@ class UnmergedDelta:
         """
         assert after < self.position, "a part is requested only if the receiver lacks a change"
         assert max_changes > 0, "each part makes progress"
-        changes, size = Changes(self.delta.id, {}, {}), 0
+        changes, size = DeltaChanges(self.delta.id, {}, {}), 0
         start = bisect_right(self._history, after, key=itemgetter(0))
         for count, (position, name) in enumerate(self._history[start : start + max_changes + 1]):
             if count == max_changes or size >= max_bytes:
-                return Part(after, position - 1, changes)
+                return DeltaPart(after, position - 1, changes)
             if self.positions.get(name) != position:
                 continue
             if isinstance(name, str):
@@ -158,7 +158,7 @@ class UnmergedDelta:
                     known.unacknowledged[number]
                 )
                 size += len(known.unacknowledged[number].path)
-        return Part(after, self.position, changes)
+        return DeltaPart(after, self.position, changes)
 
 
 class DeltaStore(MergeListener):
@@ -170,7 +170,7 @@ class DeltaStore(MergeListener):
         self._notifier = notifier
         self._log = core.raft.log
         self._schedule = core.schedule
-        own = DeltaId.first(core.raft.member, core.command_queue.incarnation, core.surroundings.entropy(8))
+        own = DeltaId.first(core.raft.member, core.command_queue.incarnation, core.environment.entropy(8))
         self.own_writer = own.writer
         self.own = own
         """Id of the delta to which writes are added."""
@@ -256,7 +256,7 @@ class DeltaStore(MergeListener):
 
     def prepare(
         self, path: str, type_: DataType, data: bytes, seen: dict[str, int], addition: AdditionId | None
-    ) -> Changes:
+    ) -> DeltaChanges:
         """Return the change of the own delta for a client's write, without making it. Raises `Unsupported`."""
         assert self._rebuilding is None, "a write is checked against the complete view"
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
@@ -275,9 +275,9 @@ class DeltaStore(MergeListener):
             if not 0 <= first <= number < min(first + MAX_UNACKNOWLEDGED, 1 << 62):
                 raise Unsupported(f"a client may have up to {MAX_UNACKNOWLEDGED} additions without a reply")
             additions[client] = Additions(first, {number: Addition(path, int(data), entry.writes, version)})
-        return Changes(self.own, {path: (version, entry)}, additions)
+        return DeltaChanges(self.own, {path: (version, entry)}, additions)
 
-    def accept(self, changes: Changes) -> None:
+    def accept(self, changes: DeltaChanges) -> None:
         """Make a change from `prepare`. Raises `Unsupported` if the own delta would get too long."""
         assert changes.id == self.own, "a delta does not change after it was proposed"
         own = self.unmerged.get(self.own) or UnmergedDelta(Delta(self.own))
@@ -300,14 +300,14 @@ class DeltaStore(MergeListener):
             ):
                 raise Unsupported(f"the log has not merged the last {MAX_ADDITIONS} additions yet: try again later")
             growth += len(encode((client, new))) - (0 if old is None else len(encode((client, old))))
-        if self._own_bytes and self._own_bytes + growth > MAX_BYTES:
-            raise Unsupported(f"the log has not merged the last {MAX_BYTES} bytes yet: try again later")
+        if self._own_bytes and self._own_bytes + growth > MAX_DELTA_BYTES:
+            raise Unsupported(f"the log has not merged the last {MAX_DELTA_BYTES} bytes yet: try again later")
         self._own_bytes += growth
         self.add(changes)
 
     # Deltas of all processes
 
-    def add(self, changes: Changes) -> None:
+    def add(self, changes: DeltaChanges) -> None:
         """Store and show what is new among these changes of a delta, and notify the clients that watch its znodes."""
         assert not self._machine.merging.has(changes.id), "a merged delta is not shown again"
         view, news = self.view, self._take(changes)
@@ -344,7 +344,7 @@ class DeltaStore(MergeListener):
         self.own, self._own_bytes = own._replace(number=own.number + 1), 0
         return self.unmerged[own].delta
 
-    def _take(self, changes: Changes) -> Changes:
+    def _take(self, changes: DeltaChanges) -> DeltaChanges:
         """Add changes to the copy of their delta and to the view. Return what `UnmergedDelta.take` returns."""
         unmerged = self.unmerged.get(changes.id) or UnmergedDelta(Delta(changes.id))
         news = unmerged.take(changes)
@@ -403,13 +403,13 @@ class DeltaStore(MergeListener):
         return self.unmerged.pop(id_).delta
 
 
-def _stored_deltas(values: dict[bytes, bytes]) -> list[Changes]:
+def _stored_deltas(values: dict[bytes, bytes]) -> list[DeltaChanges]:
     """Return the content of each delta among a member's stored values."""
-    found: dict[DeltaId, Changes] = {}
+    found: dict[DeltaId, DeltaChanges] = {}
     for key, value in values.items():
         if key.startswith(_KIND):
             id_, name = DeltaId(*_KEY.unpack_from(key)[1:]), key[_KEY.size :]
-            changes = found.get(id_) or found.setdefault(id_, Changes(id_, {}, {}))
+            changes = found.get(id_) or found.setdefault(id_, DeltaChanges(id_, {}, {}))
             if name.startswith(_CLIENT):
                 changes.additions[name[1:]] = _decode_additions(value)
             else:

@@ -23,7 +23,7 @@ from math import inf
 from typing import Annotated, Final
 
 from coord.core.backends.crdt.deltas import DeltaStore
-from coord.core.crdt.delta import DeltaId, Part, encode
+from coord.core.crdt.delta import DeltaId, DeltaPart, encode
 from coord.core.limits import Limit
 from coord.core.raft import MalformedMessage, MemberId
 from coord.core.replica.core import Core
@@ -31,7 +31,7 @@ from coord.core.replica.messages import Deltas
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state import commands
 from coord.core.state.commands import CommandKind
-from coord.core.state.merging import HandOver
+from coord.core.state.merging import MergeReport
 from coord_protocol.paths import is_valid_path
 from coord_protocol.status import ServerStatus
 
@@ -58,7 +58,7 @@ class _Peer:
     """Position up to which this process has read each copy of the other process."""
     acknowledged: dict[DeltaId, int] = field(default_factory=dict)
     """Position up to which the other process has read each copy of this process, or `MERGED`."""
-    unfinished: Part | None = None
+    unfinished: DeltaPart | None = None
     """The latest part that was sent to the other process, if more changes follow."""
 
     def is_read(self, id_: DeltaId) -> bool:
@@ -80,7 +80,7 @@ class Exchange(Subsystem):
         """Members that get a message in the next `tick`, because they wait for an answer or for the next part."""
         self._proposed: dict[DeltaId, int] = {}
         """Term in which this member has proposed each delta of an ended process. The command may end with that term."""
-        self._hand_over = HandOver()
+        self._hand_over = MergeReport()
         """Latest hand-over of this process."""
         self._hand_over_token: int | None = None
         """Token of the write to the disk that the hand-over waits for; None if it is proposed."""
@@ -172,7 +172,7 @@ class Exchange(Subsystem):
 
     def _message_for(self, member: MemberId) -> Deltas:
         peer, shared, is_merged = self._peers[member], self._shared(), self._machine.merging.has
-        parts: list[Part] = []
+        parts: list[DeltaPart] = []
         count = size = 0
         peer.unfinished = None
         for id_ in shared:
@@ -225,7 +225,7 @@ class Exchange(Subsystem):
         if store.unmerged and (leaves_at or any(map(store.count_entries, policies.closed))):
             return []
         assert machine.applied_index >= self._hand_over.applied_index, "a hand-over covers all earlier hand-overs"
-        self._hand_over = HandOver(machine.applied_index, leaves_at)
+        self._hand_over = MergeReport(machine.applied_index, leaves_at)
         store.store_commit_index()
         self._hand_over_token = self._raft.unsaved_token()
         return []

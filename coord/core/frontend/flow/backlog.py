@@ -10,7 +10,7 @@ from typing import Final
 
 from coord.core.frontend.connection import SMALL_BYTES, Connection, Pause, Phase
 from coord.core.frontend.connections import Connections
-from coord.core.frontend.flow.output import Output
+from coord.core.frontend.flow.output import ClientOutput
 
 _DECODED_FACTOR: Final = 7
 """Memory of a decoded request with many short strings, as a multiple of the length of its frame (measured)."""
@@ -19,7 +19,7 @@ _DECODED_FACTOR: Final = 7
 class Backlog:
     """The connections that have requests to serve, and the memory of all waiting requests."""
 
-    def __init__(self, connections: Connections, output: Output, max_bytes: int) -> None:
+    def __init__(self, connections: Connections, output: ClientOutput, max_bytes: int) -> None:
         self._connections = connections
         self._output = output
         self._max_bytes = max_bytes

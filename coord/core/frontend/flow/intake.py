@@ -16,11 +16,11 @@ from collections.abc import Callable, Iterator
 from typing import Annotated, Final
 
 from coord.core.frontend.budget import Budget
-from coord.core.frontend.connection import AT_A_COST, NOT_YET, OPEN, Connection, Pause, Phase, Served
+from coord.core.frontend.connection import BLOCKED, OPEN, SLOW, Connection, Pause, Phase, Served
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.events import ClientEvent, FrameTooLong
 from coord.core.frontend.flow.backlog import Backlog
-from coord.core.frontend.flow.output import Output
+from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.inputs import Received
 from coord.core.frontend.sessions.keep_alives import KeepAlives
 from coord.core.limits import Limit
@@ -48,7 +48,7 @@ class Intake:
         self,
         serve: Callable[[Connection, bytes], Served],
         connections: Connections,
-        output: Output,
+        output: ClientOutput,
         backlog: Backlog,
         keep_alives: KeepAlives,
         budget: Budget,
@@ -89,10 +89,10 @@ class Intake:
             self._connections.close_failed(connection, error)
             return
         self._served_bytes += size
-        if served is NOT_YET:
+        if served is BLOCKED:
             connection.inbox.unread += data
             self._backlog.count(size)
-        if served is AT_A_COST or self._served_bytes > _SLICE_BYTES:
+        if served is SLOW or self._served_bytes > _SLICE_BYTES:
             self._check_budget()
 
     def on_drained(self, connection: Connection) -> None:
@@ -195,9 +195,9 @@ class Intake:
             except Exception as error:  # a defect in one handler must not stop the server
                 self._connections.close_failed(connection, error)
                 return
-            if served is not NOT_YET:
+            if served is not BLOCKED:
                 offset = end
-            if served is AT_A_COST or offset > slice_end:
+            if served is SLOW or offset > slice_end:
                 slice_end = offset + _SLICE_BYTES
                 self._check_budget()
                 if self.is_spent or self._backlog.scheduled:

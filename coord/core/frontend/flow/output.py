@@ -28,7 +28,7 @@ class _Closing(NamedTuple):
     """Whether the connection's output was held when it was closed. Such output is never sent."""
 
 
-class Output:
+class ClientOutput:
     """The output of all connections."""
 
     def __init__(self, clock: TurnClock, gates: Gates) -> None:

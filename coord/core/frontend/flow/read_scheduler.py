@@ -6,9 +6,9 @@ earlier requests are answered.
 """
 
 from coord.core.frontend.clock import TurnClock
-from coord.core.frontend.connection import AT_A_COST, CHEAPLY, MAX_QUEUED_BYTES, SLOT_BYTES, Connection, Served, Slot
+from coord.core.frontend.connection import FAST, MAX_QUEUED_BYTES, SLOT_BYTES, SLOW, Connection, Served, Slot
 from coord.core.frontend.flow.reply_queue import ReplyQueue
-from coord.core.frontend.handlers.reads import Reads
+from coord.core.frontend.handlers.reads import ReadHandler
 from coord.core.frontend.operations import Operation
 from coord.core.frontend.read_index import ReadIndexWaiters
 
@@ -16,7 +16,7 @@ from coord.core.frontend.read_index import ReadIndexWaiters
 class ReadScheduler:
     """Serves the reads of one view."""
 
-    def __init__(self, reads: Reads, clock: TurnClock, replies: ReplyQueue, read_index: ReadIndexWaiters) -> None:
+    def __init__(self, reads: ReadHandler, clock: TurnClock, replies: ReplyQueue, read_index: ReadIndexWaiters) -> None:
         self.reads = reads
         self.handlers = reads.handlers
         self._clock = clock
@@ -28,7 +28,7 @@ class ReadScheduler:
         answer, queue = self.handlers[operation.opcode], connection.queue
         if not queue.pending:
             self._replies.answer_read(connection, operation, answer, xid, frame)
-            return CHEAPLY if operation.is_cheap and not connection.outbox.large_bytes else AT_A_COST
+            return FAST if operation.is_cheap and not connection.outbox.large_bytes else SLOW
         weight = SLOT_BYTES + len(frame) + self.reads.weigh(operation, frame)
         if queue.longest_write:
             weight = max(weight, queue.longest_write)
@@ -36,7 +36,7 @@ class ReadScheduler:
             return connection.block()
         now = self._clock.now
         self._replies.append(Slot(connection, xid, now, answer=answer, frame=frame, weight=weight, read=operation))
-        return CHEAPLY
+        return FAST
 
     def serve_when_current(self, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
         """Answer a read when this server has applied all entries that are committed now."""
@@ -46,7 +46,7 @@ class ReadScheduler:
             slot = replies.reserve(connection, xid, frame=frame, weight=weight)
             slot.read = operation
             self._read_index.add(lambda index: replies.settle(slot, self.handlers[operation.opcode]))
-            return CHEAPLY
+            return FAST
         if not queue.pending:
             # The reply is long, and may need several turns. So a placeholder waits for the quorum round, and the read
             # is then served again, as a read that needs no round.

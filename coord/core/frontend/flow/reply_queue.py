@@ -32,7 +32,7 @@ from coord.core.frontend.connection import (
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.events import ClientEvent, LimitReached
 from coord.core.frontend.flow.backlog import Backlog
-from coord.core.frontend.flow.output import Output
+from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.handlers.reads import ReplyTooLarge
 from coord.core.frontend.operations import Operation
 from coord.core.frontend.request import Caller, RequestRefused, explained
@@ -61,7 +61,7 @@ class ReplyQueue:
         machine: Machine,
         command_queue: CommandQueue,
         connections: Connections,
-        output: Output,
+        output: ClientOutput,
         backlog: Backlog,
         on_event: Callable[[ClientEvent], None],
     ) -> None:

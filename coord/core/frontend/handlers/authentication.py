@@ -14,7 +14,7 @@ from typing import Final
 from coord.core.config import ReplicaConfig
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.clock import TurnClock
-from coord.core.frontend.connection import AT_A_COST, Connection, Pause, Phase, Served, Slot
+from coord.core.frontend.connection import SLOW, Connection, Pause, Phase, Served, Slot
 from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.handlers.control import ConnectionHandler
 from coord.core.frontend.inputs import TokenChecked
@@ -88,7 +88,7 @@ class Authentication:
             connection, " or ".join(required), "it sent a request without the identity that required_auth names"
         )
         self._end(connection, xid, Code.SESSION_CLOSED_REQUIRE_SASL_AUTH)
-        return AT_A_COST
+        return SLOW
 
     # The request `auth`
 

@@ -40,7 +40,7 @@ _WORK_PER_CHANGE: Final = 20
 """Work of encoding one change."""
 
 
-class Changes:
+class ChangesHandler:
     """The handler of `readChanges`."""
 
     def __init__(self, machine: Machine, watches: Watches) -> None:

@@ -11,7 +11,7 @@ from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import OPEN, Connection, Pause, Slot
 from coord.core.frontend.flow.backlog import Backlog
 from coord.core.frontend.flow.reply_queue import REFUSALS
-from coord.core.frontend.handlers.reads import Reads
+from coord.core.frontend.handlers.reads import ReadHandler
 from coord.core.frontend.mounted import MountedRequests
 from coord.core.frontend.reply import ReplyContext
 from coord.core.frontend.request import BODY, Caller
@@ -42,7 +42,7 @@ class ControlRequests:
         keep_alives: KeepAlives,
         router: Router,
         mounted: MountedRequests,
-        reads: Reads,
+        reads: ReadHandler,
     ) -> None:
         self._clock = clock
         self._machine = context.machine

@@ -14,7 +14,7 @@ from coord.core.frontend.handlers.writes import WriteHandler
 from coord.core.frontend.request import BODY, Caller, RequestRefused
 from coord.core.frontend.sessions.passwords import is_password_of, password_of
 from coord.core.state import commands
-from coord.core.state.command_bodies import MAX_TTL_MS
+from coord.core.state.command_bodies import MAX_LEASE_TTL_MS
 from coord.core.state.leases import MAX_LEASES_BYTES, Lease
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Outcome
@@ -53,10 +53,10 @@ class LeaseWrites:
 
     def _grant(self, caller: Caller, frame: bytes) -> bytes:
         request = LeaseGrantRequest.decode(frame, BODY)
-        if not MIN_TTL_MS <= request.ttl_ms <= MAX_TTL_MS:
+        if not MIN_TTL_MS <= request.ttl_ms <= MAX_LEASE_TTL_MS:
             raise RequestRefused(
                 Code.EXTENSION_ERROR,
-                f"ttl_ms {request.ttl_ms}: expected {MIN_TTL_MS} to {MAX_TTL_MS} milliseconds",
+                f"ttl_ms {request.ttl_ms}: expected {MIN_TTL_MS} to {MAX_LEASE_TTL_MS} milliseconds",
             )
         if request.lease_id:
             raise RequestRefused(

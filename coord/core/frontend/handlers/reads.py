@@ -17,7 +17,7 @@ from typing import Annotated, Final
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.connection import MAX_QUEUED_BYTES, Answer, ReplySteps
 from coord.core.frontend.events import ClientEvent, ReplyTooLong
-from coord.core.frontend.handlers.changes import Changes
+from coord.core.frontend.handlers.changes import ChangesHandler
 from coord.core.frontend.handlers.listings import MIN_CACHED_CHILDREN, Listings, encode_names
 from coord.core.frontend.operations import Operation, ReplySize
 from coord.core.frontend.pages import Page
@@ -122,7 +122,7 @@ class ReplyTooLarge(Exception):
         self.limit = limit
 
 
-class Reads:
+class ReadHandler:
     """The handlers of all reads, for one view."""
 
     def __init__(
@@ -158,7 +158,7 @@ class Reads:
             OpCode.ADD_WATCH: self._add_watch,
             OpCode.REMOVE_WATCHES: self._remove_watches,
             OpCode.CHECK_WATCHES: self._check_watches,
-            OpCode.READ_CHANGES: Changes(machine, watches).read,
+            OpCode.READ_CHANGES: ChangesHandler(machine, watches).read,
             OpCode.LEASE_INFO: self._lease_info,
             OpCode.LEASE_LIST: self._lease_list,
         }

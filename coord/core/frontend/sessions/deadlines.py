@@ -25,7 +25,7 @@ from coord.core.config import ReplicaConfig
 from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import Connection, Pause
 from coord.core.frontend.connections import Connections
-from coord.core.frontend.events import ClientEvent, ClientsSentAway
+from coord.core.frontend.events import ClientEvent, ClientsDisconnected
 from coord.core.frontend.gates import Gates
 
 ELECTION_TIMEOUTS: Final = 3
@@ -37,7 +37,7 @@ OUTAGE_ELECTION_TIMEOUTS: Final = 4
 or two timeouts for each split vote. By default, four timeouts are 2 s."""
 
 
-class Patience:
+class ClientDeadlines:
     """Decides how long each client may wait, and closes the connections that have waited longer."""
 
     def __init__(
@@ -111,7 +111,7 @@ class Patience:
         for connection in overdue:
             self._connections.close(connection)
         if overdue:
-            self._on_event(ClientsSentAway(len(overdue), self._connections.has_leader))
+            self._on_event(ClientsDisconnected(len(overdue), self._connections.has_leader))
 
     def _find_overdue_handshakes(self) -> list[Connection]:
         now, overdue, earliest = self._clock.now, [], inf

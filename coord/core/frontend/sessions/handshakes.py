@@ -16,13 +16,13 @@ from coord.core.config import ReplicaConfig
 from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.connection import Connection, Pause, Phase
-from coord.core.frontend.connections import Arrival, Connections
+from coord.core.frontend.connections import Connections, PendingHandshake
 from coord.core.frontend.flow.backlog import Backlog
-from coord.core.frontend.flow.output import Output
+from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.inputs import Opened
 from coord.core.frontend.read_index import ReadIndexWaiters
 from coord.core.frontend.request import Caller
-from coord.core.frontend.sessions.deadlines import Patience
+from coord.core.frontend.sessions.deadlines import ClientDeadlines
 from coord.core.frontend.sessions.passwords import PASSWORD_BYTES, password_of_session
 from coord.core.state import commands
 from coord.core.state.acl import MAX_ID_LENGTH, SUPER, Identity
@@ -52,9 +52,9 @@ class Handshakes:
         command_queue: CommandQueue,
         read_index: ReadIndexWaiters,
         connections: Connections,
-        output: Output,
+        output: ClientOutput,
         backlog: Backlog,
-        patience: Patience,
+        deadlines: ClientDeadlines,
     ) -> None:
         self._config = config
         self._clock = clock
@@ -64,7 +64,7 @@ class Handshakes:
         self._connections = connections
         self._output = output
         self._backlog = backlog
-        self._patience = patience
+        self._deadlines = deadlines
 
     def open(self, opened: Opened) -> None:
         """Add a new connection, and wait for its handshake."""
@@ -111,11 +111,11 @@ class Handshakes:
         """Attach the connection to the requested session, or to a new session, as soon as a leader is known."""
         assert connection.phase is Phase.ATTACHING, "a connection gets a session only after its handshake is decoded"
         if request.read_only:
-            self._connections.accepting_read_only[connection.id] = Arrival(connection, request)
+            self._connections.accepting_read_only[connection.id] = PendingHandshake(connection, request)
         if self._can_attach():
             self._attach_with_leader(connection, request)
         else:
-            self._connections.without_leader[connection.id] = Arrival(connection, request)
+            self._connections.without_leader[connection.id] = PendingHandshake(connection, request)
 
     def _can_attach(self) -> bool:
         """Return whether a leader is known, and the log has a configuration. The first client of a new cluster must
@@ -231,7 +231,7 @@ class Handshakes:
             assert former.caller.epoch <= session.epoch, "the newest connection keeps the session"
             self._connections.close(former)
         by_session[session.id] = connection
-        self._patience.on_attached(connection)
+        self._deadlines.on_attached(connection)
         self._accept(connection)
 
     def _accept(self, connection: Connection) -> None:

@@ -16,7 +16,7 @@ from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.connection import OPEN, Connection
 from coord.core.frontend.connections import Connections
-from coord.core.frontend.flow.output import Output
+from coord.core.frontend.flow.output import ClientOutput
 from coord.core.limits import Limit
 from coord.core.state import commands
 from coord.core.state.machine import Machine, Outcome
@@ -46,7 +46,7 @@ class KeepAlives:
         machine: Machine,
         command_queue: CommandQueue,
         connections: Connections,
-        output: Output,
+        output: ClientOutput,
     ) -> None:
         """`tick`: seconds between two keep-alive commands."""
         self._tick = tick

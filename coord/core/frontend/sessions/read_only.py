@@ -26,7 +26,7 @@ from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import Connection, Phase
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.router import Router
-from coord.core.frontend.sessions.deadlines import Patience
+from coord.core.frontend.sessions.deadlines import ClientDeadlines
 from coord.core.frontend.sessions.handshakes import Handshakes
 from coord.core.state.machine import Machine
 from coord_protocol.requests import ConnectRequest
@@ -43,7 +43,7 @@ class ReadOnlyMode:
         router: Router,
         connections: Connections,
         handshakes: Handshakes,
-        patience: Patience,
+        deadlines: ClientDeadlines,
     ) -> None:
         self._is_configured = config.read_only_mode
         self._clock = clock
@@ -51,7 +51,7 @@ class ReadOnlyMode:
         self._router = router
         self._connections = connections
         self._handshakes = handshakes
-        self._patience = patience
+        self._deadlines = deadlines
         self._has_begun = False
         """Whether `tick` has accepted the clients that were waiting when the mode began."""
         self._accepted: list[Connection] = []
@@ -68,7 +68,7 @@ class ReadOnlyMode:
         return self._clock.now >= self._begins_at() and self._machine.cluster is not None
 
     def _begins_at(self) -> float:
-        return self._patience.outage_at if self._is_wanted() else inf
+        return self._deadlines.outage_at if self._is_wanted() else inf
 
     def _is_wanted(self) -> bool:
         return self._is_configured or self._router.needs_read_only_mode()

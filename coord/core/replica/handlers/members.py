@@ -21,7 +21,7 @@ from coord.core.replica.subsystem import Subsystem
 from coord.core.state import commands
 from coord.core.state.configuration import requested_text
 from coord.core.state.members import Joining, MembersChange
-from coord.core.state.outcomes import Outcome, Refusal
+from coord.core.state.outcomes import MembersRefusal, Outcome
 from coord.core.state.tree import CONFIG_PATH
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, TransferLeadershipRequest
@@ -49,7 +49,7 @@ class MemberRequests(Subsystem):
 
     def _change(self, request: Request, reply: Reply) -> None:
         def on_outcome(zxid: int, outcome: Outcome) -> None:
-            if isinstance(outcome, Refusal):
+            if isinstance(outcome, MembersRefusal):
                 reply.fail(Code.CHANGE_REFUSED, outcome.text)
             elif type(outcome) is Code:
                 reply.fail(outcome)
@@ -106,13 +106,13 @@ class MemberRequests(Subsystem):
             self._waiting.append(reply)
             self.on_progress()
         else:
-            assert isinstance(outcome, Code | Refusal), "the outcome of a membership change is None or an error"
-            reply.fail(outcome.code if isinstance(outcome, Refusal) else outcome)
+            assert isinstance(outcome, Code | MembersRefusal), "the outcome of a membership change is None or an error"
+            reply.fail(outcome.code if isinstance(outcome, MembersRefusal) else outcome)
 
     def on_progress(self) -> None:
         """Answer the `reconfig` requests whose change is done or given up."""
         members = self._machine.members
-        if self._waiting and members.desired is None:
+        if self._waiting and members.target is None:
             waiting, self._waiting = self._waiting, []
             for reply in waiting:
                 if members.failure:

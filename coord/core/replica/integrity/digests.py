@@ -6,16 +6,16 @@ from collections.abc import Mapping
 from coord.core.raft import Configuration, Index, MemberId, Raft
 from coord.core.raft.quorum import is_majority
 from coord.core.replica.messages import StateDiffers
-from coord.core.replica.restart import StateDiverged
+from coord.core.replica.restart import MemberDiverged
 from coord.core.replica.subsystem import Outbox
 
 
 def report_outvoted(raft: Raft, digests: Mapping[MemberId, bytes], index: Index, outbox: Outbox) -> None:
-    """Tell each member whose data at `index` differs from the majority's data. Raises `StateDiverged` if this leader is
-    one of these members."""
+    """Tell each member whose data at `index` differs from the majority's data. Raises `MemberDiverged` if this leader
+    is one of these members."""
     differing = outvoted(digests, raft.configuration)
     if raft.member in differing:
-        raise StateDiverged(index)
+        raise MemberDiverged(index)
     for member in differing:
         outbox.send(member, StateDiffers(index))
 

@@ -16,9 +16,9 @@ from coord.core.raft import MemberId
 from coord.core.raft.quorum import is_majority
 from coord.core.replica.core import Core
 from coord.core.replica.events import DiskFull
-from coord.core.replica.inputs import DiskRoom
+from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.replica.leadership.proposer import Proposer
-from coord.core.replica.messages import NoRoom
+from coord.core.replica.messages import NoDiskSpace
 from coord.core.replica.subsystem import Subsystem
 
 REPORT_INTERVAL: Final = 1.0
@@ -45,8 +45,8 @@ class DiskSpace(Subsystem):
         """Time of the latest report of each member without room."""
         self._warned_at = -inf
         """Time of the latest warning of the leader, which may be this member."""
-        self.message_handlers = {NoRoom: self._on_no_room}
-        self.input_handlers = {DiskRoom: self._on_disk_room}
+        self.message_handlers = {NoDiskSpace: self._on_no_room}
+        self.input_handlers = {DiskSpaceChanged: self._on_disk_room}
 
     @property
     def is_cluster_full(self) -> bool:
@@ -61,16 +61,16 @@ class DiskSpace(Subsystem):
         if raft.leader is not None and now >= self._report_at:
             self._report_at = now + REPORT_INTERVAL
             if not raft.is_leader:
-                self._core.outbox.send(raft.leader, NoRoom())
+                self._core.outbox.send(raft.leader, NoDiskSpace())
         if proposer is not None:
             self._limit_commands(proposer, now)
 
-    def _on_disk_room(self, change: DiskRoom) -> None:
+    def _on_disk_room(self, change: DiskSpaceChanged) -> None:
         self.has_room = change.has_room
         self._report_at = inf if change.has_room else self._core.clock.now
-        self._core.surroundings.on_event(change)
+        self._core.environment.on_event(change)
 
-    def _on_no_room(self, sender: MemberId, message: NoRoom) -> None:
+    def _on_no_room(self, sender: MemberId, message: NoDiskSpace) -> None:
         if sender == self._raft.leader:
             self._warned_at = self._core.clock.now
         else:
@@ -81,12 +81,12 @@ class DiskSpace(Subsystem):
         raft, full = self._raft, self._full_majority(now)
         if bool(full) is not proposer.is_disk_full:
             proposer.is_disk_full = bool(full)
-            self._core.surroundings.on_event(DiskFull(full))
+            self._core.environment.on_event(DiskFull(full))
         if full and now >= self._warned_at + REPORT_INTERVAL:
             self._warned_at = now
             for member in raft.configuration.members:
                 if member != raft.member:
-                    self._core.outbox.send(member, NoRoom())
+                    self._core.outbox.send(member, NoDiskSpace())
 
     def _full_majority(self, now: float) -> list[MemberId]:
         """Return the members whose disks are full, if the remaining voters are not a majority; otherwise an empty

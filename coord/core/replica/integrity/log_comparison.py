@@ -14,7 +14,7 @@ from coord.core.replica.core import Core
 from coord.core.replica.disk_requests import LogHashRead, ReadLogHash
 from coord.core.replica.integrity.digests import report_outvoted
 from coord.core.replica.messages import CompareLog, LogHashed, StateDiffers
-from coord.core.replica.restart import StateDiverged
+from coord.core.replica.restart import MemberDiverged
 from coord.core.replica.subsystem import Subsystem
 
 INTERVAL: Final = 1.0
@@ -22,7 +22,7 @@ INTERVAL: Final = 1.0
 
 
 class LogComparison(Subsystem):
-    """One member's part in the comparison. Its methods raise `StateDiverged` if this member's log differs.
+    """One member's part in the comparison. Its methods raise `MemberDiverged` if this member's log differs.
 
     It needs no deadline, because a leader's heartbeats cause enough ticks.
     """
@@ -86,4 +86,4 @@ class LogComparison(Subsystem):
 
     def _on_differs(self, sender: MemberId, message: StateDiffers) -> None:
         if sender == self._raft.leader and message.index == self._hashed:
-            raise StateDiverged(message.index)
+            raise MemberDiverged(message.index)

@@ -14,9 +14,9 @@ from coord.core.raft import EntryBatch, Index, MemberId
 from coord.core.replica.core import Core
 from coord.core.replica.integrity.digests import report_outvoted
 from coord.core.replica.messages import CompareState, StateDiffers, StateDigested
-from coord.core.replica.restart import StateDiverged
+from coord.core.replica.restart import MemberDiverged
 from coord.core.replica.subsystem import Subsystem
-from coord.core.state.snapshots import Frozen
+from coord.core.state.snapshots import FrozenState
 
 ROWS: Final[Annotated[int, Limit(smallest=2)]] = 500
 """Number of leases and znodes that one step adds to the digest: a millisecond of work."""
@@ -26,7 +26,7 @@ PAUSE: Final = 0.005
 
 
 class StateComparison(Subsystem):
-    """One member's part in the comparison. Its methods raise `StateDiverged` if this member's state differs."""
+    """One member's part in the comparison. Its methods raise `MemberDiverged` if this member's state differs."""
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -37,7 +37,7 @@ class StateComparison(Subsystem):
         """Index at which the state is compared: the end of the first entry batch that reaches the requested index."""
         self._is_waiting = False
         """Whether the batch at `_target` is not applied yet."""
-        self._frozen: Frozen | None = None
+        self._frozen: FrozenState | None = None
         """The state at `_target`, while its digest is computed."""
         self.is_freezing = False
         """Whether the state is being copied. No entry batch may be applied meanwhile."""
@@ -71,7 +71,7 @@ class StateComparison(Subsystem):
         if self._is_waiting and batch.last >= self._target:
             assert self._frozen is None, "one state is compared at a time"
             self._target, self._is_waiting = batch.last, False
-            self._frozen, self.is_freezing = Frozen(self._core.machine), True
+            self._frozen, self.is_freezing = FrozenState(self._core.machine), True
             self._step_at = self._core.clock.now
             self._core.schedule.wake_now()
 
@@ -93,7 +93,7 @@ class StateComparison(Subsystem):
             self._target, self._is_waiting = request.index, True
             self._digests = {}
 
-    def _take_step(self, frozen: Frozen) -> None:
+    def _take_step(self, frozen: FrozenState) -> None:
         if self.is_freezing:
             frozen.copy_some()
             self.is_freezing = not frozen.is_whole
@@ -117,7 +117,7 @@ class StateComparison(Subsystem):
 
     def _on_differs(self, sender: MemberId, message: StateDiffers) -> None:
         if sender == self._raft.leader and message.index == self._digested:
-            raise StateDiverged(message.index)
+            raise MemberDiverged(message.index)
 
     def _end(self) -> None:
         """Forget the state that is being compared."""

@@ -20,7 +20,7 @@ TURN_INTERVAL: Final = 0.001
 """Seconds between two turns of one search."""
 
 
-class Expiry:
+class LeaseExpiry:
     """Search for expired znodes during one leadership."""
 
     def __init__(self, machine: Machine, now: float, interval: float) -> None:

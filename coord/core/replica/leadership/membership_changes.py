@@ -30,12 +30,12 @@ from coord.core.raft import Configuration, MemberId, MemberInfo, Raft
 from coord.core.raft.leader import Leader
 from coord.core.raft.progress import Progress
 from coord.core.raft.quorum import is_majority
-from coord.core.replica.environment import Surroundings
+from coord.core.replica.environment import Environment
 from coord.core.replica.snapshots.writer import SnapshotWriter
 from coord.core.state import commands
 from coord.core.state.configuration import NOTHING_ANNOUNCED
 from coord.core.state.machine import Machine
-from coord.core.state.members import Desired, Members
+from coord.core.state.members import Members, TargetMembers
 
 CATCH_UP_TIMEOUT_FACTOR = 10
 """Multiple of `member_change_timeout` after which the leader gives up a new member that does make progress, but more
@@ -49,14 +49,16 @@ that change is committed."""
 class ChangeGuard(Protocol):
     """Protects data that only a leaving member may have. The leader asks it before the steps of a change."""
 
-    def why_impossible(self, desired: Desired, present: Configuration, now: float, *, has_newcomers: bool) -> str:
+    def why_impossible(
+        self, target: TargetMembers, present: Configuration, now: float, *, has_new_members: bool
+    ) -> str:
         """Return the reason to give up a change that the operator has not forced, or "" to continue it."""
 
-    def may_complete(self, desired: Desired, present: Configuration, now: float) -> bool:
+    def may_complete(self, target: TargetMembers, present: Configuration, now: float) -> bool:
         """Return whether the leaving members may be removed now. All other conditions for that step are met."""
 
 
-class _Newcomer:
+class _NewMember:
     """Progress of a new member towards becoming a voter."""
 
     def __init__(self, now: float, goal: int) -> None:
@@ -85,22 +87,22 @@ class MembershipChanges:
     """Membership changes during one leadership."""
 
     def __init__(
-        self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter, surroundings: Surroundings
+        self, config: ReplicaConfig, raft: Raft, machine: Machine, snapshots: SnapshotWriter, environment: Environment
     ) -> None:
         self._change_timeout = config.timing.member_change_timeout
-        self._link_problem = surroundings.link_problem
+        self._link_problem = environment.link_problem
         self._pause = config.raft.heartbeat_interval
         self._raft = raft
         self._machine = machine
         self._snapshots = snapshots
         # The first configuration of a new cluster waits for the announcements of the running members.
         self._next_step_at = float("-inf") if raft.log.memberships[-1].index else raft.now + self._pause
-        self._newcomers: dict[MemberId, _Newcomer] = {}
+        self._new_members: dict[MemberId, _NewMember] = {}
         self._change_index = 0
-        """Log index of the change that `_newcomers` belong to."""
+        """Log index of the change that `_new_members` belong to."""
         self._change_since = 0.0
         """Time at which this leader began to work on that change."""
-        self._given_up: Desired | None = None
+        self._given_up: TargetMembers | None = None
         """The newest change that this leader has given up."""
         self._leadership_transfers = 0
 
@@ -119,9 +121,9 @@ class MembershipChanges:
             return None  # the last step is not committed yet
         if not newest.configuration.has_vote(raft.member):
             return None  # this leader steps down with its next heartbeat
-        desired = members.desired
-        if desired is not None:
-            return self._advance(desired, newest.configuration, now, guard)
+        target = members.target
+        if target is not None:
+            return self._advance(target, newest.configuration, now, guard)
         present = newest.configuration
         kept = replace(present, infos=_infos((), present, present.members, members))
         if kept != present or (not newest.index and members.announced):
@@ -133,7 +135,7 @@ class MembershipChanges:
     def _give_awaited_vote(self, present: Configuration, now: float) -> None:
         """Make a learner a voter if a `reconfig` has asked for that, and the learner has caught up."""
         awaiting = [info.member for info in present.infos if info.awaits_vote]
-        self._newcomers = {member: one for member, one in self._newcomers.items() if member in awaiting}
+        self._new_members = {member: one for member, one in self._new_members.items() if member in awaiting}
         for member in awaiting:
             voters = tuple(sorted({*present.voters, member}))
             if self._are_ready([member], now) and self.is_running(member) and self._has_quorum(voters):
@@ -157,59 +159,59 @@ class MembershipChanges:
         assert isinstance(role, Leader)
         return is_majority(voters, set(filter(self.is_running, voters))) and role.can_decide(voters)
 
-    def _advance(self, desired: Desired, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
+    def _advance(self, target: TargetMembers, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the next step towards the requested members. Return the command that gives up the change, or None."""
         assert not present.is_joint, "a step begins only after the previous step is committed"
-        assert desired.index >= self._change_index, "changes are made one after another"
-        if desired == self._given_up:
+        assert target.index >= self._change_index, "changes are made one after another"
+        if target == self._given_up:
             return None  # the command that reverts the change is not applied yet
-        if desired.index != self._change_index:
-            self._change_index, self._change_since = desired.index, now
-            self._newcomers = {}
+        if target.index != self._change_index:
+            self._change_index, self._change_since = target.index, now
+            self._new_members = {}
             self._leadership_transfers = 0
-        if desired.needs_hand_over and (
-            reason := guard.why_impossible(desired, present, now, has_newcomers=bool(self._newcomers))
+        if target.needs_hand_over and (
+            reason := guard.why_impossible(target, present, now, has_new_members=bool(self._new_members))
         ):
             return self._give_up(reason)
         raft, members = self._raft, self._machine.members
-        newcomers = desired.newcomers(present)
-        if newcomers:
+        new_members = target.new_members(present)
+        if new_members:
             # Nothing else changes yet, so that giving up has no other effect.
-            learners = tuple(sorted({*present.learners, *newcomers}))
-            wanted = [info for info in desired.infos if info.member in newcomers]
+            learners = tuple(sorted({*present.learners, *new_members}))
+            wanted = [info for info in target.infos if info.member in new_members]
             infos = _infos(wanted, present, (*present.voters, *learners), members)
             prepared = Configuration(present.voters, learners=learners, infos=infos)
             if prepared != present:
                 raft.change_members(prepared, now)
                 return None
-            if not self._are_ready(newcomers, now):
-                absent = self._absent(desired, newcomers, now)
+            if not self._are_ready(new_members, now):
+                absent = self._absent(target, new_members, now)
                 if not absent:
-                    return self._give_up_on_newcomers(now)
-                desired = desired.without_votes_for(absent)
-        return self._complete(desired, present, now, guard)
+                    return self._give_up_on_new_members(now)
+                target = target.without_votes_for(absent)
+        return self._complete(target, present, now, guard)
 
-    def _absent(self, desired: Desired, newcomers: list[MemberId], now: float) -> list[MemberId]:
+    def _absent(self, target: TargetMembers, new_members: list[MemberId], now: float) -> list[MemberId]:
         """Return the new members that have not started, if a `reconfig` may complete without them now."""
-        if not desired.is_reconfig or not self._has_waited(now):
+        if not target.is_reconfig or not self._has_waited(now):
             return []
-        running = list(filter(self.is_running, newcomers))
-        if not self._are_ready(running, now) or not self._has_quorum(desired.voters):
+        running = list(filter(self.is_running, new_members))
+        if not self._are_ready(running, now) or not self._has_quorum(target.voters):
             return []
-        return [member for member in newcomers if member not in running]
+        return [member for member in new_members if member not in running]
 
     def _has_waited(self, now: float) -> bool:
         """Return whether each running member has had the time to answer since the change began."""
         return now - self._change_since >= self._raft.config.election_timeout
 
-    def _complete(self, desired: Desired, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
+    def _complete(self, target: TargetMembers, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the last step of a change. Return the command that gives up the change, or None."""
         raft, members = self._raft, self._machine.members
-        infos = _infos(desired.infos, present, (*desired.voters, *desired.learners), members)
-        final = Configuration(desired.voters, learners=desired.learners, infos=infos)
-        if final == present and not desired.is_reconfig:
+        infos = _infos(target.infos, present, (*target.voters, *target.learners), members)
+        final = Configuration(target.voters, learners=target.learners, infos=infos)
+        if final == present and not target.is_reconfig:
             return None  # the change is marked as done when the configuration is applied
-        if desired.is_reconfig and not self._has_quorum(final.voters):
+        if target.is_reconfig and not self._has_quorum(final.voters):
             if not self._has_waited(now):
                 return None
             return self._give_up("no majority of the new voters is running: start them first")
@@ -217,57 +219,61 @@ class MembershipChanges:
         assert isinstance(role, Leader)
         if final.voters != present.voters and not role.can_decide(final.voters):
             return None  # wait until the new voters have restored their lost data
-        if not guard.may_complete(desired, present, now):
+        if not guard.may_complete(target, present, now):
             return None
         if (
-            raft.member in desired.voters
+            raft.member in target.voters
             or self._leadership_transfers >= LEADERSHIP_TRANSFER_ATTEMPTS
-            or not self._transfer_leadership(desired, now)
+            or not self._transfer_leadership(target, now)
         ):
             raft.change_members(final, now)
         return None
 
-    def _are_ready(self, newcomers: list[MemberId], now: float) -> bool:
+    def _are_ready(self, new_members: list[MemberId], now: float) -> bool:
         """Update the progress of the new members. Return whether all of them have caught up and support the cluster's
         feature level."""
         role = self._raft.role
         assert isinstance(role, Leader)
         committed = self._raft.commit_index
-        for member in newcomers:
-            newcomer = self._newcomers.get(member)
-            if newcomer is None:
-                newcomer = self._newcomers[member] = _Newcomer(now, committed)
-            newcomer.tick(role.progress[member], committed, now, self._raft.config.election_timeout)
+        for member in new_members:
+            new_member = self._new_members.get(member)
+            if new_member is None:
+                new_member = self._new_members[member] = _NewMember(now, committed)
+            new_member.tick(role.progress[member], committed, now, self._raft.config.election_timeout)
         levels = self._machine.feature_levels
         return all(
-            self._newcomers[member].is_ready and levels.announced.get(member, 0) >= levels.in_force
-            for member in newcomers
+            self._new_members[member].is_ready and levels.announced.get(member, 0) >= levels.active
+            for member in new_members
         )
 
-    def _give_up_on_newcomers(self, now: float) -> bytes | None:
+    def _give_up_on_new_members(self, now: float) -> bytes | None:
         """Return the command that gives up the change if a new member is stalled, too slow or of too old a release;
         otherwise None."""
-        for member, newcomer in self._newcomers.items():
+        for member, new_member in self._new_members.items():
             fetched_at = self._snapshots.fetched_at.get(member, float("-inf"))
-            shortcoming = self._machine.feature_levels.shortcoming(member)
-            is_stalled = now - max(newcomer.moved_at, fetched_at) >= self._change_timeout
-            if shortcoming or is_stalled or now - newcomer.since >= CATCH_UP_TIMEOUT_FACTOR * self._change_timeout:
-                return self._give_up(shortcoming or self._reason(member, newcomer, now))
+            incompatibility = self._machine.feature_levels.incompatibility(member)
+            is_stalled = now - max(new_member.moved_at, fetched_at) >= self._change_timeout
+            if (
+                incompatibility
+                or is_stalled
+                or now - new_member.since >= CATCH_UP_TIMEOUT_FACTOR * self._change_timeout
+            ):
+                return self._give_up(incompatibility or self._reason(member, new_member, now))
         return None
 
     def _give_up(self, reason: str) -> bytes:
         """Return the command that reverts the requested change. The leader takes no further step of that change."""
-        desired = self._given_up = self._machine.members.desired
-        assert desired is not None, "only a change in progress is given up"
-        return commands.give_up_change(desired.index, reason)
+        target = self._given_up = self._machine.members.target
+        assert target is not None, "only a change in progress is given up"
+        return commands.give_up_change(target.index, reason)
 
-    def _reason(self, member: MemberId, newcomer: _Newcomer, now: float) -> str:
+    def _reason(self, member: MemberId, new_member: _NewMember, now: float) -> str:
         """Return a message for the operator that says why a new member did not become ready."""
         role = self._raft.role
         assert isinstance(role, Leader)
         peer = role.progress[member]
         info = self._raft.configuration.info_of(member)
-        waited = f"within {now - newcomer.since:.0f} s"
+        waited = f"within {now - new_member.since:.0f} s"
         address = info.address if info is not None and info.address else "an unknown address"
         if problem := self._link_problem(member):
             return f"no link to member {member} at {address} {waited}: {problem}"
@@ -281,15 +287,15 @@ class MembershipChanges:
             " entries; see its log, and whether its disk and network keep up"
         )
 
-    def _transfer_leadership(self, desired: Desired, now: float) -> bool:
+    def _transfer_leadership(self, target: TargetMembers, now: float) -> bool:
         """Transfer leadership to a voter that stays. Return False if no voter stays."""
         role = self._raft.role
         assert isinstance(role, Leader)
-        staying = [peer for peer in role.progress.values() if peer.member in desired.voters]
+        staying = [peer for peer in role.progress.values() if peer.member in target.voters]
         staying = [peer for peer in staying if self._raft.configuration.has_vote(peer.member)]
         if not staying:
             return False
-        assert self._raft.member not in desired.voters, "a leader that stays completes the change itself"
+        assert self._raft.member not in target.voters, "a leader that stays completes the change itself"
         self._leadership_transfers += 1
         best = max(staying, key=Progress.rank_as_successor)
         self._raft.transfer_leadership(now, best.member)
@@ -305,8 +311,8 @@ def _infos(
     infos = []
     for member in sorted(set(members)):
         info = present.info_of(member) or MemberInfo(member, "")
-        target = requested.get(member, info)
+        changed = requested.get(member, info)
         announced = known.announced.get(member, NOTHING_ANNOUNCED)
-        address = target.address or info.address or announced.peer
-        infos.append(replace(target, address=address, directory=announced.directory or info.directory))
+        address = changed.address or info.address or announced.peer
+        infos.append(replace(changed, address=address, directory=announced.directory or info.directory))
     return tuple(infos)

@@ -153,7 +153,7 @@ class Priorities(Subsystem):
         )
 
     def _count_links(self) -> int:
-        return sum(self._core.surroundings.is_linked(voter) for voter in self._raft.configuration.voters)
+        return sum(self._core.environment.is_linked(voter) for voter in self._raft.configuration.voters)
 
     def _send_reports(self, now: float) -> None:
         """Send the reports once per election timeout, and at once when this member's readiness changes."""
@@ -219,7 +219,7 @@ class Priorities(Subsystem):
 
     def _transfer_if_due(self, now: float) -> None:
         raft, members = self._raft, self._core.machine.members
-        is_changing = members.desired is not None or raft.log.memberships[-1].index != members.membership.index
+        is_changing = members.target is not None or raft.log.memberships[-1].index != members.membership.index
         if is_changing or raft.configuration.is_joint or not raft.can_propose:
             return
         higher = [(member, peer) for member, peer in self._peers.items() if peer.priority > self._priority]

@@ -21,10 +21,10 @@ from collections.abc import Collection
 from math import inf
 from typing import Final
 
-from coord.core.config import MAX_BATCH_BYTES, ReplicaConfig
+from coord.core.config import MAX_PROPOSAL_BYTES, ReplicaConfig
 from coord.core.raft import Raft
-from coord.core.replica.environment import Surroundings
-from coord.core.replica.leadership.expiry import Expiry
+from coord.core.replica.environment import Environment
+from coord.core.replica.leadership.expiry import LeaseExpiry
 from coord.core.replica.leadership.membership_changes import ChangeGuard, MembershipChanges
 from coord.core.replica.leadership.state_limit import StateLimit
 from coord.core.replica.leadership.upgrades import Upgrades
@@ -49,17 +49,17 @@ class Proposer:
         raft: Raft,
         machine: Machine,
         snapshots: SnapshotWriter,
-        surroundings: Surroundings,
+        environment: Environment,
         now: float,
     ) -> None:
         self._max_step = config.max_clock_step
         self._raft = raft
         assert raft.is_leader, "only a leader proposes"
         self._machine = machine
-        self._changes = MembershipChanges(config, raft, machine, snapshots, surroundings)
+        self._changes = MembershipChanges(config, raft, machine, snapshots, environment)
         self._upgrades = Upgrades(raft, machine, self._changes.is_running)
         self._state_limit = StateLimit(machine, config.limits.max_state_bytes)
-        self._expiry = Expiry(machine, now, config.timing.prune)
+        self._expiry = LeaseExpiry(machine, now, config.timing.prune)
         self._clock = machine.clock_ms / 1000
         """Lease clock in seconds."""
         self._advanced_at = now
@@ -152,7 +152,7 @@ class Proposer:
         batch: list[bytes] = []
         size = count = 0
         for block, commands_in_it in self._blocks:
-            if batch and size + len(block) > MAX_BATCH_BYTES:
+            if batch and size + len(block) > MAX_PROPOSAL_BYTES:
                 self._raft.propose(commands.batch_data(clock_ms, wall_ms, batch), count, now)
                 batch, size, count = [], 0, 0
             batch.append(block)

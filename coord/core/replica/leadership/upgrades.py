@@ -30,7 +30,7 @@ class Upgrades:
         """Return the command that raises the feature level, if all members support a higher feature level; otherwise
         None."""
         levels = self._machine.feature_levels
-        if levels.in_force >= levels.known:
+        if levels.active >= levels.known:
             return None
         configuration, have_run = self._raft.configuration, self._machine.members.announced
         members = configuration.members
@@ -38,7 +38,7 @@ class Upgrades:
             members = tuple(member for member in members if member in have_run or self._is_running(member))
         level = levels.highest_for(members)
         asked = level, members, self._machine.members.membership.index
-        if level <= levels.in_force or not may_activate(members, have_run, configuration):
+        if level <= levels.active or not may_activate(members, have_run, configuration):
             self._asked = None
         elif asked != self._asked:
             self._asked = asked

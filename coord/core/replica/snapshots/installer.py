@@ -22,10 +22,10 @@ from coord.core.raft.follower import Follower
 from coord.core.raft.types import BEGINNING, MemberId
 from coord.core.replica.disk_requests import (
     BeginReceive,
+    DiskRequest,
     PiecesRead,
     ReadPieces,
     SnapshotReceived,
-    SnapshotWork,
     WriteReceived,
 )
 from coord.core.replica.events import ContentRefused, Event
@@ -75,7 +75,7 @@ class SnapshotInstaller:
         """Builds the state from the snapshot's pieces; None until the file is complete."""
         self.is_read = False
         """Whether the loader has all pieces."""
-        self.work: list[SnapshotWork] = []
+        self.work: list[DiskRequest] = []
         """Requests for the disk that `take_work` has not returned yet."""
 
     # The turn
@@ -113,7 +113,7 @@ class SnapshotInstaller:
             self._asked += self._chunk_bytes
         return fetches
 
-    def take_work(self) -> list[SnapshotWork]:
+    def take_work(self) -> list[DiskRequest]:
         work, self.work = self.work, []
         return work
 

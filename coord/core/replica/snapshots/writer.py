@@ -28,18 +28,18 @@ from coord.core.replica.disk_requests import (
     BeginSnapshot,
     ChunkRead,
     CutLog,
+    DiskRequest,
     EndSnapshot,
     OnChunk,
     ReadChunk,
     SnapshotSaved,
-    SnapshotWork,
     WritePiece,
 )
 from coord.core.replica.events import Event, SnapshotTaken
 from coord.core.replica.messages import FetchSnapshot, SnapshotChunk
 from coord.core.replica.snapshots.compaction import LogCompaction
 from coord.core.state.machine import Machine
-from coord.core.state.snapshots import Frozen
+from coord.core.state.snapshots import FrozenState
 
 PIECES_UNDER_WAY: Final[Annotated[int, Limit(smallest=1)]] = 8
 """Pieces that the disk has not written yet; limits the memory that a snapshot needs."""
@@ -89,7 +89,7 @@ class SnapshotWriter:
         self._log_bytes = 0
         """Bytes of the entry batches applied, and of the values stored, since the newest snapshot."""
         self._current = _Current(newest)
-        self._frozen: Frozen | None = None
+        self._frozen: FrozenState | None = None
         """View of the state that is being encoded; None if no snapshot is being encoded."""
         self.is_freezing = False
         """Whether the state is being copied into the frozen view. No entry batch may be applied meanwhile."""
@@ -106,7 +106,7 @@ class SnapshotWriter:
         """Waiters that need a snapshot which has not begun yet."""
         self.fetched_at: dict[MemberId, float] = {}
         """Time when each member last requested a chunk of a snapshot. All clients share the key `CLIENTS`."""
-        self._work: list[SnapshotWork] = []
+        self._work: list[DiskRequest] = []
         self.chunks: list[tuple[MemberId, SnapshotChunk]] = []
         """Chunks of snapshot files to send in this turn, each with its receiver."""
         self._previous = newest
@@ -176,7 +176,7 @@ class SnapshotWriter:
             return self._next_piece_at if self._pieces_under_way < PIECES_UNDER_WAY else inf
         return now if self._is_due(now) else inf
 
-    def take_work(self, now: float) -> list[SnapshotWork]:
+    def take_work(self, now: float) -> list[DiskRequest]:
         """Take the next step of the snapshot and of the log's compaction. Return the new requests for the disk."""
         if self._frozen is None:
             if self._is_due(now):
@@ -212,17 +212,17 @@ class SnapshotWriter:
         machine = self._machine
         index = Index(machine.applied_index)
         log_id = LogId(index, self._raft.log.term_at(index))
-        self._frozen = Frozen(machine)
+        self._frozen = FrozenState(machine)
         self._continue_freezing(self._frozen)
         self._current, self._waiting = _Current(log_id, now, self._log_bytes, tuple(self._waiting)), []
         cluster = machine.cluster
         self._work.append(BeginSnapshot(self._current.log_id, cluster.id if cluster is not None else 0))
 
-    def _continue_freezing(self, frozen: Frozen) -> None:
+    def _continue_freezing(self, frozen: FrozenState) -> None:
         frozen.copy_some()
         self.is_freezing = not frozen.is_whole
 
-    def _write_next_piece(self, frozen: Frozen) -> None:
+    def _write_next_piece(self, frozen: FrozenState) -> None:
         piece = frozen.next_piece(self._config.snapshot_piece_znodes, self._config.snapshot_piece_bytes)
         if piece is None:
             self._frozen = None

@@ -29,7 +29,7 @@ _PROPERTY: Final = re.compile(r"(?P<name>(?:\\.|[^\s=:\\])*)\s*[=:]?(?P<text>.*)
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class ConfigEntry:
     """One setting of ZooKeeper."""
 
     name: str
@@ -64,7 +64,7 @@ class Entry:
         return [item for item in map(str.strip, self.text.split(",")) if item]
 
 
-Entries = dict[str, Entry]
+Entries = dict[str, ConfigEntry]
 """Entries by their `key_of`."""
 
 
@@ -77,7 +77,7 @@ def key_of(name: str) -> str:
     return re.sub(r"[._-]", "", name.removeprefix("zookeeper.").lower())
 
 
-def by_key(entries: Iterable[Entry]) -> Entries:
+def by_key(entries: Iterable[ConfigEntry]) -> Entries:
     """Return the entries by their keys. A later entry replaces an earlier one, as in Java."""
     return {key_of(entry.name): entry for entry in entries}
 
@@ -90,7 +90,7 @@ def read_text(file: Path, named_by: str, encoding: str = "utf-8") -> str:
         raise ConfigError(f"{file}: {error.strerror}; make the file readable, or correct {named_by}") from error
 
 
-def parse_properties(text: str, source: str) -> Iterator[Entry]:
+def parse_properties(text: str, source: str) -> Iterator[ConfigEntry]:
     r"""Yield the entries of a text in the format of `java.util.Properties`.
 
     >>> [(entry.name, entry.text) for entry in parse_properties("! no\na : x\\:1\nb y,\\\n  z", "zoo.cfg")]
@@ -106,7 +106,7 @@ def parse_properties(text: str, source: str) -> Iterator[Entry]:
         elif pending:
             found = _PROPERTY.match(pending)
             assert found is not None, "each part of the pattern may be empty"
-            yield Entry(_unescaped(found["name"]), _unescaped(found["text"]).strip(), source)
+            yield ConfigEntry(_unescaped(found["name"]), _unescaped(found["text"]).strip(), source)
             pending = ""
 
 
@@ -114,7 +114,7 @@ def _unescaped(text: str) -> str:
     return re.sub(r"\\(?:u([0-9a-fA-F]{4})|(.))", lambda found: found[2] or chr(int(found[1], 16)), text)
 
 
-def parse_flags(text: str, source: str) -> Iterator[Entry]:
+def parse_flags(text: str, source: str) -> Iterator[ConfigEntry]:
     """Yield the entries among the flags of a JVM. The other flags concern only Java. Raises `ConfigError`.
 
     >>> [(entry.name, entry.text) for entry in parse_flags("-Xmx1g -Dfile.encoding=C -Djute.maxbuffer=5", "JVMFLAGS")]
@@ -123,7 +123,7 @@ def parse_flags(text: str, source: str) -> Iterator[Entry]:
     if hidden := re.search(r"(?:^|\s)(@|-XX:VMOptionsFile=)\S+", text):
         raise ConfigError(f"{hidden[0].strip()}: coord does not read files of flags; put the flags into {source}")
     for found in _FLAG.finditer(text):
-        yield Entry(found["name"], found["double"] or found["single"] or found["bare"] or "", source)
+        yield ConfigEntry(found["name"], found["double"] or found["single"] or found["bare"] or "", source)
 
 
 def read_flags(environment: Mapping[str, str], file: Path | None) -> Entries:

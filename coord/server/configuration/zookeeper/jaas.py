@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord.server.configuration.settings import ConfigError
-from coord.server.configuration.zookeeper.entries import Entry, read_text
+from coord.server.configuration.zookeeper.entries import ConfigEntry, read_text
 
 _STRING: Final = r'"(?:\\.|[^"\\])*"' + r"|'(?:\\.|[^'\\])*'"
 _COMMENT: Final = re.compile(rf"({_STRING})|//[^\n]*|/\*.*?\*/", re.DOTALL)
@@ -18,12 +18,12 @@ _SECTION: Final = re.compile(rf"([\w.-]+)\s*\{{((?:{_STRING}|[^\"'}}])*)\}}")
 _OPTION: Final = re.compile(rf"([^\s=;]+)\s*=\s*({_STRING}|[^\s;]+)")
 
 
-def jaas_file(entry: Entry) -> Path:
+def jaas_file(entry: ConfigEntry) -> Path:
     """Return the file that the entry `java.security.auth.login.config` names."""
     return Path(entry.text.removeprefix("=").removeprefix("file:"))
 
 
-def read_jaas(entry: Entry, section: str) -> dict[str, Any]:
+def read_jaas(entry: ConfigEntry, section: str) -> dict[str, Any]:
     """Return the settings for one section of the file that `entry` names. Raises `ConfigError`, which never contains a
     password."""
     file = jaas_file(entry)

@@ -16,8 +16,8 @@ from coord.platform.sockets import is_wildcard
 from coord.server.configuration.settings import ConfigError
 from coord.server.configuration.zookeeper.entries import (
     FLAG_VARIABLES,
+    ConfigEntry,
     Entries,
-    Entry,
     is_server,
     key_of,
     overlay,
@@ -36,18 +36,18 @@ UNLIMITED: Final = 2**31 - 1
 SESSION_TICKS: Final = {"min": 2, "max": 20}  # ZooKeeper's default range of session timeouts
 EVERYWHERE: Final = "0.0.0.0"
 
-SIMPLE: Final[dict[str, tuple[str, Callable[[Entry], object]]]] = {
-    "reconfigEnabled": ("reconfig", Entry.switch),
-    "readonlymode.enabled": ("read_only_mode", Entry.switch),
+SIMPLE: Final[dict[str, tuple[str, Callable[[ConfigEntry], object]]]] = {
+    "reconfigEnabled": ("reconfig", ConfigEntry.switch),
+    "readonlymode.enabled": ("read_only_mode", ConfigEntry.switch),
     "jute.maxbuffer": ("limits.max_frame_bytes", lambda entry: entry.number(highest=LARGEST_FRAME_BYTES)),
     "maxCnxns": ("limits.max_connections", lambda entry: entry.number(lowest=0) or None),
     "maxClientCnxns": ("limits.max_connections_per_address", lambda entry: entry.number(lowest=0) or UNLIMITED),
     "znode.container.checkIntervalMs": ("timing.prune", lambda entry: entry.number() / 1000),
     "DigestAuthenticationProvider.superDigest": ("super_digest", lambda entry: entry.text),
-    "ensembleAuthName": ("ensemble_names", Entry.items),
-    "allowSaslFailedClients": ("sasl_allow_failed", Entry.switch),
-    "kerberos.removeHostFromPrincipal": ("kerberos.remove_host", Entry.switch),
-    "kerberos.removeRealmFromPrincipal": ("kerberos.remove_realm", Entry.switch),
+    "ensembleAuthName": ("ensemble_names", ConfigEntry.items),
+    "allowSaslFailedClients": ("sasl_allow_failed", ConfigEntry.switch),
+    "kerberos.removeHostFromPrincipal": ("kerberos.remove_host", ConfigEntry.switch),
+    "kerberos.removeRealmFromPrincipal": ("kerberos.remove_realm", ConfigEntry.switch),
     "security.auth_to_local": ("kerberos.auth_to_local", lambda entry: entry.text),
 }
 """Setting and conversion for each entry that depends on no other entry. The value None keeps coord's default."""
@@ -160,7 +160,7 @@ def _check(entries: Entries) -> list[str]:
     return ignored
 
 
-def _find(entries: Entries, name: str) -> Entry | None:
+def _find(entries: Entries, name: str) -> ConfigEntry | None:
     """Return the entry with this name; None if it is missing or empty."""
     entry = entries.get(key_of(name))
     return entry if entry is not None and entry.text else None
@@ -176,11 +176,11 @@ def _address(entries: Entries, host_name: str, port_name: str, default_port: int
     return Address(host.text.strip("[]") if host else EVERYWHERE, port.number(0, MAX_PORT) if port else default_port)
 
 
-def _id_of(key: str, entry: Entry) -> int:
-    return Entry(entry.name, key.removeprefix("server"), entry.source).number()
+def _id_of(key: str, entry: ConfigEntry) -> int:
+    return ConfigEntry(entry.name, key.removeprefix("server"), entry.source).number()
 
 
-def _parse_server(entry: Entry) -> _Server:
+def _parse_server(entry: ConfigEntry) -> _Server:
     expected = "HOST:PORT:PORT or HOST:PORT:PORT;[HOST:]CLIENTPORT"
     if entry.text.partition(";")[0].lower().endswith(":observer"):
         raise entry.invalid(f"{expected}, and `coord member add --learner` instead of an observer")
@@ -198,7 +198,7 @@ def _member(entries: Entries, file: Path, *, is_cluster: bool) -> int:
     """Return the id of this member. The file `myid` takes precedence over the entry, which the image makes."""
     entry = _find(entries, "myid")
     if file.exists():
-        entry = Entry("myid", read_text(file, "dataDir").strip(), str(file))
+        entry = ConfigEntry("myid", read_text(file, "dataDir").strip(), str(file))
     if entry is None and is_cluster:
         raise ConfigError(f"{file} is missing: write the number of this server to it, or give --id")
     if entry is None or (not is_cluster and entry.text.startswith("replace this text")):  # as Debian installs the file

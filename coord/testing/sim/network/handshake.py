@@ -3,18 +3,25 @@
 from collections.abc import Callable
 
 from coord.core.raft.types import MemberId
-from coord.server.peers.handshake import HandshakeState, LostData, Refusal, WeLostData, check_acceptor, check_dialler
+from coord.server.peers.handshake import (
+    HandshakeState,
+    LinkRefused,
+    LocalDataLost,
+    PeerDataLost,
+    check_acceptor,
+    check_dialler,
+)
 
 
 def _shake_hands(dialler: HandshakeState, acceptor: HandshakeState) -> None:
-    """Run the checks of both sides of a handshake. Raises `Refusal` if a side refuses the link.
+    """Run the checks of both sides of a handshake. Raises `LinkRefused` if a side refuses the link.
 
-    The refusal is `WeLostData` if the dialler has lost data, and `LostData` if the acceptor has lost data.
+    The refusal is `LocalDataLost` if the dialler has lost data, and `PeerDataLost` if the acceptor has lost data.
     """
     try:
         check_dialler(dialler.hello_to(acceptor.member), acceptor)
-    except LostData as loss:
-        raise WeLostData(str(loss)) from None
+    except PeerDataLost as loss:
+        raise LocalDataLost(str(loss)) from None
     check_acceptor(acceptor.hello_to(dialler.member), dialler, acceptor.member)
 
 
@@ -37,13 +44,13 @@ def can_link(one: HandshakeState, other: HandshakeState, on_loss: Callable[[Memb
         if _would_dial(dialler, acceptor):
             try:
                 _shake_hands(dialler, acceptor)
-            except WeLostData:
+            except LocalDataLost:
                 on_loss(dialler.member)
                 continue
-            except LostData:
+            except PeerDataLost:
                 on_loss(acceptor.member)
                 continue
-            except Refusal:
+            except LinkRefused:
                 continue
             return True
     return False

@@ -25,7 +25,7 @@ from typing import Any, Protocol
 from coord.core.raft.messages import MalformedMessage
 from coord.core.raft.types import Index, MemberId
 from coord.server.peers.handshake import HandshakeState
-from coord.server.peers.links import FAREWELL_SECONDS
+from coord.server.peers.links import CLOSE_DELAY_SECONDS
 from coord.testing.sim.network.handshake import can_link
 from coord.testing.sim.timing.clock import Timeline
 from coord.testing.sim.trace import Trace
@@ -188,8 +188,8 @@ class SimulatedLinks:
     def members_changed(self, member: MemberId) -> None:
         """Update the links of a member that has learned of a new configuration.
 
-        The member connects to new members at once. It disconnects from removed members only after `FAREWELL_SECONDS`,
-        because the message that tells them about their removal may still be in transit.
+        The member connects to new members at once. It disconnects from removed members only after
+        `CLOSE_DELAY_SECONDS`, because the message that tells them about their removal may still be in transit.
         """
         port = self._ports.get(member)
         if port is None:
@@ -197,7 +197,7 @@ class SimulatedLinks:
         for other in self._ports:
             if other != member and _pair(member, other) not in self._connected:
                 self._soon(self._connect, member, other)
-        self._timeline.after(FAREWELL_SECONDS, self._disconnect_removed, member, port)
+        self._timeline.after(CLOSE_DELAY_SECONDS, self._disconnect_removed, member, port)
 
     def _disconnect_removed(self, member: MemberId, port: Port) -> None:
         if self._ports.get(member) is not port:
@@ -205,7 +205,7 @@ class SimulatedLinks:
         state = port.handshake_state
         for other in self._ports:
             handshake = self._connected.get(_pair(member, other)) if other != member else None
-            if handshake is not None and state.is_stranger(other, handshake.configurations[member < other]):
+            if handshake is not None and state.is_non_member(other, handshake.configurations[member < other]):
                 self.break_connection(member, other)
 
     # Faults.

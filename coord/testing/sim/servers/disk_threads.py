@@ -12,13 +12,13 @@ from coord.core.raft import Persist
 from coord.core.replica.disk_requests import (
     BeginSnapshot,
     CutLog,
+    DiskRequest,
     EndSnapshot,
     LogHashRead,
     ProofRead,
     ReadLogHash,
     ReadProof,
     SnapshotAnswer,
-    SnapshotWork,
     WritePiece,
     WriteReceived,
 )
@@ -100,7 +100,7 @@ class VirtualDisk:
         hardware = self._loop.environment.hardware
         return hardware.disk_is_inline and _mean_delay(self._loop, self.files) == hardware.disk
 
-    def work(self, items: Sequence[SnapshotWork]) -> None:
+    def work(self, items: Sequence[DiskRequest]) -> None:
         """Execute the work on the log at once, and pass the work on snapshot files to the snapshot thread."""
         loop = self._loop
         if self._observer is not None:
@@ -218,13 +218,13 @@ class SnapshotThread:
         self._files = files
         self._run_guarded = run_guarded
         self._observer = observer
-        self._queue: deque[SnapshotWork] = deque()
+        self._queue: deque[DiskRequest] = deque()
         self._summaries: deque[LogSummary] = deque()
         """Hashes of the log, for the snapshots in the queue that have not started."""
 
         self._is_busy = False
 
-    def submit(self, item: SnapshotWork) -> None:
+    def submit(self, item: DiskRequest) -> None:
         self._queue.append(item)
         self._begin_if_ready()
 

@@ -14,18 +14,18 @@ from coord.core.frontend.events import RequestFailed
 from coord.core.frontend.inputs import Replies
 from coord.core.raft.ready import IntegrityChanged
 from coord.core.raft.types import Integrity, MemberId
-from coord.core.replica.environment import Surroundings
+from coord.core.replica.environment import Environment
 from coord.core.replica.events import ClusterKnown, Event, MembersKnown, PeerRefused
 from coord.core.replica.inputs import DataLost, FromPeer, Input, PeerLost, PeerUp
 from coord.core.replica.restart import AddedAgain
-from coord.core.replica.stored_incarnations import StoredStarts
+from coord.core.replica.stored_incarnations import StoredIncarnations
 from coord.server.driver import drive
 from coord.server.peers.codec import decode_frame, encode_frame
 from coord.server.peers.handshake import HandshakeState
 from coord.server.peers.handshake_state import handshake_state_of
 from coord.server.storage.errors import DiskFailed
 from coord.server.storage.store import Store
-from coord.testing.sim.environment import Environment
+from coord.testing.sim.environment import SimulatedEnvironment
 from coord.testing.sim.observer import Messages, ProcessObserver
 from coord.testing.sim.servers.disk import VirtualFiles
 from coord.testing.sim.servers.disk_threads import VirtualDisk
@@ -52,7 +52,7 @@ class Process:
 
     def __init__(
         self,
-        environment: Environment,
+        environment: SimulatedEnvironment,
         clock: MachineClock,
         config: ReplicaConfig,
         store: Store,
@@ -78,14 +78,14 @@ class Process:
         self._kill = kill
         self._start_again = start_again
         self._observer = observer
-        self._stored_starts = StoredStarts(store.stored.batches)
+        self._stored_incarnations = StoredIncarnations(store.stored.batches)
         rng = environment.rng
         stopwatch = RandomStopwatch(rng.getrandbits(32))
         self.parts = build_server(
             config,
             store.stored,
             clock.now(),
-            Surroundings(rng.random, rng.randbytes, stopwatch, self._on_event),
+            Environment(rng.random, rng.randbytes, stopwatch, self._on_event),
             store.read_state(),
         )
         self.replica = self.parts.replica
@@ -187,7 +187,7 @@ class Process:
 
     @property
     def handshake_state(self) -> HandshakeState:
-        return handshake_state_of(self.replica, self.disk.store, self._stored_starts)
+        return handshake_state_of(self.replica, self.disk.store, self._stored_incarnations)
 
     def on_linked(self, member: MemberId) -> None:
         if self._observer is not None:

@@ -7,7 +7,7 @@ from coord.core.raft.types import MemberId
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
 from coord.server.storage.errors import DiskFailed
 from coord.server.storage.store import Store
-from coord.testing.sim.environment import Environment
+from coord.testing.sim.environment import SimulatedEnvironment
 from coord.testing.sim.observer import Observe
 from coord.testing.sim.servers.disk import DiskFaults, DiskImage, PowerLost, VirtualFiles
 from coord.testing.sim.servers.process import Process
@@ -20,7 +20,7 @@ class Server:
     def __init__(
         self,
         member: MemberId,
-        environment: Environment,
+        environment: SimulatedEnvironment,
         clock: MachineClock,
         initial_members: tuple[MemberId, ...],
         configure: Callable[["Server", Store], ReplicaConfig],

@@ -10,7 +10,7 @@ from math import inf
 from coord.core.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import Input
-from coord.testing.sim.environment import Environment
+from coord.testing.sim.environment import SimulatedEnvironment
 from coord.testing.sim.network.streams import Wire
 from coord.testing.sim.observer import ProcessObserver
 from coord.testing.sim.timing.clock import MachineClock
@@ -29,7 +29,7 @@ class TurnLoop:
     def __init__(
         self,
         member: MemberId,
-        environment: Environment,
+        environment: SimulatedEnvironment,
         clock: MachineClock,
         observer: ProcessObserver | None,
         run: Callable[[], None],

@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from coord.core.config import MAX_BATCH_BYTES
+from coord.core.config import MAX_PROPOSAL_BYTES
 from coord.core.raft.messages import Append
 from coord.core.raft.types import Index, MemberId, Round, Term
 from coord.core.replica.events import PeerRefused
@@ -80,7 +80,7 @@ def test_leader_sends_more_batches_than_fit_into_one_append_itself() -> None:
 
     with applied({"core.raft.types.MAX_BATCHES": 1}):
         for client in middle, tail:
-            send_set(client, b"payload".ljust(MAX_BATCH_BYTES))
+            send_set(client, b"payload".ljust(MAX_PROPOSAL_BYTES))
         world.settle()
 
     assert (take_code(middle), take_code(tail)) == (Code.OK, Code.OK)
@@ -184,8 +184,8 @@ def test_tail_applies_an_entry_whose_commit_has_overtaken_it() -> None:
     assert (take_code(head), read(tail)) == (Code.OK, b"new")
 
 
-@pytest.mark.parametrize("flaw", ["later term", "gap", "contradiction"])
-def test_relayed_append_that_does_not_fit_has_no_effect(flaw: str) -> None:
+@pytest.mark.parametrize("problem", ["later term", "gap", "contradiction"])
+def test_relayed_append_that_does_not_fit_has_no_effect(problem: str) -> None:
     world, (head, middle, tail) = start()
     held = held_back(world, tail.member)
     send_set(head, b"new")
@@ -199,14 +199,14 @@ def test_relayed_append_that_does_not_fit_has_no_effect(flaw: str) -> None:
         "contradiction": replace(
             append, commit_index=Index(raft.last_index + 1), batches=(replace(append.batches[0], count=2),)
         ),
-    }[flaw]
+    }[problem]
 
     world.give(tail.member, FromPeer(middle.member, [RelayedAppend(append, ())]))
     world.settle()
 
     assert (raft.term, raft.last_index) == before
     refused = [event.sender for event in world.events if isinstance(event, PeerRefused)]
-    assert refused == ([middle.member] if flaw == "contradiction" else [])
+    assert refused == ([middle.member] if problem == "contradiction" else [])
 
 
 def test_leader_takes_over_from_a_link_that_is_too_slow_for_the_load() -> None:

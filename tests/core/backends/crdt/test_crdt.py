@@ -3,7 +3,7 @@
 import pytest
 
 from coord.core.backends.crdt.exchange import INTERVAL
-from coord.core.crdt.delta import MAX_UNACKNOWLEDGED, Changes, DeltaId, Part
+from coord.core.crdt.delta import MAX_UNACKNOWLEDGED, DeltaChanges, DeltaId, DeltaPart
 from coord.core.crdt.entries import Sum, Text
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import FromPeer
@@ -142,7 +142,7 @@ def test_reconfig_removes_a_member_only_after_it_has_handed_over_its_writes(seco
 def test_delta_of_another_type_is_not_shown() -> None:
     """The policy was changed before the log had merged it."""
     world = crdt_world("counter")
-    part = Part(0, 1, Changes(DeltaId(2, 9, 1), {"/m": (1, Text(1, "2.9", {1: "red"}, {}))}, {}))
+    part = DeltaPart(0, 1, DeltaChanges(DeltaId(2, 9, 1), {"/m": (1, Text(1, "2.9", {1: "red"}, {}))}, {}))
     world.give(MemberId(1), FromPeer(MemberId(2), [Deltas("2.9", [part], [], "", [])]))
     assert read(joined(world, 1)) == b"0"
 
@@ -351,9 +351,9 @@ def test_reports_of_an_ended_process_do_not_count() -> None:
     id_ = DeltaId(ended, 1, 1)
     world.cut_off.add(ended)
     for member in (leader, third):  # what they have heard from the process
-        part = Part(0, 1, Changes(id_, {"/m": (1, Sum(1, 1, 0))}, {}))
+        part = DeltaPart(0, 1, DeltaChanges(id_, {"/m": (1, Sum(1, 1, 0))}, {}))
         world.give(member, FromPeer(ended, [Deltas(id_.writer, [part], [(id_, 1)], "", [])]))
-    world.parts[ended].deltas.add(Changes(id_, {"/m": (2, Sum(2, 2, 0))}, {}))
+    world.parts[ended].deltas.add(DeltaChanges(id_, {"/m": (2, Sum(2, 2, 0))}, {}))
     world.pass_time(1.0)
     reconnected(world)
     assert [one.machine.znodes["/m"].data for one in world.replicas.values()] == [b"2"] * 3

@@ -9,7 +9,7 @@ import pytest
 from coord.core.backends.crdt import exchange
 from coord.core.backends.crdt.deltas import AdditionId, DeltaStore
 from coord.core.backends.notifier import Notifier
-from coord.core.crdt.delta import Changes, Delta, DeltaId
+from coord.core.crdt.delta import Delta, DeltaChanges, DeltaId
 from coord.core.crdt.entries import MAX_SIBLINGS, Entry, Sum
 from coord.core.raft.log import COMMITTED
 from coord.core.raft.types import Integrity, MemberId
@@ -173,13 +173,13 @@ def store_of(member: int) -> DeltaStore:
     return store
 
 
-def accept(store: DeltaStore, path: str, number: int, client: bytes = b"client") -> Changes:
+def accept(store: DeltaStore, path: str, number: int, client: bytes = b"client") -> DeltaChanges:
     changes = store.prepare(path, DataType.COUNTER, b"+100", {}, AdditionId(client, number, 1))
     store.accept(changes)
     return changes
 
 
-def one_by_one(store: DeltaStore) -> Iterator[Changes]:
+def one_by_one(store: DeltaStore) -> Iterator[DeltaChanges]:
     """Yield the own delta of a store in the smallest possible parts."""
     delta, after = store.unmerged[store.own], 0
     while after < delta.position:
@@ -360,7 +360,7 @@ def test_read_behind_a_write_waits_for_the_end_of_a_merge(monkeypatch: pytest.Mo
     assert create(client, "/m") == create(client, POLICY, OPEN_COUNTER) == Code.OK
     entries: dict[str, tuple[int, Entry]] = {f"/m/{number}": (1, Sum(1, 1, 0)) for number in range(10 * STEP)}
     for replica in (world.leader, follower):
-        world.parts[replica.member].deltas.add(Changes(DeltaId(9, 1, 1), entries, {}))
+        world.parts[replica.member].deltas.add(DeltaChanges(DeltaId(9, 1, 1), entries, {}))
     world.settle()
     give, confirmations = world.give, list[Input]()
 

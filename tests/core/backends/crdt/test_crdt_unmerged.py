@@ -4,7 +4,7 @@ import pytest
 
 from coord.core.backends.crdt import deltas
 from coord.core.backends.crdt.exchange import MAX_PART_BYTES
-from coord.core.crdt.delta import Changes, DeltaId, Part
+from coord.core.crdt.delta import DeltaChanges, DeltaId, DeltaPart
 from coord.core.crdt.entries import Element, Text
 from coord.core.frontend import pages
 from coord.core.raft.types import MemberId
@@ -28,7 +28,7 @@ def with_unmerged(*elements: str, size: int = 3) -> tuple[World, MemberId]:
     holder, down, *_ = (member for member in world.replicas if member != world.leader.member)
     world.cut_off.add(down)
     entries = {f"/m/{name}": (version, Element(1)) for version, name in enumerate(elements, 1)}
-    world.parts[holder].deltas.add(Changes(DeltaId(holder, 77, 1), {**entries}, {}))
+    world.parts[holder].deltas.add(DeltaChanges(DeltaId(holder, 77, 1), {**entries}, {}))
     world.pass_time(0.5, step=0.05)
     return world, holder
 
@@ -79,7 +79,7 @@ def test_removal_of_a_member_that_cannot_hand_over_ends(is_forced: bool) -> None
     world.pass_time(MEMBER_CHANGE_TIMEOUT + 0.5, step=0.05)
 
     members = world.leader.machine.members
-    assert (members.desired, members.knows(holder)) == (None, not is_forced)
+    assert (members.target, members.knows(holder)) == (None, not is_forced)
     assert ("were not merged within" in members.failure) == (not is_forced)
 
 
@@ -134,7 +134,7 @@ def test_part_without_changes_makes_no_write_to_the_disk_due() -> None:
     world = crdt_world("set", 1)
     replica = world.leader
 
-    world.parts[replica.member].deltas.add(Changes(DeltaId(2, 77, 1), {}, {}))
+    world.parts[replica.member].deltas.add(DeltaChanges(DeltaId(2, 77, 1), {}, {}))
 
     assert not replica.raft.log.has_unsaved()
 
@@ -147,7 +147,7 @@ def test_merge_contains_the_writes_of_all_copies(leader_has: int) -> None:
     replicas = sorted(world.replicas.values(), key=lambda replica: replica is not world.leader)
     for replica, copy in zip(replicas, copies[leader_has:] + copies[:leader_has], strict=True):
         entries = {f"/m/{name}": (version, Element(1)) for name, version in copy.items()}
-        world.parts[replica.member].deltas.add(Changes(DeltaId(2, 77, 1), {**entries}, {}))
+        world.parts[replica.member].deltas.add(DeltaChanges(DeltaId(2, 77, 1), {**entries}, {}))
 
     world.pass_time(2.0, step=0.05)
 
@@ -186,7 +186,9 @@ def test_report_from_before_the_first_message_of_a_process_does_not_count() -> N
     silent, restarted = (member for member in world.replicas if member != world.leader.member)
     world.cut_off.add(silent)
     id_ = DeltaId(restarted, 77, 1)
-    report = Deltas(f"{silent}.1", [Part(0, 1, Changes(id_, {"/m/a": (1, Element(1))}, {}))], [(id_, 1)], "", [])
+    report = Deltas(
+        f"{silent}.1", [DeltaPart(0, 1, DeltaChanges(id_, {"/m/a": (1, Element(1))}, {}))], [(id_, 1)], "", []
+    )
 
     world.give(world.leader.member, FromPeer(silent, [report]))
     world.pass_time(1.0, step=0.05)
@@ -200,7 +202,7 @@ def test_message_with_parts_of_many_deltas_is_limited() -> None:
     exchange, store = world.parts[world.leader.member].exchange, world.parts[world.leader.member].deltas
     for process in range(5):
         id_ = DeltaId(2, process, 1)
-        store.add(Changes(id_, {"/m": (1, Text(1, id_.writer, {1: "x" * MAX_PART_BYTES}, {}))}, {}))
+        store.add(DeltaChanges(id_, {"/m": (1, Text(1, id_.writer, {1: "x" * MAX_PART_BYTES}, {}))}, {}))
     exchange.tick(world.now)  # sets the time of the first messages
 
     exchange.tick(world.now + 1)
