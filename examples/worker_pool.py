@@ -19,8 +19,7 @@ from contextlib import suppress
 
 import anyio
 
-from coord_client import Check, Client, Create, Set, connect
-from coord_client._operations.transaction import Op
+from coord_client import Check, Client, Create, Op, Set, connect
 from coord_protocol.errors import ApiError, ConnectionLost, LockLost, NoNode, OperationTimeout, SessionExpired
 
 JOBS, WORKERS, RESULTS, LEADER = "/pool/jobs", "/pool/workers", "/pool/results", "/pool/leader"

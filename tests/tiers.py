@@ -38,11 +38,7 @@ SELECTIONS: Final[dict[str, set[Tier]]] = {
 }
 """The tests that each value of `--tier` runs."""
 
-WITHOUT_IO: Final = (
-    *(f"tests/{package}/" for package in ("chain", "crdt", "protocol", "raft", "replica", "tree")),
-    *(f"coord/{package}/" for package in ("backends", "crdt", "frontend", "raft", "replica", "tree")),
-    "client/coord_protocol/",
-)
+WITHOUT_IO: Final = ("tests/core/", "tests/protocol/", "coord/core/", "client/coord_protocol/")
 """Directories of the quick tier: the tests of the packages without I/O, and the doctests of these packages."""
 
 LONGEST: Final = ("tests/compatibility/suites/", "tests/e2e/", "tests/docs/", "tests/sim/", "tests/cli/")

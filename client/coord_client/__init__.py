@@ -10,17 +10,16 @@
 
     anyio.run(main)
 
-The main modules:
+This package exports `connect`, `Client`, and the types of their arguments and results. The other public modules are:
 
-    connecting    `connect`, which opens a client
-    base_client   the operations on znodes
-    client        leases, policies, requests of operators, and shortcuts to recipes
-    session       the states of a session, and what happens to requests in each state
-    watches       one-shot and persistent watches
-    transaction   operations that are applied together
-    leases        leases with their own time to live
-    crdt          counters, registers and sets that work without a quorum
-    recipes       locks, elections, queues, caches and more
+    recipes   locks, elections, queues, caches and more
+    sync      the same API for threads
+    fencing   fencing tokens for files, databases and HTTP services
+    crdt      counters, registers and sets that work without a quorum
+    reads     reads with a chosen consistency
+    renewal   certificates and passwords that change while a client runs
+
+Modules whose names begin with an underscore are internal, and may change in any release.
 
 A *grant* is something that a client holds until it releases or loses it: a lock, a permit, a leadership or a lease.
 
@@ -33,7 +32,7 @@ from coord_client._operations.changes import ChangeSet, ChangeStream, ZnodeEvent
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.leases import Lease
 from coord_client._operations.pages import ChildPages
-from coord_client._operations.transaction import Check, Create, Delete, Set, Transaction
+from coord_client._operations.transaction import Check, Create, Delete, Op, Set, Transaction
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Change, WatchEvent, WatchStream
 from coord_client._znode import Znode
@@ -170,6 +169,7 @@ __all__ = [
     "NotLeader",
     "NotOperator",
     "NotReadOnly",
+    "Op",
     "OperationTimeout",
     "PermitsDiffer",
     "Policy",

@@ -9,5 +9,6 @@
     bootstrap.py    creating the data directory of a member of a new cluster, from a backup or from survivors
     verification.py checking all files of a backup or of a stopped member
 
+`zookeeper_import` reads ZooKeeper's data directories, from which `bootstrap` can also create a cluster.
 `coord.core.state.restore` describes how the new cluster relates to the old cluster.
 """

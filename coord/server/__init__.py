@@ -1,0 +1,17 @@
+"""Runs the core (`coord.core`) on a real machine, with sockets, a disk and a clock.
+
+Begin with `driver`. Each module imports only modules below it:
+
+    process          signals, and reports to systemd
+    server           starts and stops all other parts
+    monitor          collects the statistics of a running server from its parts
+    logs/            the server's log lines, and the audit log
+    network/         the hub, which serves all sockets in one task
+    security/        certificates, passwords and Kerberos
+    configuration/   settings from files, variables and flags
+    monitoring/      presents statistics as four-letter words, HTTP commands and metrics
+    peers/           the links to the other members
+    storage/         the log and the snapshots on disk
+    driver           the main loop
+    tuning           settings of the garbage collector and the memory allocator
+"""

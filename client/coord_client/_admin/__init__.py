@@ -1,0 +1,1 @@
+"""Requests of operators and their tools: four-letter words, proofs, and the operator socket."""

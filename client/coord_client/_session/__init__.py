@@ -1,0 +1,1 @@
+"""A session and its connections. Begin with `session`; `connection` has the protocol, without I/O."""

@@ -90,7 +90,7 @@ class RequestState(Enum):
 
 
 class Request:
-    """A request and, once its fate is ANSWERED, the answer in `err`, `zxid` and `frame`.
+    """A request and, once its state is ANSWERED, the answer in `err`, `zxid` and `frame`.
 
     The answer's record starts at `ANSWER_OFFSET` in `frame`.
     """
@@ -362,7 +362,7 @@ class Connection:
     def take_unanswered(self) -> list[Request]:
         """Return the requests of a closed connection that have no answer.
 
-        Each request gets the fate LOST if it was sent, and otherwise UNSENT.
+        Each request gets the state LOST if it was sent, and otherwise UNSENT.
         """
         assert self.phase is Phase.CLOSED, "requests of an open connection may still be answered"
         for request in self._pending:

@@ -8,10 +8,10 @@
             client.transaction(held.fence()).set(job, b"done").commit()
             print(next(events))
 
-Functions block instead of being awaited, `async with` becomes `with`, `async for` becomes `for`. `facade` has the exact
-rule; `portal` and `scope` implement it. Any number of threads may use one client. A client is open until `close()`, the
-end of its `with`, or the interpreter's exit. So a program, a notebook or a Django application may keep one client for
-its whole life:
+Functions block instead of being awaited, `async with` becomes `with`, `async for` becomes `for`. `_facade` has the
+exact rule; `_portal` and `_scope` implement it. Any number of threads may use one client. A client is open until
+`close()`, the end of its `with`, or the interpreter's exit. So a program, a notebook or a Django application may keep
+one client for its whole life:
 
     @functools.cache
     def coordination() -> Client:                # one per process, opened at the first call

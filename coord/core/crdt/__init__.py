@@ -10,8 +10,8 @@ A write goes through these steps:
 2. As soon as there is a leader, the member proposes its delta as one command, and begins the next delta. All members
    merge the delta into the tree at the same position of the log (`coord.core.state.merging`). Each delta has a number,
    so it is merged once, no matter which member proposes it.
-3. Until then, each member shows its clients the tree with the deltas that it knows (`coord.core.backends.crdt`). Members
-   without a leader exchange their deltas.
+3. Until then, each member shows its clients the tree with the deltas that it knows (`coord.core.backends.crdt`).
+   Members without a leader exchange their deltas.
 
 A delta holds the *totals* of one process since its previous delta. Its size depends on the number of znodes that were
 written, not on the number of writes. Only one process ever changes a delta. A process never continues the delta of an

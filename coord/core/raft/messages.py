@@ -49,7 +49,7 @@ ANY_INCARNATION = 0
 
 class MalformedMessage(Exception):
     """A peer sent a message that no correct member would send, at all (`coord.server.peers.codec`) or in the current
-    state (`plausibility`). Close the connection."""
+    state (`validation`). Close the connection."""
 
 
 class RequestPreVote(WireStruct, frozen=True, tag=3):

@@ -191,7 +191,7 @@ class Raft:
     def step(self, sender: MemberId, message: Message, now: float) -> None:
         """Handle a message from a peer. The transport guarantees the sender's identity.
 
-        Raises `MalformedMessage` if no correct member can have sent it (`plausibility`); then the state is unchanged.
+        Raises `MalformedMessage` if no correct member can have sent it (`validation`); then the state is unchanged.
         """
         if isinstance(message, RecoveringReply):
             self.role.on_recovering(self, sender, message, now)

@@ -2,7 +2,7 @@
 
     replica          the turn, which the driver runs
     core             the parts that every member has, whatever its features are
-    surroundings     the functions through which a member reaches the program that runs it
+    environment      the functions through which a member reaches the program that runs it
     command_sender   passes the commands of this member's clients to the leader
     applier          applies committed entries within the time budget of a turn
     subsystem        the interface for features that have timers, or messages of their own
@@ -11,7 +11,8 @@
     leadership/      tasks that only the leader has
     snapshots/       writing and installing snapshots
     integrity/       comparisons of the members' data, and the reaction to full disks
-    operations/      handlers of the requests that need Raft or the disk
+    handlers/        handlers of the requests that need Raft or the disk
 
-`inputs`, `messages` and `events` define what a replica exchanges with its driver and with other members.
+`inputs`, `messages`, `events` and `disk_requests` define what a replica exchanges with its driver and with other
+members.
 """

@@ -8,12 +8,12 @@ The *replicated* state is changed only by `Machine.apply`, in the order of the l
 The *local* state differs between servers and is never in the log. It consists of the watch tables (`watches`) and of
 caches: encoded replies (`Znode.body`), decoded and shared ACLs (`acl`), the lower bound of all deadlines (`leases`).
 
-    commands      encoding of the log: commands, blocks and entry batches as bytes; see also `command_bodies`
-    machine       apply: entry batches → blocks → commands → outcomes
-    transactions  create, delete, set_data, set_acl, check: permissions, and the order of checks
-    multi         several operations as one, all or nothing
-    snapshots     the whole state in pieces, from a frozen view, and back
-    acl           permissions for znodes
+    commands           encoding of the log: commands, blocks and entry batches as bytes; see also `command_bodies`
+    machine            apply: entry batches → blocks → commands → outcomes
+    znode_operations   create, delete, set_data, set_acl, check: permissions, and the order of checks
+    multi              several operations as one, all or nothing
+    snapshots          the whole state in pieces, from a frozen view, and back
+    acl                permissions for znodes
 
 This package uses no clock and no random numbers: the leader writes the time into each entry batch. Client errors do not
 raise exceptions, which would cost as much as the command itself. The outcome of a command is a value, and an error is a

@@ -26,8 +26,8 @@ Version numbers, and when to increase them:
                 other, so all of them must be able to read them.
     batches     `commands.VERSION`: format of entry batches, blocks and heads of commands. Increase it together with a
                 new level; below that level, leaders continue to write the old format.
-    files       `coord.server.storage.records.FORMAT`: layout of a data directory. Only its own server reads it: a new release
-                reads the old format and writes the new one. The old release then refuses the directory.
+    files       `coord.server.storage.records.FORMAT`: layout of a data directory. Only its own server reads it: a new
+                release reads the old format and writes the new one. The old release then refuses the directory.
     peers       `coord.server.peers.handshake`: protocol between members. Each link uses the newest version that
                 both ends know.
 """

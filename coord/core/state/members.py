@@ -2,7 +2,7 @@
 
     1. requested  `MembersChange`: the operator's request. It is checked here, with the same result on every member.
                   Only one change can be in progress.
-    2. desired    `TargetMembers`: the target members. The leader writes one configuration after another into the log to reach
+    2. target     `TargetMembers`. The leader writes one configuration after another into the log to reach
                   this target (`coord.core.replica.leadership.membership_changes`).
     3. done       The newest configuration has the target members; or the leader gave up, and the change is reverted.
 

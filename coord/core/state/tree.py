@@ -40,7 +40,7 @@ REPORT_INTERVAL_MS: Final = 60_000
 
 
 class Tree:
-    """All znodes. The methods do not check permissions; `transactions` does."""
+    """All znodes. The methods do not check permissions; `znode_operations` does."""
 
     def __init__(self) -> None:
         system = dict.fromkeys(sorted(SYSTEM_PATHS - {ROOT, SYSTEM_ROOT}))

@@ -4,7 +4,7 @@ hub               waits for all sockets, and collects the inputs of a turn
 listeners         opens the listening sockets
 operator_socket   the Unix socket whose clients are operators
 acceptor          accepts connections of clients
-watchdog        closes the connections that the hub does not accept in time
+accept_watchdog   closes the connections that the hub does not accept in time
 clients           all client connections, from the first request until they are closed
 admission         limits the number of client connections
 unread            limits the output that clients have not read

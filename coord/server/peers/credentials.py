@@ -109,7 +109,7 @@ class Authenticated:
     _key: bytes = field(default=NO_SECRET, repr=False)
 
     async def send_verdict(self, refusal: LinkRefused | None) -> None:
-        """Send the refusal, or a consent if `refusal` is None."""
+        """Send the refusal, or an acceptance if `refusal` is None."""
         verdict = encode_verdict(refusal)
         if self.guard is not None:
             verdict += proof(self._key, self._side + VERDICT, self._hellos + verdict)

@@ -5,7 +5,7 @@
                 configuration (8)  incarnation before (8)  recovers (1)   methods (1)  nonce (32)
                 fields of newer versions
     verdicts:
-    consent     b"CRDY" (4)  length (2)   0
+    acceptance  b"CRDY" (4)  length (2)   0
     refusal     b"CRDN" (4)  length (2)   text
     loss        b"CRDL" (4)  length (2)   text: a refusal because the receiver has lost data without knowing it
 
@@ -14,10 +14,10 @@ All numbers are big-endian. The steps are:
 1. The dialler sends its hello, and the acceptor replies with its own hello.
 2. The two sides authenticate each other, if they have a common method (`coord.server.peers.credentials`).
 3. The acceptor checks the dialler's hello (`check_dialler`), and sends its verdict.
-4. After a consent, the dialler checks the acceptor's hello (`check_acceptor`), and sends its verdict.
+4. After an acceptance, the dialler checks the acceptor's hello (`check_acceptor`), and sends its verdict.
 
-After two consents the stream carries frames. Before step 3, the other side can be any program, so every failure is an
-`PeerNotAuthenticated`. An acceptor that cannot reach step 3 sends a refusal as a hint for the dialler's log.
+After two acceptances the stream carries frames. Before step 3, the other side can be any program, so every failure is
+an `PeerNotAuthenticated`. An acceptor that cannot reach step 3 sends a refusal as a hint for the dialler's log.
 
 `lowest` and `highest` are the supported versions of the protocol between members; a link uses the highest common one.
 Magic, length, these two fields, and the refusal have the same format in every version, so that members without a common
@@ -267,7 +267,7 @@ def pair_of(one: LinkHello, other: LinkHello) -> str:
 
 
 def encode_verdict(refusal: LinkRefused | None) -> bytes:
-    """Encode the refusal, or a consent if `refusal` is None."""
+    """Encode the refusal, or an acceptance if `refusal` is None."""
     if refusal is None:
         return _HEAD.pack(ACCEPTANCE_MAGIC, 0)
     text = str(refusal).encode()[:MAX_TEXT_BYTES]
@@ -275,7 +275,7 @@ def encode_verdict(refusal: LinkRefused | None) -> bytes:
 
 
 def verdict_steps() -> Generator[int, bytes, LinkRefused | None]:
-    """Read a verdict. Return None for a consent. The caller must check the verdict's proof before it acts on it."""
+    """Read a verdict. Return None for an acceptance. The caller must check the verdict's proof before it acts on it."""
     magic, length = _HEAD.unpack((yield _HEAD.size))
     if magic not in (ACCEPTANCE_MAGIC, REFUSAL_MAGIC, LOSS_MAGIC) or length > MAX_TEXT_BYTES:
         raise PeerNotAuthenticated(AuthFailure.FORGED)

@@ -11,7 +11,7 @@ Raft's invariants are in `tests.sim.checks.consensus`. This module checks the ot
 - Reads are answered only by a leader that has committed an entry of its own term.
 - Decisions of a leader have a quorum (`quorums`), and merges lose and repeat nothing (`merges`).
 - No client sees a change of a chain subtree before all lease holders have it (`chain`).
-- A server that cannot serve lets its clients go (`patience`).
+- A server that cannot serve lets its clients go (`deadlines`).
 - Memory, disk space, messages and turns stay within their limits (`bounds`).
 
 A model of the durable data is built from the completed writes (`durability`). Whenever a server starts, the model is

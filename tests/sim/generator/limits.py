@@ -46,23 +46,7 @@ OF_RECIPES: Final = {
 }
 """Smallest values of the limits of the log and of the state machine."""
 
-SIMULATED: Final = tuple(
-    f"coord.{package}"
-    for package in (
-        "audit",
-        "backends",
-        "config",
-        "crdt",
-        "durations",
-        "frontend",
-        "raft",
-        "replica",
-        "sim",
-        "storage",
-        "transport",
-        "tree",
-    )
-)
+SIMULATED: Final = ("coord.core", "coord.server.peers", "coord.server.storage", "coord.testing.sim")
 """Packages of the product whose code runs in the simulator."""
 
 HARNESS: Final = tuple(

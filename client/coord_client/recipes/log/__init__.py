@@ -21,8 +21,8 @@ again because of other writers.
 
 The log needs no extension, so it also works on Apache ZooKeeper.
 
-    log        the class `Log`
-    layout     the znodes of a log
-    appender   appends an entry exactly once
-    reader     reads entries in order
+    _log        the class `Log`
+    _layout     the znodes of a log
+    _appender   appends an entry exactly once
+    _reader     reads entries in order
 """

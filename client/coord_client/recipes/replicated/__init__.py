@@ -39,10 +39,10 @@ A replica *stops* if it cannot be sure to have the right state: with `UnknownCom
 with `UnsupportedState` if a snapshot would not restore its state, and with `StateDiverged` if its state differs from
 another replica's state. All its methods then raise that error.
 
-    replica     the class `Replicated`, and its tasks
-    machine     applies the entries of the log, and compares digests
-    batches     the format of an entry
-    snapshots   stores snapshots, and truncates the log
-    comparison  finds what a value loses by being encoded
-    typed       the default codecs, which use cattrs
+    _replica     the class `Replicated`, and its tasks
+    _machine     applies the entries of the log, and compares digests
+    _batches     the format of an entry
+    _snapshots   stores snapshots, and truncates the log
+    _comparison  finds what a value loses by being encoded
+    _typed       the default codecs, which use cattrs
 """

@@ -2,7 +2,7 @@
 
 handshakes    attaches a new connection to a session
 keep_alives   tells the log which clients are alive
-patience      disconnects the clients that this server cannot serve
+deadlines     disconnects the clients that this server cannot serve
 read_only     accepts clients without a session while the server has no quorum
 passwords     derives the passwords of sessions, and the secrets of leases
 """

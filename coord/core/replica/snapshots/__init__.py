@@ -3,5 +3,4 @@
 writer       writes snapshots of this member's state, and sends them to members that are behind
 compaction   shortens the log in memory after a snapshot
 installer    receives another member's snapshot and loads it
-disk_work    the requests of the writer and the installer to the disk, and the disk's answers
 """
