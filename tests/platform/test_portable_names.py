@@ -77,7 +77,7 @@ def test_only_the_platform_module_uses_optional_features(folder: str, allowed: s
     found = {
         str(name): names
         for name, path in files.items()
-        if name.parts[0] not in {"platform", "platform.py"} and (names := violations(path.read_text("utf-8"), allowed))
+        if "platform" not in name.with_suffix("").parts and (names := violations(path.read_text("utf-8"), allowed))
     }
 
     assert files

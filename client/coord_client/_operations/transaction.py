@@ -142,6 +142,8 @@ class Delete(NamedTuple):
 
 
 Op = Check | Create | Set | Delete
+"""One operation of a transaction."""
+
 OpResult = str | Stat | None
 
 

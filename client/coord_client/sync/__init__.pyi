@@ -59,6 +59,7 @@ from coord_client import (
     NotOperator,
     NotReadOnly,
     NoWatcher,
+    Op,
     OperationTimeout,
     PermitsDiffer,
     Policy,
@@ -95,7 +96,7 @@ from coord_client import (
     ZnodeEvent,
 )
 from coord_client._client import S
-from coord_client._operations.transaction import Op, OpResult
+from coord_client._operations.transaction import OpResult
 from coord_client._runtime.event_loop import T
 from coord_client._session.dialing import Dial
 from coord_client._session.host_provider import HostProvider
@@ -166,6 +167,7 @@ __all__ = [
     "NotLeader",
     "NotOperator",
     "NotReadOnly",
+    "Op",
     "OperationTimeout",
     "PermitsDiffer",
     "Policy",

@@ -34,6 +34,9 @@ from sphinx.util.docutils import SphinxDirective
 from sphinx.util.nodes import make_refnode
 
 PACKAGES: Final = ("coord", "coord_client", "coord_client.recipes", "coord_client.sync")
+WITH_CONSTANTS: Final = ("coord_protocol.records", "coord_client._operations.transaction")
+"""Modules that assign the constants and type aliases that the packages export."""
+
 FIXTURES: Final = "coord.testing.local.pytest_plugin"
 
 INTERNAL: Final = {
@@ -215,7 +218,7 @@ def missing_from(documented: Container[str]) -> list[str]:
         for name in exported(package):
             # A class for threads is documented by its async class, and a constant where it is assigned.
             short = name.rpartition(".")[2]
-            places = (name, name.replace(".sync.", "."), f"coord_protocol.records.{short}")
+            places = (name, name.replace(".sync.", "."), *(f"{module}.{short}" for module in WITH_CONSTANTS))
             if not any(place in documented for place in places):
                 missing.append(name)
     return missing

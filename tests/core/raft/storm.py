@@ -24,6 +24,9 @@ MOST_VOTERS = 5
 MOST_MEMBERS = 9
 """Highest number of members ever created in one storm."""
 
+USUAL = Config(member=MemberId(1), voters=(MemberId(1),), incarnation=0)
+"""A configuration with the default timing. A storm replaces its members."""
+
 
 class Storm:
     """One cluster with one seed, in virtual time."""

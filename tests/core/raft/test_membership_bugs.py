@@ -10,8 +10,7 @@ from coord.core.raft.leader import Leader, Majority
 from coord.core.raft.log import Log
 from coord.core.raft.progress import Progress
 from tests.core.raft.network_profile import NetworkProfile
-from tests.core.raft.storm import Storm, run_storm
-from tests.core.raft.test_storms import USUAL
+from tests.core.raft.storm import USUAL, Storm, run_storm
 
 Bug = Callable[[pytest.MonkeyPatch], None]
 

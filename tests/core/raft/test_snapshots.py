@@ -7,8 +7,7 @@ from coord.core.raft.follower import Follower
 from coord.core.raft.messages import AppendRejected, AppendReply, OfferSnapshot, PreVoteReply, VoteReply
 from coord.core.raft.types import Index, LogId, Round, Term
 from tests.core.raft.network_profile import NetworkProfile
-from tests.core.raft.storm import Storm
-from tests.core.raft.test_storms import USUAL
+from tests.core.raft.storm import USUAL, Storm
 from tests.core.raft.texts import append, disk, follower, leader, member, place, save, show_log, take_messages
 from tests.tiers import seeds
 

@@ -4,12 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from coord.core.raft import Config, MemberId, Raft
+from coord.core.raft import MemberId, Raft
 from tests.core.raft.network_profile import CLEAR, NetworkProfile
-from tests.core.raft.storm import Storm, run_storm
+from tests.core.raft.storm import USUAL, Storm, run_storm
 from tests.tiers import seeds
 
-USUAL = Config(member=MemberId(1), voters=(MemberId(1),), incarnation=0)
 STORMS = 12
 
 
