@@ -23,7 +23,7 @@ from coord.core.frontend.frontend import Features, Frontend, FrontendContext
 from coord.core.frontend.router import Mounts
 from coord.core.frontend.visibility import Viewer
 from coord.core.raft import Stored
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.environment import Environment
 from coord.core.replica.handlers.backups import BackupRequests
 from coord.core.replica.handlers.freshness import FreshnessRequests
@@ -74,17 +74,17 @@ def build_server(
     `state` has the pieces of the snapshot at `stored.snapshot`.
     `mounts` has additional backends by the path of their subtree.
     """
-    core = Core(config, stored, now, environment, state)
-    machine, clock = core.machine, core.clock
+    context = ReplicaContext(config, stored, now, environment, state)
+    machine, clock = context.machine, context.clock
     notifier = Notifier(machine)
 
-    disk_space, state_comparison = DiskSpace(core), StateComparison(core)
+    disk_space, state_comparison = DiskSpace(context), StateComparison(context)
     chain_backend = ChainBackend(machine, clock)
-    chain = ChainMember(core, chain_backend)
-    deltas = DeltaStore(core, notifier, stored.values)
-    exchange, crdt_backend = Exchange(core, deltas), CrdtBackend(core, deltas, disk_space)
-    priorities = Priorities(core, disk_space)
-    members, freshness = MemberRequests(core, priorities), FreshnessRequests(core)
+    chain = ChainMember(context, chain_backend)
+    deltas = DeltaStore(context, notifier, stored.values)
+    exchange, crdt_backend = Exchange(context, deltas), CrdtBackend(context, deltas, disk_space)
+    priorities = Priorities(context, disk_space)
+    members, freshness = MemberRequests(context, priorities), FreshnessRequests(context)
     auditor = Auditor(clock, machine, environment.on_event) if config.audit else None
 
     def status(viewer: Viewer) -> ServerStatus:
@@ -92,8 +92,8 @@ def build_server(
 
     operations = (
         members,
-        BackupRequests(core),
-        ProofRequests(core),
+        BackupRequests(context),
+        ProofRequests(context),
         freshness,
         StatusRequests(machine, status),
     )
@@ -111,17 +111,17 @@ def build_server(
         handlers={opcode: handler for group in operations for opcode, handler in group.handlers.items()},
         listener=auditor,
     )
-    frontend = Frontend(_host_of(core, environment), features)
+    frontend = Frontend(_host_of(context, environment), features)
     replica: Replica = Replica(
-        core,
+        context,
         frontend,
         subsystems=[
             state_comparison,
-            LogComparison(core),
-            RoundTrips(core),
+            LogComparison(context),
+            RoundTrips(context),
             disk_space,
             exchange,
-            LeaderTasks(core, Departures(core)),
+            LeaderTasks(context, Departures(context)),
             priorities,
             chain,
             crdt_backend,
@@ -133,17 +133,17 @@ def build_server(
     return ServerParts(replica, disk_space, chain, deltas, exchange, auditor)
 
 
-def _host_of(core: Core, environment: Environment) -> FrontendContext:
+def _host_of(context: ReplicaContext, environment: Environment) -> FrontendContext:
     """Return the parts of the server that its frontend uses."""
     return FrontendContext(
-        core.config,
-        core.clock,
-        core.budget,
-        core.machine,
-        core.command_queue,
-        core.read_index,
+        context.config,
+        context.clock,
+        context.budget,
+        context.machine,
+        context.command_queue,
+        context.read_index,
         environment.entropy,
         environment.on_event,
-        core.write_latency.add,
+        context.write_latency.add,
         environment.logins,
     )

@@ -33,7 +33,7 @@ class SlowWorld(World):
         if delay:
             self._under_way.append((self.now + delay, member, item))
             if isinstance(item, Persisted):
-                self.replicas[member].core.log_writes.add(delay)
+                self.replicas[member].context.log_writes.add(delay)
         else:
             super().give(member, item)
 

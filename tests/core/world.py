@@ -298,7 +298,7 @@ class World:
                 is_resting = True
                 busy = list(self.replicas)
                 for member in busy:
-                    self.replicas[member].core.schedule.wake_now()
+                    self.replicas[member].context.schedule.wake_now()
             for member in busy:
                 self.turn(member)
         raise AssertionError("the replicas do not come to rest")

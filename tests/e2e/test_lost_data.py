@@ -48,9 +48,9 @@ from msgspec.structs import replace
 
 begin, create, encode = StateComparison.__init__, machine.create, wal.encode_batch
 
-def compare_often(self, core):
-    core.config = dataclasses.replace(core.config, compare_interval=1.0)
-    begin(self, core)
+def compare_often(self, context):
+    context.config = dataclasses.replace(context.config, compare_interval=1.0)
+    begin(self, context)
 
 def changed_once(data):
     if b"balance=100" in data and {is_faulty} and not os.path.exists({flag!r}):

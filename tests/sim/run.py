@@ -501,7 +501,7 @@ class Simulation:
         )
 
     def _command_queues(self) -> list[CommandQueue]:
-        return [server.process.replica.core.command_queue for server in self.cluster.present() if server.process]
+        return [server.process.replica.context.command_queue for server in self.cluster.present() if server.process]
 
     def _has_applied(self, last: dict[CommandQueue, int]) -> bool:
         """Return whether all members run, and have applied their commands up to these numbers."""

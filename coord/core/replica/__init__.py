@@ -1,7 +1,7 @@
 """One member without I/O: Raft, the state machine, and the subsystems that take part in its turns.
 
     replica          the turn, which the driver runs
-    core             the parts that every member has, whatever its features are
+    context          the parts that every member has, whatever its features are
     environment      the functions through which a member reaches the program that runs it
     command_sender   passes the commands of this member's clients to the leader
     applier          applies committed entries within the time budget of a turn

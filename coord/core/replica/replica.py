@@ -24,7 +24,7 @@ from coord.core.raft import EntryBatch, MalformedMessage, MemberId
 from coord.core.raft.ready import Ready
 from coord.core.raft.types import Integrity
 from coord.core.replica.applier import Applier
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import (
     ChunkRead,
     DiskRequest,
@@ -66,23 +66,23 @@ class Replica:
 
     def __init__(
         self,
-        core: Core,
+        context: ReplicaContext,
         frontend: Frontend,
         subsystems: Sequence[Subsystem],
         state_comparison: StateComparison,
     ) -> None:
-        self.core = core
+        self.context = context
         self.frontend = frontend
-        self.config = core.config
-        self.raft = core.raft
-        self.machine = core.machine
-        self.member = core.raft.member
-        self._subsystems = Subsystems(subsystems, core.schedule)
-        self._status = StatusCollector(core, frontend, self._subsystems)
-        origin = Origin(self.member, core.command_queue.incarnation)
+        self.config = context.config
+        self.raft = context.raft
+        self.machine = context.machine
+        self.member = context.raft.member
+        self._subsystems = Subsystems(subsystems, context.schedule)
+        self._status = StatusCollector(context, frontend, self._subsystems)
+        origin = Origin(self.member, context.command_queue.incarnation)
         self._applier = Applier(
             self.machine,
-            core.budget,
+            context.budget,
             origin,
             frontend.on_outcome,
             self._on_many_ended,
@@ -93,19 +93,19 @@ class Replica:
         """Inputs that may read the state, and that have arrived while a batch was partly applied."""
         self._message_handlers: dict[type, Callable[[MemberId, Any], None]] = {
             **dict.fromkeys(REPLICA_MESSAGES, self._subsystems.on_message),
-            Forward: core.sender.on_forward,
-            FetchSnapshot: lambda sender, fetch: core.snapshots.read_for_member(sender, fetch, self.now),
-            SnapshotChunk: core.installation.on_chunk,
+            Forward: context.sender.on_forward,
+            FetchSnapshot: lambda sender, fetch: context.snapshots.read_for_member(sender, fetch, self.now),
+            SnapshotChunk: context.installation.on_chunk,
         }
         """Handlers of all messages that are not for Raft."""
         self._led_by = (self.raft.term, self.raft.leader)
-        self.led_since = core.clock.now
+        self.led_since = context.clock.now
         """Time at which the current leader became known to this member."""
 
     @property
     def now(self) -> float:
         """Time of the current turn, in seconds on the monotonic clock."""
-        return self.core.clock.now
+        return self.context.clock.now
 
     @property
     def is_congested(self) -> bool:
@@ -115,7 +115,7 @@ class Replica:
         status, so requests are read again.
         """
         frontend = self.frontend
-        return self.core.command_queue.is_congested and bool(
+        return self.context.command_queue.is_congested and bool(
             frontend.connections.by_session or not frontend.is_in_outage
         )
 
@@ -132,11 +132,11 @@ class Replica:
 
     def advance_time(self, now: float, wall_ms: int) -> None:
         """Begin a turn."""
-        core = self.core
-        core.budget.begin()
-        core.clock.now, core.clock.wall_ms = now, wall_ms
-        if core.sender.proposer is not None:
-            core.sender.proposer.advance_time(now)
+        context = self.context
+        context.budget.begin()
+        context.clock.now, context.clock.wall_ms = now, wall_ms
+        if context.sender.proposer is not None:
+            context.sender.proposer.advance_time(now)
         self.frontend.begin_turn(may_read=not self._applier.is_interrupted)
 
     def handle(self, item: Input) -> None:
@@ -146,13 +146,13 @@ class Replica:
         elif type(item) is FromPeer:
             self._handle_messages(item)
         elif type(item) is Persisted:
-            self.raft.persisted(item.token, self.core.clock.now)
+            self.raft.persisted(item.token, self.context.clock.now)
             self._subsystems.on_progress(may_read=not self._applier.is_interrupted)
         else:
             self._handle_rare(item)
 
     def _handle_messages(self, item: FromPeer) -> None:
-        now = self.core.clock.now
+        now = self.context.clock.now
         try:
             for message in item.messages:
                 handler = self._message_handlers.get(type(message))
@@ -161,19 +161,19 @@ class Replica:
                 else:
                     handler(item.sender, message)
         except MalformedMessage as error:
-            self.core.environment.on_event(PeerRefused(item.sender, str(error)))
+            self.context.environment.on_event(PeerRefused(item.sender, str(error)))
 
     def _handle_rare(self, item: RareInput) -> None:
-        core = self.core
+        context = self.context
         match item:
             case Opened() | Drained() | Closed() | TokenChecked():
                 self.frontend.handle(item)
             case PeerUp(member):
-                core.reporter.event_log.peer_up(member, core.clock.wall_ms)
+                context.reporter.event_log.peer_up(member, context.clock.wall_ms)
                 self.raft.peer_up(member, self.now)
-                core.sender.on_peer_up(member)
+                context.sender.on_peer_up(member)
             case PeerLost(member):
-                core.reporter.event_log.peer_lost(member, core.clock.wall_ms)
+                context.reporter.event_log.peer_lost(member, context.clock.wall_ms)
                 self.raft.peer_lost(member, self.now)
             case TransferLeadership():
                 self.raft.transfer_leadership(self.now)
@@ -187,7 +187,7 @@ class Replica:
                 self._handle_disk_answer(item)
 
     def _handle_disk_answer(self, item: SnapshotAnswer) -> None:
-        snapshots, installation = self.core.snapshots, self.core.installation
+        snapshots, installation = self.context.snapshots, self.context.installation
         match item:
             case SnapshotWritten(log_id):
                 snapshots.on_written(log_id)
@@ -212,30 +212,35 @@ class Replica:
 
     def next_deadline(self) -> float:
         """Return the time of the next turn without any input. It may be in the past."""
-        core, now = self.core, self.core.clock.now
-        if self._applier.has_more or core.read_index.is_due or core.installation.is_read or core.installation.work:
+        context, now = self.context, self.context.clock.now
+        if (
+            self._applier.has_more
+            or context.read_index.is_due
+            or context.installation.is_read
+            or context.installation.work
+        ):
             return now
         deadline = min(
             self.raft.next_deadline(),
             self.frontend.next_deadline(may_serve=not self.is_congested),
-            core.sender.next_deadline(),
+            context.sender.next_deadline(),
             self._subsystems.next_deadline(),
         )
-        if core.read_index.count:
-            deadline = min(deadline, core.read_index.next_deadline())
-        if not core.snapshots.is_idle:
-            deadline = min(deadline, core.snapshots.next_deadline(now))
-        if core.installation.is_under_way:
-            deadline = min(deadline, core.installation.next_deadline())
+        if context.read_index.count:
+            deadline = min(deadline, context.read_index.next_deadline())
+        if not context.snapshots.is_idle:
+            deadline = min(deadline, context.snapshots.next_deadline(now))
+        if context.installation.is_under_way:
+            deadline = min(deadline, context.installation.next_deadline())
         return deadline
 
     def take_ready(self) -> ReplicaReady:
         """Return the work that follows from the inputs of this turn. Raises `RestartNeeded`."""
-        core, raft, now = self.core, self.raft, self.core.clock.now
+        context, raft, now = self.context, self.raft, self.context.clock.now
         # Raft's timeouts come after all inputs. After a long turn, or a pause of the process, acknowledgements and
         # heartbeats are still in the sockets, and they must count before an election starts.
         raft.advance_time(now)
-        if core.installation.is_read:
+        if context.installation.is_read:
             self._install_snapshot()
         has_leader_changed = (raft.term, raft.leader) != self._led_by
         if has_leader_changed:
@@ -243,38 +248,38 @@ class Replica:
 
         may_read = not self._applier.is_interrupted
         self.frontend.finish_requests(may_serve=may_read and not self.is_congested)
-        if may_read and now >= core.schedule.due_at:
-            core.installation.tick(now)
+        if may_read and now >= context.schedule.due_at:
+            context.installation.tick(now)
             self._subsystems.tick_background(now)
-        if core.read_index.count:
-            core.read_index.ask(raft, now)
-        forwards = core.sender.send()
+        if context.read_index.count:
+            context.read_index.ask(raft, now)
+        forwards = context.sender.send()
         self._subsystems.tick_urgent(now)
 
         ready = raft.take_ready()
         if ready.persist is not None and ready.persist.values:
-            core.snapshots.stored(ready.persist.values)
-        core.reporter.on_raft_ready(ready.events)
+            context.snapshots.stored(ready.persist.values)
+        context.reporter.on_raft_ready(ready.events)
         for read in ready.reads:
-            core.read_index.confirm(read.request, read.index)
+            context.read_index.confirm(read.request, read.index)
         if has_leader_changed:
-            core.read_index.repeat_uncommitted(raft.commit_index)
+            context.read_index.repeat_uncommitted(raft.commit_index)
         return ReplicaReady(self._frames(ready, forwards), ready.persist, ready.committed)
 
     def _frames(self, ready: Ready, forwards: list[Forward]) -> Frames:
         """Return one frame for each member that gets messages in this turn. Raft's messages come first."""
-        core = self.core
+        context = self.context
         messages: list[tuple[MemberId, PeerMessage]] = [*ready.messages]
         if forwards:
             assert self.raft.leader is not None, "commands are forwarded only to a known leader"
             messages += [(self.raft.leader, forward) for forward in forwards]
-        if core.installation.is_under_way:
-            messages += [(core.installation.source, fetch) for fetch in core.installation.take_fetches(self.now)]
-        if core.outbox.messages:
-            messages += core.outbox.messages
-            core.outbox.messages.clear()
-        if core.snapshots.chunks:
-            messages += core.snapshots.take_chunks()
+        if context.installation.is_under_way:
+            messages += [(context.installation.source, fetch) for fetch in context.installation.take_fetches(self.now)]
+        if context.outbox.messages:
+            messages += context.outbox.messages
+            context.outbox.messages.clear()
+        if context.snapshots.chunks:
+            messages += context.snapshots.take_chunks()
         if not messages:
             return []
         frames: dict[MemberId, list[PeerMessage]] = {}
@@ -284,31 +289,31 @@ class Replica:
 
     def apply(self, turn: ReplicaReady) -> Replies:
         """Apply committed entries, as far as the time budget allows, and return the replies to clients."""
-        core, applier = self.core, self._applier
+        context, applier = self.context, self._applier
         if turn.committed:
             applier.add(turn.committed)
-        if applier.committed and not core.snapshots.is_freezing:
+        if applier.committed and not context.snapshots.is_freezing:
             applier.apply()
             self._subsystems.on_progress(may_read=not applier.is_interrupted)
         if not applier.is_interrupted:
             while self._postponed:
                 self._handle_disk_answer(self._postponed.pop(0))
-            if core.read_index.count:
-                core.read_index.release(self.machine.applied_index, core.budget)
+            if context.read_index.count:
+                context.read_index.release(self.machine.applied_index, context.budget)
         assert self.machine.applied_index <= self.raft.commit_index, "only committed entries are applied"
         return self.frontend.take_replies()
 
     def take_snapshot_work(self) -> list[DiskRequest]:
         """Return the disk's next work apart from the log. The driver calls this at the end of a turn."""
-        core = self.core
+        context = self.context
         if self._applier.is_interrupted:
             return []
-        work = [] if core.snapshots.is_idle else core.snapshots.take_work(core.clock.now)
-        if core.installation.work:
-            work += core.installation.take_work()
-        if core.outbox.disk_work:
-            work += core.outbox.disk_work
-            core.outbox.disk_work.clear()
+        work = [] if context.snapshots.is_idle else context.snapshots.take_work(context.clock.now)
+        if context.installation.work:
+            work += context.installation.take_work()
+        if context.outbox.disk_work:
+            work += context.outbox.disk_work
+            context.outbox.disk_work.clear()
         return work
 
     # Changes of the cluster and of the state
@@ -317,31 +322,31 @@ class Replica:
         leader = self.raft.leader
         self._led_by, self.led_since = (self.raft.term, leader), self.now
         self.frontend.on_leader(is_known=leader is not None)
-        self.core.sender.on_leader_changed()
+        self.context.sender.on_leader_changed()
 
     def _install_snapshot(self) -> None:
         """Replace the state by a snapshot of another member, as soon as that snapshot is loaded."""
-        core, index_before = self.core, self.machine.applied_index
-        log_id = core.installation.log_id
-        state = core.installation.take_state()
+        context, index_before = self.context, self.machine.applied_index
+        log_id = context.installation.log_id
+        state = context.installation.take_state()
         if state is None or not self.raft.install(log_id, state.members.membership):
             return
         assert log_id.index > index_before, "a snapshot replaces an older state"
         self._applier.clear()
         self.machine.adopt(state)
         self.frontend.on_installed()
-        core.sender.on_installed()
-        core.snapshots.installed(log_id)
+        context.sender.on_installed()
+        context.snapshots.installed(log_id)
         self._subsystems.on_installed()
-        core.reporter.on_installed(index_before)
+        context.reporter.on_installed(index_before)
 
     def _on_many_ended(self) -> None:
         self.frontend.close_departed()
-        self.core.reporter.report_ended()
+        self.context.reporter.report_ended()
 
     def _on_applied(self, batch: EntryBatch) -> None:
         assert self.machine.applied_index == batch.last, "`_on_applied` is called only when the whole batch is applied"
-        self.core.snapshots.applied(len(batch.data))
+        self.context.snapshots.applied(len(batch.data))
         self.frontend.on_applied()
-        self.core.reporter.on_applied(batch)
-        self.core.sender.on_applied(batch)
+        self.context.reporter.on_applied(batch)
+        self.context.sender.on_applied(batch)

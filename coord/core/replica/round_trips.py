@@ -14,7 +14,7 @@ from typing import Final
 
 from coord.core.raft import MemberId
 from coord.core.raft.types import MAX_NUMBER
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.messages import Ping, Pong
 from coord.core.replica.subsystem import Subsystem
 from coord_protocol.status import PINGS_KEPT, ServerStatus
@@ -31,8 +31,8 @@ _WRAP: Final = MAX_NUMBER + 1
 class RoundTrips(Subsystem):
     """Answers pings, and keeps the newest round trips of this member's own pings."""
 
-    def __init__(self, core: Core) -> None:
-        self._core = core
+    def __init__(self, context: ReplicaContext) -> None:
+        self._context = context
         self._is_wanted = False
         """Whether the status was requested since the last tick."""
         self._unanswered: dict[MemberId, float] = {}
@@ -45,17 +45,17 @@ class RoundTrips(Subsystem):
         if not self._is_wanted:
             return
         self._is_wanted = False
-        raft = self._core.raft
+        raft = self._context.raft
         for member in raft.configuration.members:
             if member != raft.member and now >= self._unanswered.get(member, -inf) + LOST_AFTER:
                 self._unanswered[member] = now
-                self._core.outbox.send(member, Ping(round(now * 1e6) % _WRAP))
+                self._context.outbox.send(member, Ping(round(now * 1e6) % _WRAP))
 
     def _on_ping(self, sender: MemberId, ping: Ping) -> None:
-        self._core.outbox.send(sender, Pong(ping.sent_us))
+        self._context.outbox.send(sender, Pong(ping.sent_us))
 
     def _on_pong(self, sender: MemberId, pong: Pong) -> None:
-        now = self._core.clock.now
+        now = self._context.clock.now
         milliseconds = (round(now * 1e6) - pong.sent_us) % _WRAP / 1000
         self._unanswered.pop(sender, None)
         if milliseconds < MAX_AGE * 1000:
@@ -64,8 +64,8 @@ class RoundTrips(Subsystem):
     def report(self, status: ServerStatus) -> ServerStatus:
         """Add the recent round trips to the status, and ask for the next pings."""
         self._is_wanted = True
-        self._core.schedule.wake()
-        members, oldest = dict(status.members), self._core.clock.now - MAX_AGE
+        self._context.schedule.wake()
+        members, oldest = dict(status.members), self._context.clock.now - MAX_AGE
         for member, samples in self._samples.items():
             if member in members:
                 members[member] = replace(members[member], pings_ms=tuple(ms for at, ms in samples if at > oldest))

@@ -11,7 +11,7 @@ from coord.core.raft import MemberId, Raft
 from coord.core.raft.candidate import Candidate
 from coord.core.raft.leader import Leader
 from coord.core.raft.membership import MemberInfo
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.subsystem import Subsystems
 from coord.core.state.configuration import NOTHING_ANNOUNCED, without_wildcard
 from coord.version import __version__
@@ -61,21 +61,21 @@ def _timing(config: ReplicaConfig) -> TimingStatus:
 class StatusCollector:
     """Collects the status from the parts of a member. Each subsystem adds its own fields."""
 
-    def __init__(self, core: Core, frontend: Frontend, subsystems: Subsystems) -> None:
-        self._core = core
+    def __init__(self, context: ReplicaContext, frontend: Frontend, subsystems: Subsystems) -> None:
+        self._context = context
         self._frontend = frontend
         self._subsystems = subsystems
 
     def collect(self, viewer: Viewer) -> ServerStatus:
         """Return the status, without the paths and names that `viewer` may not see."""
-        core, connections = self._core, self._frontend.connections
-        raft, machine = core.raft, core.machine
+        context, connections = self._context, self._frontend.connections
+        raft, machine = context.raft, context.machine
         levels, cluster = machine.feature_levels, machine.cluster
         sessions, leases, lease_znodes = machine.leases.count()
         received, sent = connections.count_traffic()
         subtrees = self._subtrees(viewer)
-        core.reporter.event_log.add_absences(core.clock.wall_ms)
-        events = core.reporter.event_log.events(viewer)
+        context.reporter.event_log.add_absences(context.clock.wall_ms)
+        events = context.reporter.event_log.events(viewer)
         status = ServerStatus(
             member=raft.member,
             role=role_of(raft),
@@ -85,7 +85,7 @@ class StatusCollector:
             applied_index=machine.applied_index,
             last_index=raft.last_index,
             log_start=raft.log.start.index,
-            snapshot=SnapshotStatus(index=core.snapshots.newest.index, bytes=core.snapshots.size),
+            snapshot=SnapshotStatus(index=context.snapshots.newest.index, bytes=context.snapshots.size),
             sessions=sessions,
             leases=leases,
             lease_znodes=lease_znodes,
@@ -94,12 +94,12 @@ class StatusCollector:
             max_state_bytes=machine.tree.max_bytes,
             connections=len(connections.table),
             watches=self._frontend.watches.count().watches,
-            uptime_s=round(core.clock.now - core.started_at, 3),
-            wall_ms=core.clock.wall_ms,
-            requests=RequestCounts(received=received, sent=sent, outstanding=len(core.command_queue.receivers)),
-            latency=core.write_latency.statistics(),
-            disk=core.log_writes.statistics(),
-            certificates=core.environment.certificates(),
+            uptime_s=round(context.clock.now - context.started_at, 3),
+            wall_ms=context.clock.wall_ms,
+            requests=RequestCounts(received=received, sent=sent, outstanding=len(context.command_queue.receivers)),
+            latency=context.write_latency.statistics(),
+            disk=context.log_writes.statistics(),
+            certificates=context.environment.certificates(),
             version=__version__,
             feature_level=FeatureLevelStatus(
                 active=levels.active,
@@ -115,18 +115,18 @@ class StatusCollector:
                 doing=machine.members.doing(), failure=machine.members.failure, index=machine.members.version
             ),
             events=events,
-            operator_socket=core.config.operator_socket,
+            operator_socket=context.config.operator_socket,
             subtrees=subtrees,
             more_subtrees=0 if machine.tree.policies is None else len(machine.tree.policies.reads) - len(subtrees),
-            timing=_timing(core.config),
-            setting_warnings=core.config.setting_warnings,
+            timing=_timing(context.config),
+            setting_warnings=context.config.setting_warnings,
             is_filtered=viewer.refusals > 0,
         )
         return self._subsystems.report(status)
 
     def _subtrees(self, viewer: Viewer) -> tuple[SubtreeStatus, ...]:
         """Return the first subtrees with a policy, as far as `viewer` may see them."""
-        policies = self._core.machine.tree.policies
+        policies = self._context.machine.tree.policies
         if policies is None:
             return ()
         return tuple(
@@ -136,19 +136,19 @@ class StatusCollector:
         )
 
     def _member(self, member: MemberId) -> MemberStatus:
-        core = self._core
-        raft, configuration = core.raft, core.raft.configuration
+        context = self._context
+        raft, configuration = context.raft, context.raft.configuration
         info = configuration.info_of(member) or MemberInfo(member, "")
-        announced = core.machine.members.announced.get(member, NOTHING_ANNOUNCED)
+        announced = context.machine.members.announced.get(member, NOTHING_ANNOUNCED)
         without_vote = Part.LEARNER if member in configuration.learners else Part.LEAVING
         client, peer_address = announced.client or info.client, info.address or announced.peer
         status = MemberStatus(
             client=without_wildcard(client, peer_address) or client,
             peer=peer_address,
             part=Part.VOTER if member in configuration.voters else without_vote,
-            feature_level=core.machine.feature_levels.announced.get(member),
-            is_linked=core.environment.is_linked(member),
-            link_problem=core.environment.link_problem(member),
+            feature_level=context.machine.feature_levels.announced.get(member),
+            is_linked=context.environment.is_linked(member),
+            link_problem=context.environment.link_problem(member),
         )
         if not isinstance(raft.role, Leader):
             return status
@@ -159,5 +159,5 @@ class StatusCollector:
             status,
             match_index=peer.match_index,
             round_trip_ms=None if peer.round_trip is None else round(peer.round_trip * 1000, 3),
-            silent_ms=round((core.clock.now - peer.contact) * 1000),
+            silent_ms=round((context.clock.now - peer.contact) * 1000),
         )

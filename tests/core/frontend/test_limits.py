@@ -67,7 +67,7 @@ def test_clients_that_disconnect_without_a_leader_leave_no_state(is_returning: b
     world.pass_time(2.0, step=0.1)
     replica = world.replicas[MemberId(3)]
     assert replica.raft.leader is None
-    commands = len(replica.core.command_queue.receivers)
+    commands = len(replica.context.command_queue.receivers)
 
     for _ in range(20):
         client = world.client(3)
@@ -76,9 +76,9 @@ def test_clients_that_disconnect_without_a_leader_leave_no_state(is_returning: b
         client.leave()
     world.settle()
 
-    assert len(replica.core.command_queue.receivers) == commands
+    assert len(replica.context.command_queue.receivers) == commands
     assert not replica.frontend.connections.without_leader
-    assert replica.core.read_index.next_deadline() == inf
+    assert replica.context.read_index.next_deadline() == inf
     assert len(replica.frontend.connections.table) == is_returning, "the first is still there"
 
 
@@ -210,7 +210,7 @@ def test_writes_released_together_are_split_into_batches(
     most = 0
     for _ in range(100):
         world.pass_time(0.01)
-        most = max(most, follower.core.command_queue.outstanding_bytes)
+        most = max(most, follower.context.command_queue.outstanding_bytes)
 
     assert max(sizes) < MAX_PROPOSAL_BYTES + 500_000
     assert window / 2 < most < window + MAX_PROPOSAL_BYTES + 500_000

@@ -69,7 +69,7 @@ def test_leader_checks_a_forwarded_multi_over_several_turns_and_in_order(monkeyp
 
     for turn in range(200):
         world.take_turns(1)
-        if world.leader.core.sender.next_deadline() <= world.now:
+        if world.leader.context.sender.next_deadline() <= world.now:
             turns.append(turn)
             if len(turns) == 1:
                 other.request(OpCode.CREATE, CreateRequest("/4/later", b"", OPEN_ACL_UNSAFE, 0))

@@ -78,7 +78,7 @@ def test_snapshot_is_not_replaced_while_it_is_read() -> None:
         assert read(client, newest).file_bytes
     world.pass_time(3.0)
     write(client, 20)
-    assert world.leader.core.snapshots.newest.index > newest
+    assert world.leader.context.snapshots.newest.index > newest
 
 
 def test_members_and_clients_read_snapshots_at_the_same_time() -> None:
@@ -88,9 +88,9 @@ def test_members_and_clients_read_snapshots_at_the_same_time() -> None:
     client = world.client(leader.member, is_operator=True)
     client.connect()
     zxid = snapshot(client)
-    place = leader.core.snapshots.newest
+    place = leader.context.snapshots.newest
 
-    leader.core.snapshots.read_for_member(MemberId(99), FetchSnapshot(place, 0, 0, 10), world.now)
+    leader.context.snapshots.read_for_member(MemberId(99), FetchSnapshot(place, 0, 0, 10), world.now)
     chunk = read(client, zxid, length=10)
     world.settle()
 
@@ -101,7 +101,7 @@ def test_log_is_read_batch_by_batch() -> None:
     client = started(World())
     world = client.world
     zxid = snapshot(client)
-    term = world.leader.raft.log.term_at(world.leader.core.snapshots.newest.index)
+    term = world.leader.raft.log.term_at(world.leader.context.snapshots.newest.index)
     write(client, 10)
 
     at: tuple[int, int] = (zxid, term)

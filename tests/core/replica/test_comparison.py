@@ -116,4 +116,4 @@ def test_leader_without_a_comparable_log_finds_no_difference(world: World) -> No
         leader.handle(FromPeer(member, [LogHashed(Index(1), bytes(16))]))
     leader.handle(FromPeer(MemberId(9), [LogHashed(Index(1), bytes([1]) * 16)]))
 
-    assert leader.core.outbox.messages == []
+    assert leader.context.outbox.messages == []

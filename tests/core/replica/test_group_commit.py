@@ -98,7 +98,7 @@ def test_leader_asks_for_a_turn_when_a_commit_ends_the_hold() -> None:
 def test_end_of_a_lease_ends_the_hold() -> None:
     writer = Writer(sync=0.1)
     world = writer.world
-    proposer = world.leader.core.sender.proposer
+    proposer = world.leader.context.sender.proposer
     assert proposer is not None
     writer.wait(proposer.next_deadline(world.now) - world.now - MAX_HOLD / 2)  # the writer's session is about to expire
 

@@ -205,7 +205,7 @@ def test_member_that_never_catches_up_is_given_up() -> None:
     change(client, (4, address_of(4)))
     role = world.leader.raft.role
     assert isinstance(role, Leader)
-    proposer = world.leader.core.sender.proposer
+    proposer = world.leader.context.sender.proposer
     assert proposer is not None
     world.cut_off.add(MemberId(4))
     world.pass_time(1.0)

@@ -147,7 +147,7 @@ def test_leader_keeps_the_leadership_while_there_is_a_problem(problem: str) -> N
 def test_member_that_lacks_a_link_does_not_get_the_leadership() -> None:
     """The member at the other end of the link would have no leader."""
     world = World(3, priorities={3: 2})
-    leader, preferred = world.leader.core, world.replicas[THREE].core
+    leader, preferred = world.leader.context, world.replicas[THREE].context
     leader.environment = replace(leader.environment, is_linked=lambda member: member != 1)
     preferred.environment = replace(preferred.environment, is_linked=lambda member: member == 1)
 
@@ -174,7 +174,7 @@ def test_member_that_is_slow_to_apply_does_not_get_the_leadership(monkeypatch: p
 def test_idle_member_gets_the_leadership_only_if_its_last_sync_was_fast() -> None:
     """The member would need too long to store its vote, and the cluster would have no leader meanwhile."""
     world = World(3, priorities={3: 2})
-    syncs = world.replicas[THREE].core.log_writes
+    syncs = world.replicas[THREE].context.log_writes
 
     syncs.add(0.6)
     world.pass_time(3, STEP)

@@ -20,7 +20,7 @@ def test_linearizable_read_is_answered_when_its_round_outlasts_the_retry(size: i
     world = SlowWorld(RETRY_AFTER + 0.05, 0.002, PATIENT, size)
     answers: list[Index] = []
 
-    world.replicas[MemberId(member)].core.read_index.add(answers.append)
+    world.replicas[MemberId(member)].context.read_index.add(answers.append)
     world.run(2 * world.round_trip + 0.001)
 
     assert answers == [world.leader.raft.commit_index]

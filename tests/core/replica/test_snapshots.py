@@ -135,12 +135,12 @@ def test_nothing_is_applied_while_the_state_is_copied(monkeypatch: pytest.Monkey
     digest, index = machine.digest(), machine.applied_index
     operator.request(OpCode.SNAPSHOT, SnapshotRequest())
     world.take_turns(1)
-    assert world.leader.core.snapshots.is_freezing
+    assert world.leader.context.snapshots.is_freezing
 
     client.request(OpCode.SET_DATA, SetDataRequest("/a", b"later", -1))
     reader.request(OpCode.GET_DATA, GetDataRequest("/a", False))
     world.take_turns(3)
-    assert world.leader.core.snapshots.is_freezing
+    assert world.leader.context.snapshots.is_freezing
     assert not client.frames
     assert reader.frames
     world.settle()
@@ -205,7 +205,7 @@ def test_installing_a_snapshot_disconnects_clients() -> None:
     laggard = world.replicas[LAGGARD]
     assert laggard.frontend.watches.count().watches == 0
     world.pass_time(1.5)
-    assert not laggard.core.command_queue.receivers, "what it had sent before is applied, or goes on"
+    assert not laggard.context.command_queue.receivers, "what it had sent before is applied, or goes on"
     assert laggard.machine.digest() == world.leader.machine.digest()
 
 
@@ -213,7 +213,7 @@ def test_installing_a_snapshot_disconnects_clients() -> None:
 def test_transfer_continues_after_lost_frames() -> None:
     world, _ = behind()
     world.cut_off.clear()
-    installation = world.replicas[LAGGARD].core.installation
+    installation = world.replicas[LAGGARD].context.installation
     for _ in range(200):
         if installation.written > 300:
             break
@@ -277,9 +277,9 @@ def test_refused_snapshot_is_not_requested_again_at_once() -> None:
 def test_no_snapshot_begins_while_a_member_fetches_one() -> None:
     world, client = behind()
     leader = world.leader
-    newest = leader.core.snapshots.newest
+    newest = leader.context.snapshots.newest
     world.give(leader.member, FromPeer(LAGGARD, [FetchSnapshot(newest, 0, 0, 10)]))
     write(client, 20)
-    assert leader.core.snapshots.newest == newest, "it would cut the log that the member needs next"
+    assert leader.context.snapshots.newest == newest, "it would cut the log that the member needs next"
     write(client, 60)
-    assert leader.core.snapshots.newest != newest, "but not for ever"
+    assert leader.context.snapshots.newest != newest, "but not for ever"

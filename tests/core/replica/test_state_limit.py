@@ -37,7 +37,7 @@ def test_leader_replaces_the_limit_of_another_member() -> None:
     follower = next(replica for replica in world.replicas.values() if not replica.raft.is_leader)
     applied = follower.machine.applied_index
 
-    follower.core.command_queue.add(commands.limit_state(1))
+    follower.context.command_queue.add(commands.limit_state(1))
     world.pass_time(1.0)
 
     assert follower.machine.applied_index == applied + 2

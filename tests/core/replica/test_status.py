@@ -38,7 +38,7 @@ def test_unmerged_entries_are_counted_once_for_each_znode(type_: str) -> None:
 def test_status_shows_the_host_of_the_peer_address_in_place_of_a_wildcard() -> None:
     """coord's tools find the other members by this address, also if /zookeeper/config has none."""
     world = World(3)
-    world.replicas[MemberId(2)].core.command_queue.add(commands.announce(2, "0.0.0.0:2182", "host2:2281", 2))
+    world.replicas[MemberId(2)].context.command_queue.add(commands.announce(2, "0.0.0.0:2182", "host2:2281", 2))
     world.pass_time(0.01)
 
     assert [member.client for member in world.leader.status().members.values()] == [

@@ -114,7 +114,7 @@ class Scene:
     def attempt(self, encoded: Iterable[bytes]) -> list[Outcome]:
         """Put commands into the log as the server's own, and return their outcomes."""
         outcomes: list[Outcome] = []
-        self.replica.core.command_queue.add_all(list(encoded), lambda zxid, outcome: outcomes.append(outcome))
+        self.replica.context.command_queue.add_all(list(encoded), lambda zxid, outcome: outcomes.append(outcome))
         self.world.settle()
         return outcomes
 

@@ -106,7 +106,7 @@ def snapshot_has_no_members(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.RESTART_AFTER_JOIN, "a leader is elected", "all members reach the same state", is_slow=True)
 def restart_from_a_snapshot_falls_back_to_the_initial_members(patch: pytest.MonkeyPatch) -> None:
     """The member then uses an outdated configuration after a restart."""
-    patch.setattr("coord.core.replica.core.replace", lambda stored, membership: stored)
+    patch.setattr("coord.core.replica.context.replace", lambda stored, membership: stored)
 
 
 # -- removed members

@@ -33,7 +33,7 @@ from coord.core.raft import Persist
 from coord.core.raft.log import COMMITTED, Log
 from coord.core.raft.messages import Append
 from coord.core.raft.types import MAX_BATCHES, EntryBatch, MemberId
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import DiskRequest, WritePiece
 from coord.core.replica.messages import MAX_CHUNK_BYTES, FetchSnapshot, PeerMessage, RelayedAppend
 from coord.core.replica.replica import Replica
@@ -65,7 +65,7 @@ ENTRY_OVERHEAD_BYTES: Final = 200
 _STATE: Final = (Machine, Policies, Znode, FrozenState, SnapshotInstaller, Log, EntryBatch)
 """Objects that hold the tree, a copy or an index of it, or the log."""
 
-_LINKS: Final = (MethodType, partial, Core, CrdtBackend)
+_LINKS: Final = (MethodType, partial, ReplicaContext, CrdtBackend)
 """Objects that lead from one part of a server to the other parts. Data behind them counts as "other data"."""
 
 _CONTAINERS: Final = (list, tuple, set, frozenset, deque)
@@ -166,7 +166,7 @@ def space_for(persist: Persist) -> int:
 
 def is_stalled(replica: Replica) -> bool:
     """Return whether a member applies no entries, so that no snapshot can free the files of its log."""
-    return replica.raft.leader is None or replica.machine.applied_index == replica.core.snapshots.newest.index
+    return replica.raft.leader is None or replica.machine.applied_index == replica.context.snapshots.newest.index
 
 
 def space_for_values(values: dict[bytes, bytes]) -> int:
@@ -182,7 +182,7 @@ def check_memory(process: ServerParts, servers: int) -> None:
     deltas = len(process.deltas.unmerged) * (delta.MAX_DELTA_BYTES + config.limits.max_frame_bytes)
     audit = MAX_UNDECIDED_BYTES + command if config.audit else 0
     queued = config.max_outstanding_bytes + command
-    requests = [replica.frontend.connections.table, replica.core.command_queue]
+    requests = [replica.frontend.connections.table, replica.context.command_queue]
     parts: dict[str, tuple[Sequence[object], int]] = {
         "requests and answers": (requests, 2 * config.limits.max_waiting_bytes + queued + answers),
         "watches": ([replica.frontend.watches], config.limits.max_watch_bytes),

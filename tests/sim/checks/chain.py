@@ -132,7 +132,7 @@ class ChainChecks:
 
     def on_replica(self, server: Server, parts: ServerParts) -> None:
         self._servers[server.member] = server
-        chain, core, trace = parts.chain, parts.replica.core, server.environment.trace
+        chain, context, trace = parts.chain, parts.replica.context, server.environment.trace
         on_outcome, tick = chain._on_outcome, chain._relay.tick
 
         def observed_outcome(requested_at: float, zxid: int, outcome: Outcome) -> None:
@@ -142,10 +142,10 @@ class ChainChecks:
             on_outcome(requested_at, zxid, outcome)
 
         def observed_tick(now: float) -> None:
-            paused_until, earlier_messages = chain._relay._paused_until, len(core.outbox.messages)
+            paused_until, earlier_messages = chain._relay._paused_until, len(context.outbox.messages)
             tick(now)
-            if len(core.outbox.messages) > earlier_messages:
-                trace.mark("append relayed" if core.raft.is_leader else "append passed on")
+            if len(context.outbox.messages) > earlier_messages:
+                trace.mark("append relayed" if context.raft.is_leader else "append passed on")
             if chain._relay._paused_until != paused_until:
                 trace.mark("relay failed")
 

@@ -33,7 +33,7 @@ class Merges:
 
     def observe(self, parts: ServerParts) -> None:
         """Check all future proposals and merges of a process."""
-        exchange, merging, queue = parts.exchange, parts.replica.machine.merging, parts.replica.core.command_queue
+        exchange, merging, queue = parts.exchange, parts.replica.machine.merging, parts.replica.context.command_queue
         tick, merge = exchange.tick, merging.merge
 
         def observed_tick(now: float) -> None:

@@ -13,7 +13,7 @@ from typing import Final
 from coord.core.backends.chain.backend import ChainBackend
 from coord.core.backends.chain.relay import Relay
 from coord.core.raft import MemberId
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.messages import ChainReport, RelayedAppend
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state import commands
@@ -34,15 +34,15 @@ class ChainMember(Subsystem):
 
     is_urgent = True
 
-    def __init__(self, core: Core, backend: ChainBackend) -> None:
-        self._raft = raft = core.raft
-        self._machine = core.machine
-        self._clock = core.clock
-        self._command_queue = core.command_queue
-        self._outbox = core.outbox
+    def __init__(self, context: ReplicaContext, backend: ChainBackend) -> None:
+        self._raft = raft = context.raft
+        self._machine = context.machine
+        self._clock = context.clock
+        self._command_queue = context.command_queue
+        self._outbox = context.outbox
         self.backend = backend
-        self._relay = Relay(raft, core.machine, core.outbox, core.environment.on_event)
-        self._slowest_rate = 1 - core.config.timing.max_clock_drift
+        self._relay = Relay(raft, context.machine, context.outbox, context.environment.on_event)
+        self._slowest_rate = 1 - context.config.timing.max_clock_drift
         """Seconds by which the slowest clock of any member advances at least, while the fastest advances by 1 s."""
         longest = (MAX_DURATION_MS / 1000 - 1) * self._slowest_rate  # see `_request_lease`
         self._duration = min(LEASE_DURATION * raft.config.election_timeout, longest)

@@ -26,7 +26,7 @@ from coord.core.frontend.reply_encoding import EncodeOutcome
 from coord.core.frontend.request import BODY, Caller, Request, RequestRefused, explained
 from coord.core.frontend.sessions.deadlines import OUTAGE_ELECTION_TIMEOUTS
 from coord.core.frontend.view import View
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.integrity.disk_space import DiskSpace
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state.acl import CREATE, READ, WRITE, permits
@@ -114,15 +114,15 @@ class CrdtBackend(Backend, Subsystem):
     has_own_data = True
     view: View
 
-    def __init__(self, core: Core, store: DeltaStore, disk_space: DiskSpace) -> None:
-        self._config = core.config
-        self._clock = core.clock
-        self._schedule = core.schedule
-        self._raft = core.raft
-        self._machine = core.machine
+    def __init__(self, context: ReplicaContext, store: DeltaStore, disk_space: DiskSpace) -> None:
+        self._config = context.config
+        self._clock = context.clock
+        self._schedule = context.schedule
+        self._raft = context.raft
+        self._machine = context.machine
         self._store = store
         self._disk_space = disk_space
-        self.view = _StoreView(core.machine, store)
+        self.view = _StoreView(context.machine, store)
         self._waiting: deque[_Waiting] = deque()
         self._stored_changes = 0
         """Value of `DeltaStore.stored_changes` when `_token` was taken."""

@@ -29,7 +29,7 @@ from coord.core.crdt.delta import (
 from coord.core.crdt.entries import ENTRY_OF, Entry, Unsupported, Write
 from coord.core.limits import Limit
 from coord.core.raft.log import COMMITTED
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.state.machine import Machine
 from coord.core.state.merging import MergeListener
 from coord.core.state.outcomes import STEP
@@ -164,13 +164,13 @@ class UnmergedDelta:
 class DeltaStore(MergeListener):
     """The unmerged deltas of this member, in memory and on its disk, and the view that shows them to clients."""
 
-    def __init__(self, core: Core, notifier: Notifier, values: dict[bytes, bytes]) -> None:
+    def __init__(self, context: ReplicaContext, notifier: Notifier, values: dict[bytes, bytes]) -> None:
         """`values` are the values that this member has stored on its disk, beside the log."""
-        self._machine = machine = core.machine
+        self._machine = machine = context.machine
         self._notifier = notifier
-        self._log = core.raft.log
-        self._schedule = core.schedule
-        own = DeltaId.first(core.raft.member, core.command_queue.incarnation, core.environment.entropy(8))
+        self._log = context.raft.log
+        self._schedule = context.schedule
+        own = DeltaId.first(context.raft.member, context.command_queue.incarnation, context.environment.entropy(8))
         self.own_writer = own.writer
         self.own = own
         """Id of the delta to which writes are added."""

@@ -9,7 +9,7 @@ from math import inf
 
 from coord.core.raft import Configuration, MemberId
 from coord.core.raft.leader import Leader
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.leadership.membership_changes import ChangeGuard
 from coord.core.state.members import TargetMembers
 
@@ -17,10 +17,10 @@ from coord.core.state.members import TargetMembers
 class Departures(ChangeGuard):
     """The leader's view of the members that a change removes."""
 
-    def __init__(self, core: Core) -> None:
-        self._raft = core.raft
-        self._machine = core.machine
-        self._change_timeout = core.config.timing.member_change_timeout
+    def __init__(self, context: ReplicaContext) -> None:
+        self._raft = context.raft
+        self._machine = context.machine
+        self._change_timeout = context.config.timing.member_change_timeout
         self._waiting: dict[tuple[int, int], float] = {}
         """Time since which a change waits only for hand-overs, by the term and the log index of the change. Only the
         newest change is kept."""

@@ -26,7 +26,7 @@ from coord.core.backends.crdt.deltas import DeltaStore
 from coord.core.crdt.delta import DeltaId, DeltaPart, encode
 from coord.core.limits import Limit
 from coord.core.raft import MalformedMessage, MemberId
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.messages import Deltas
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state import commands
@@ -69,11 +69,11 @@ class _Peer:
 class Exchange(Subsystem):
     """Decides in each tick which deltas this member proposes, and which changes it sends to each other member."""
 
-    def __init__(self, core: Core, store: DeltaStore) -> None:
-        self._raft = core.raft
-        self._machine = core.machine
-        self._command_queue = core.command_queue
-        self._outbox = core.outbox
+    def __init__(self, context: ReplicaContext, store: DeltaStore) -> None:
+        self._raft = context.raft
+        self._machine = context.machine
+        self._command_queue = context.command_queue
+        self._outbox = context.outbox
         self._store = store
         self._peers: defaultdict[MemberId, _Peer] = defaultdict(_Peer)
         self._waiting: set[MemberId] = set()

@@ -12,7 +12,7 @@ from coord.core.frontend.reply import Handler, Reply
 from coord.core.frontend.request import BODY, Request
 from coord.core.limits import Limit
 from coord.core.raft.types import Index, LogId, Term
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import ChunkRead
 from coord_protocol.extensions import (
     LoggedBatch,
@@ -32,8 +32,8 @@ MAX_READ_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1 << 20
 class BackupRequests:
     """The handlers of the requests that `coord snapshot` and `coord backup` send."""
 
-    def __init__(self, core: Core) -> None:
-        self._core = core
+    def __init__(self, context: ReplicaContext) -> None:
+        self._context = context
         self.handlers: Mapping[int, Handler] = {
             OpCode.SNAPSHOT: self._snapshot,
             OpCode.READ_SNAPSHOT: self._read_snapshot,
@@ -42,7 +42,7 @@ class BackupRequests:
 
     def _snapshot(self, request: Request, reply: Reply) -> None:
         """Reply when a snapshot of the present state is on the disk."""
-        snapshots = self._core.snapshots
+        snapshots = self._context.snapshots
         snapshots.request(lambda log_id: reply.succeed(SnapshotResponse(log_id.index, snapshots.size).encode()))
 
     def _read_snapshot(self, request: Request, reply: Reply) -> None:
@@ -53,7 +53,7 @@ class BackupRequests:
             reply.succeed(ReadSnapshotResponse(chunk.id, chunk.size, chunk.offset, chunk.data).encode())
 
         offset, length = max(0, asked.offset), max(1, min(asked.length, PIECE_BYTES))
-        self._core.snapshots.read(asked.zxid, asked.file_id, offset, length, on_read, self._core.clock.now)
+        self._context.snapshots.read(asked.zxid, asked.file_id, offset, length, on_read, self._context.clock.now)
 
     def _read_log(self, request: Request, reply: Reply) -> None:
         """Reply with the applied entry batches that follow a position of the log."""
@@ -61,7 +61,8 @@ class BackupRequests:
         reply.succeed(self._following(LogId(Index(asked.zxid), Term(asked.term)), asked.max_bytes).encode())
 
     def _following(self, log_id: LogId, max_bytes: int) -> ReadLogResponse:
-        applied, cluster, log = self._core.machine.applied_index, self._core.machine.cluster, self._core.raft.log
+        applied, cluster = self._context.machine.applied_index, self._context.machine.cluster
+        log = self._context.raft.log
         # Entries that are in the log, but not applied yet, may still be removed.
         is_held = log_id.index <= applied and log.ends_batch_at(log_id)
         batches = []

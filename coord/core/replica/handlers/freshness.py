@@ -13,7 +13,7 @@ from coord.core.frontend.request import BODY, Request, RequestRefused
 from coord.core.raft import Raft
 from coord.core.raft.follower import Follower
 from coord.core.raft.leader import Leader
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state.machine import Machine
 from coord_protocol.errors import Code
@@ -31,10 +31,10 @@ class FreshnessRequests(Subsystem):
     """The handler of the request that checks how recent this server's state is. The class is also a subsystem, because
     a busy server always lacks the newest entries: its age is the time that it needs to apply them."""
 
-    def __init__(self, core: Core) -> None:
-        self._raft = core.raft
-        self._machine = core.machine
-        self._clock = core.clock
+    def __init__(self, context: ReplicaContext) -> None:
+        self._raft = context.raft
+        self._machine = context.machine
+        self._clock = context.clock
         self._current_at = NEVER
         """Latest time at which this server is known to have had all committed writes."""
         self._awaited: tuple[int, float] = 0, NEVER

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from coord.core.frontend.reply import Handler, Reply
 from coord.core.frontend.request import BODY, Caller, Request, RequestRefused
 from coord.core.raft import MemberId
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.handlers.freshness import check_leader
 from coord.core.replica.handlers.reconfig import change_of
 from coord.core.replica.leadership.priorities import Priorities
@@ -32,11 +32,11 @@ class MemberRequests(Subsystem):
     """The handlers of the requests that change the members or the leader. The class is also a subsystem, so that it
     learns when a change has ended."""
 
-    def __init__(self, core: Core, priorities: Priorities) -> None:
+    def __init__(self, context: ReplicaContext, priorities: Priorities) -> None:
         self._priorities = priorities
-        self._is_reconfig_on = core.config.reconfig
-        self._raft = core.raft
-        self._machine = core.machine
+        self._is_reconfig_on = context.config.reconfig
+        self._raft = context.raft
+        self._machine = context.machine
         self._waiting: list[Reply] = []
         """Replies to the `reconfig` requests whose change is in progress."""
         self.handlers: Mapping[int, Handler] = {

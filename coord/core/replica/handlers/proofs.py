@@ -14,7 +14,7 @@ from coord.core.frontend.reply import Handler, Reply
 from coord.core.frontend.request import BODY, Request, RequestRefused
 from coord.core.limits import Limit
 from coord.core.raft.types import Index
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import ReadProof
 from coord_protocol.errors import Code
 from coord_protocol.extensions import HistoryProof, HistoryRequest
@@ -33,9 +33,9 @@ class _Waiting(NamedTuple):
 class ProofRequests:
     """The handler of the request for a proof."""
 
-    def __init__(self, core: Core) -> None:
-        self._machine = core.machine
-        self._outbox = core.outbox
+    def __init__(self, context: ReplicaContext) -> None:
+        self._machine = context.machine
+        self._outbox = context.outbox
         self._waiting: deque[_Waiting] = deque()
         """Requests that were not given to the disk yet."""
         self._counts: Counter[ConnectionId] = Counter()

@@ -14,7 +14,7 @@ from typing import Final
 
 from coord.core.raft import MemberId
 from coord.core.raft.quorum import is_majority
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.events import DiskFull
 from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.replica.leadership.proposer import Proposer
@@ -34,9 +34,9 @@ WARNING_LASTS: Final = 1.5
 class DiskSpace(Subsystem):
     """Knows whether this member's disk is full, and whether most disks of the cluster are full."""
 
-    def __init__(self, core: Core) -> None:
-        self._core = core
-        self._raft = core.raft
+    def __init__(self, context: ReplicaContext) -> None:
+        self._context = context
+        self._raft = context.raft
         self.has_room = True
         """Whether this member's disk has room for new data."""
         self._report_at = inf
@@ -51,42 +51,42 @@ class DiskSpace(Subsystem):
     @property
     def is_cluster_full(self) -> bool:
         """Whether the leader refuses the commands that need space."""
-        return self._core.clock.now < self._warned_at + WARNING_LASTS
+        return self._context.clock.now < self._warned_at + WARNING_LASTS
 
     def next_deadline(self) -> float:
         return self._report_at
 
     def tick(self, now: float) -> None:
-        raft, proposer = self._raft, self._core.sender.proposer
+        raft, proposer = self._raft, self._context.sender.proposer
         if raft.leader is not None and now >= self._report_at:
             self._report_at = now + REPORT_INTERVAL
             if not raft.is_leader:
-                self._core.outbox.send(raft.leader, NoDiskSpace())
+                self._context.outbox.send(raft.leader, NoDiskSpace())
         if proposer is not None:
             self._limit_commands(proposer, now)
 
     def _on_disk_room(self, change: DiskSpaceChanged) -> None:
         self.has_room = change.has_room
-        self._report_at = inf if change.has_room else self._core.clock.now
-        self._core.environment.on_event(change)
+        self._report_at = inf if change.has_room else self._context.clock.now
+        self._context.environment.on_event(change)
 
     def _on_no_room(self, sender: MemberId, message: NoDiskSpace) -> None:
         if sender == self._raft.leader:
-            self._warned_at = self._core.clock.now
+            self._warned_at = self._context.clock.now
         else:
-            self._reports[sender] = self._core.clock.now
+            self._reports[sender] = self._context.clock.now
 
     def _limit_commands(self, proposer: Proposer, now: float) -> None:
         """As the leader, refuse the commands that need space while most disks are full, and warn the other members."""
         raft, full = self._raft, self._full_majority(now)
         if bool(full) is not proposer.is_disk_full:
             proposer.is_disk_full = bool(full)
-            self._core.environment.on_event(DiskFull(full))
+            self._context.environment.on_event(DiskFull(full))
         if full and now >= self._warned_at + REPORT_INTERVAL:
             self._warned_at = now
             for member in raft.configuration.members:
                 if member != raft.member:
-                    self._core.outbox.send(member, NoDiskSpace())
+                    self._context.outbox.send(member, NoDiskSpace())
 
     def _full_majority(self, now: float) -> list[MemberId]:
         """Return the members whose disks are full, if the remaining voters are not a majority; otherwise an empty

@@ -10,7 +10,7 @@ from typing import Final
 
 from coord.core.raft import Index, MemberId
 from coord.core.raft.types import BEGINNING, LogId
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import LogHashRead, ReadLogHash
 from coord.core.replica.integrity.digests import report_outvoted
 from coord.core.replica.messages import CompareLog, LogHashed, StateDiffers
@@ -27,11 +27,11 @@ class LogComparison(Subsystem):
     It needs no deadline, because a leader's heartbeats cause enough ticks.
     """
 
-    def __init__(self, core: Core) -> None:
-        self._raft = core.raft
-        self._machine = core.machine
-        self._outbox = core.outbox
-        self._compare_at = core.clock.now + INTERVAL
+    def __init__(self, context: ReplicaContext) -> None:
+        self._raft = context.raft
+        self._machine = context.machine
+        self._outbox = context.outbox
+        self._compare_at = context.clock.now + INTERVAL
         self._target = BEGINNING
         """Position that this member compares now, if it is the leader."""
         self._next_target = BEGINNING

@@ -11,7 +11,7 @@ from typing import Annotated, Final
 
 from coord.core.limits import Limit
 from coord.core.raft import EntryBatch, Index, MemberId
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.integrity.digests import report_outvoted
 from coord.core.replica.messages import CompareState, StateDiffers, StateDigested
 from coord.core.replica.restart import MemberDiverged
@@ -28,10 +28,10 @@ PAUSE: Final = 0.005
 class StateComparison(Subsystem):
     """One member's part in the comparison. Its methods raise `MemberDiverged` if this member's state differs."""
 
-    def __init__(self, core: Core) -> None:
-        self._core = core
-        self._raft = core.raft
-        self._compare_at = core.clock.now + core.config.compare_interval
+    def __init__(self, context: ReplicaContext) -> None:
+        self._context = context
+        self._raft = context.raft
+        self._compare_at = context.clock.now + context.config.compare_interval
         """Time at which this member starts the next comparison, if it is the leader."""
         self._target = Index(0)
         """Index at which the state is compared: the end of the first entry batch that reaches the requested index."""
@@ -61,9 +61,9 @@ class StateComparison(Subsystem):
             self._step_at = now if self.is_freezing else now + PAUSE
             self._take_step(self._frozen)
             if self.is_freezing:
-                self._core.schedule.wake_now()  # all writes wait for the copy
+                self._context.schedule.wake_now()  # all writes wait for the copy
         elif self._raft.is_leader and now >= self._compare_at:
-            self._compare_at = now + self._core.config.compare_interval
+            self._compare_at = now + self._context.config.compare_interval
             self._begin()
 
     def on_applied(self, batch: EntryBatch) -> None:
@@ -71,9 +71,9 @@ class StateComparison(Subsystem):
         if self._is_waiting and batch.last >= self._target:
             assert self._frozen is None, "one state is compared at a time"
             self._target, self._is_waiting = batch.last, False
-            self._frozen, self.is_freezing = FrozenState(self._core.machine), True
-            self._step_at = self._core.clock.now
-            self._core.schedule.wake_now()
+            self._frozen, self.is_freezing = FrozenState(self._context.machine), True
+            self._step_at = self._context.clock.now
+            self._context.schedule.wake_now()
 
     def on_installed(self) -> None:
         self._end()
@@ -86,10 +86,10 @@ class StateComparison(Subsystem):
         self._on_request(raft.member, request)
         for member in raft.configuration.members:
             if member != raft.member:
-                self._core.outbox.send(member, request)
+                self._context.outbox.send(member, request)
 
     def _on_request(self, sender: MemberId, request: CompareState) -> None:
-        if request.index > self._core.machine.applied_index and self._frozen is None:
+        if request.index > self._context.machine.applied_index and self._frozen is None:
             self._target, self._is_waiting = request.index, True
             self._digests = {}
 
@@ -107,13 +107,13 @@ class StateComparison(Subsystem):
         if self._raft.is_leader:
             self._on_digest(self._raft.member, answer)
         elif self._raft.leader is not None:
-            self._core.outbox.send(self._raft.leader, answer)
+            self._context.outbox.send(self._raft.leader, answer)
 
     def _on_digest(self, member: MemberId, answer: StateDigested) -> None:
         """As the leader, compare a member's digest with the digests of the other members."""
         if answer.index == self._target and self._raft.is_leader:
             self._digests[member] = answer.digest
-            report_outvoted(self._raft, self._digests, answer.index, self._core.outbox)
+            report_outvoted(self._raft, self._digests, answer.index, self._context.outbox)
 
     def _on_differs(self, sender: MemberId, message: StateDiffers) -> None:
         if sender == self._raft.leader and message.index == self._digested:

@@ -27,7 +27,7 @@ from coord.core.raft import MemberId
 from coord.core.raft.config import DEFAULT_PRIORITY
 from coord.core.raft.leader import Leader
 from coord.core.raft.progress import Progress
-from coord.core.replica.core import Core
+from coord.core.replica.context import ReplicaContext
 from coord.core.replica.events import HigherPriorityFound
 from coord.core.replica.integrity.disk_space import DiskSpace
 from coord.core.replica.messages import PriorityReport
@@ -73,21 +73,21 @@ class _Peer:
 class Priorities(Subsystem):
     """Reports this member's priority. On the leader, it transfers the leadership to a voter with a higher priority."""
 
-    def __init__(self, core: Core, disk_space: DiskSpace) -> None:
-        self._core = core
-        self._raft = core.raft
+    def __init__(self, context: ReplicaContext, disk_space: DiskSpace) -> None:
+        self._context = context
+        self._raft = context.raft
         self._disk_space = disk_space
-        self._priority = core.raft.config.priority
-        self._timeout = core.raft.config.election_timeout
+        self._priority = context.raft.config.priority
+        self._timeout = context.raft.config.election_timeout
         self._peers: dict[MemberId, _Peer] = {}
-        self._role = core.raft.role
+        self._role = context.raft.role
         """Raft's role at the last tick. Raft replaces the object at each new leader, and when the link to it breaks."""
         self._ready_since = inf
         """Time since which this member is able to lead, as far as it can tell; infinity if it is not able."""
         self._report_at = -inf
         self._expected_leader: MemberId | None = None
         """Last known leader, or the target of this member's transfer."""
-        self._due_index = self._next_due_index = core.raft.commit_index
+        self._due_index = self._next_due_index = context.raft.commit_index
         """An able member has reached `_due_index`, the commit index of at least `MAX_DELAY` ago. `_next_due_index`
         replaces it at `_next_due_at`."""
         self._next_due_at = -inf
@@ -143,17 +143,17 @@ class Priorities(Subsystem):
     def _is_ready(self, now: float) -> bool:
         """Return whether this member is able to lead, as far as it can tell."""
         raft = self._raft
-        disk_delay = max(raft.disk_silence(now), self._core.log_writes.latest)  # an idle disk is never silent
+        disk_delay = max(raft.disk_silence(now), self._context.log_writes.latest)  # an idle disk is never silent
         return (
             raft.leader is not None
             and not raft.integrity
             and self._disk_space.has_room
             and disk_delay < MAX_DELAY * self._timeout
-            and self._core.machine.applied_index >= self._due_index
+            and self._context.machine.applied_index >= self._due_index
         )
 
     def _count_links(self) -> int:
-        return sum(self._core.environment.is_linked(voter) for voter in self._raft.configuration.voters)
+        return sum(self._context.environment.is_linked(voter) for voter in self._raft.configuration.voters)
 
     def _send_reports(self, now: float) -> None:
         """Send the reports once per election timeout, and at once when this member's readiness changes."""
@@ -165,14 +165,14 @@ class Priorities(Subsystem):
                     self._send_report(member, wants_answer=True)
 
     def _send_report(self, to: MemberId, *, wants_answer: bool) -> None:
-        ready_ms = 0 if self._ready_since == inf else 1 + int((self._core.clock.now - self._ready_since) * 1000)
-        self._core.outbox.send(to, PriorityReport(self._priority, self._count_links(), ready_ms, wants_answer))
+        ready_ms = 0 if self._ready_since == inf else 1 + int((self._context.clock.now - self._ready_since) * 1000)
+        self._context.outbox.send(to, PriorityReport(self._priority, self._count_links(), ready_ms, wants_answer))
 
     def _on_report(self, sender: MemberId, report: PriorityReport) -> None:
         peer = self._peers.get(sender)
         if peer is None:
             return
-        peer.priority, peer.report, peer.reported_at = report.priority, report, self._core.clock.now
+        peer.priority, peer.report, peer.reported_at = report.priority, report, self._context.clock.now
         if report.ready_ms / 1000 >= FAILURES_LAST * self._timeout:
             peer.failures = 0
         if report.wants_answer:
@@ -218,7 +218,7 @@ class Priorities(Subsystem):
             progress.preference = () if peer.able_since == inf else (peer.priority > 0, has_waited, peer.priority)
 
     def _transfer_if_due(self, now: float) -> None:
-        raft, members = self._raft, self._core.machine.members
+        raft, members = self._raft, self._context.machine.members
         is_changing = members.target is not None or raft.log.memberships[-1].index != members.membership.index
         if is_changing or raft.configuration.is_joint or not raft.can_propose:
             return
@@ -229,7 +229,9 @@ class Priorities(Subsystem):
             # The second best waits longer, so that the leadership does not move twice.
             wait = self._wait_for(peer) * (1 if peer.priority == able[0][1].priority else 2)
             if now - peer.able_since >= wait:
-                self._core.reporter.on_higher_priority(HigherPriorityFound(member, peer.priority, self._priority, wait))
+                self._context.reporter.on_higher_priority(
+                    HigherPriorityFound(member, peer.priority, self._priority, wait)
+                )
                 self._expected_leader = member
                 raft.transfer_leadership(now, member)
                 return

@@ -132,7 +132,7 @@ def test_restarted_member_waits_for_the_state_that_its_disk_had() -> None:
     world = crdt_world("counter", 1)
     replica = world.leader
     stored = {COMMITTED: (replica.machine.applied_index + 1).to_bytes(8)}
-    store = DeltaStore(replica.core, Notifier(replica.machine), stored)
+    store = DeltaStore(replica.context, Notifier(replica.machine), stored)
     assert not store.is_ready()
     joined(world, 1)
     assert store.is_ready()
@@ -167,7 +167,7 @@ def test_addition_that_arrives_again_after_its_successor_counts_once() -> None:
 def store_of(member: int) -> DeltaStore:
     """Return an empty store whose deltas have the id of this member. No turn of its server runs."""
     replica = crdt_world("counter", 1).leader
-    store = DeltaStore(replica.core, Notifier(replica.machine), {})
+    store = DeltaStore(replica.context, Notifier(replica.machine), {})
     store.own = DeltaId(member, 1, 1)
     store.own_writer = store.own.writer
     return store

@@ -165,7 +165,7 @@ def test_acknowledgement_for_an_earlier_process_does_not_count() -> None:
 
     exchange.tick(world.now + 1)
 
-    message = dict(replica.core.outbox.messages)[other]
+    message = dict(replica.context.outbox.messages)[other]
     assert isinstance(message, Deltas)
     assert [list(part.changes.entries) for part in message.parts] == [["/m/a"]]
 
@@ -207,5 +207,5 @@ def test_message_with_parts_of_many_deltas_is_limited() -> None:
 
     exchange.tick(world.now + 1)
 
-    messages = world.leader.core.outbox.messages
+    messages = world.leader.context.outbox.messages
     assert [len(message.parts) for _, message in messages if isinstance(message, Deltas)] == [1, 1]

@@ -24,7 +24,7 @@ from coord.core.state.snapshots import Loader
 from coord.core.state.watches import Watches
 
 
-class Core:
+class ReplicaContext:
     """Raft and the state machine of one member, as its disk has stored them, with the parts that connect the two."""
 
     def __init__(
