@@ -151,11 +151,11 @@ def encode_error_result(code: int) -> bytes:
     return _HEADER.pack(-1, False, code) + _CODE.pack(code)
 
 
-def encode_multi_failure(count: int, culprit: int, code: int) -> bytes:
-    """Return the body of the answer to a refused multi of `count` operations. `culprit` is the index of the refused
-    operation."""
+def encode_multi_failure(count: int, failed_index: int, code: int) -> bytes:
+    """Return the body of the answer to a refused multi of `count` operations. `failed_index` is the index of the
+    refused operation."""
     before, after = encode_error_result(Code.OK), encode_error_result(Code.RUNTIME_INCONSISTENCY)
-    return before * culprit + encode_error_result(code) + after * (count - culprit - 1) + END
+    return before * failed_index + encode_error_result(code) + after * (count - failed_index - 1) + END
 
 
 def _encode_list(items: Iterable[tuple[OpCode, Record | None, int]]) -> bytes:
@@ -188,7 +188,7 @@ def decode_multi_response(frame: bytes, offset: int) -> list[Result]:
             results.append((OpCode(opcode), result))
 
 
-def culprit_of(results: Sequence[Result]) -> tuple[int, int] | None:
+def find_failure(results: Sequence[Result]) -> tuple[int, int] | None:
     """Return index and error code of the refused operation of a multi; None if the multi was applied."""
     for index, (_, record) in enumerate(results):
         if isinstance(record, ErrorResponse) and record.err not in (Code.OK, Code.RUNTIME_INCONSISTENCY):

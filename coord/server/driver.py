@@ -91,4 +91,4 @@ async def drive(replica: Replica, hub: Hub, disk: DiskQueue, clock: Clock) -> No
         disk.submit(ready.persist)
         hub.reply(replica.apply(ready))
         disk.flush()
-        disk.work(replica.take_snapshot_work())
+        disk.work(replica.take_disk_requests())

@@ -4,7 +4,7 @@ from typing import Final
 
 from coord.core.state.acl import digest_of
 from coord_protocol.errors import Code
-from coord_protocol.multi import culprit_of, decode_multi_response, encode_multi_request
+from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.policies import policy_path
 from coord_protocol.records import ACL, EventType, Permission
 from coord_protocol.requests import (
@@ -51,8 +51,8 @@ def test_multi_read_needs_the_permission_for_each_znode(kind: Kind) -> None:
         decode_multi_response(client.ask(OpCode.MULTI_READ, reads)[1], 0) for client in (owner, stranger)
     )
 
-    assert culprit_of(allowed) is None
-    assert culprit_of(refused) == (1, Code.NO_AUTH)
+    assert find_failure(allowed) is None
+    assert find_failure(refused) == (1, Code.NO_AUTH)
 
 
 def test_write_needs_its_permission(kind: Kind) -> None:

@@ -314,7 +314,7 @@ class World:
         if turn.persist is not None and member not in self.stalled:
             self.give(member, Persisted(turn.persist.token))
         self._reply(member, replica.apply(turn))
-        for work in replica.take_snapshot_work():
+        for work in replica.take_disk_requests():
             self._inbox[member] += self.disks[member].work(work)
 
     def _reply(self, member: MemberId, replies: Replies) -> None:

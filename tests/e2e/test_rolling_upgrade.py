@@ -62,7 +62,7 @@ def unpacked(commit: str, directory: Path) -> dict[str, str]:
     return environment
 
 
-async def levels_in_force(cluster: LocalCluster) -> set[int]:
+async def active_levels(cluster: LocalCluster) -> set[int]:
     levels = set()
     for member in cluster.members:
         async with connect(cluster.address(member)) as client:
@@ -85,7 +85,7 @@ async def upgrade_one_by_one(
             session = holder.session_id
             await load.progress()
             for member in cluster.members:
-                assert await levels_in_force(cluster) == {levels[0]}, "as long as one runs the earlier release"
+                assert await active_levels(cluster) == {levels[0]}, "as long as one runs the earlier release"
                 async with connect(cluster.address(member)) as operator:
                     await operator.snapshot()  # written by the earlier release, and read by the later one
                 await cluster.stop(member)
@@ -94,7 +94,7 @@ async def upgrade_one_by_one(
                 await cluster.start(member)
                 await load.progress()
             with trio.fail_after(TEST_TIMEOUT):
-                while await levels_in_force(cluster) != {levels[1]}:
+                while await active_levels(cluster) != {levels[1]}:
                     await trio.sleep(0.05)
             await load.progress()
             assert holder.session_id == session
@@ -128,7 +128,7 @@ async def test_release_with_lower_level_refuses_log(tmp_path: Path) -> None:
         cluster.environments = {1: next_release(tmp_path / "next")}
         await cluster.start()
         with trio.fail_after(TEST_TIMEOUT):
-            while await levels_in_force(cluster) != {NEXT_LEVEL}:
+            while await active_levels(cluster) != {NEXT_LEVEL}:
                 await trio.sleep(0.05)
         await cluster.kill(1)
         command = [sys.executable, "-m", "coord", "serve", "--data", str(tmp_path / "data" / "member-1")]

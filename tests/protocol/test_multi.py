@@ -10,12 +10,12 @@ from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.jute import Record
 from coord_protocol.multi import (
     END,
-    culprit_of,
     decode_multi_request,
     decode_multi_response,
     encode_multi_failure,
     encode_multi_request,
     encode_multi_response,
+    find_failure,
     iterate_multi_read_request,
 )
 from coord_protocol.records import OPEN_ACL_UNSAFE, Stat
@@ -136,13 +136,13 @@ def test_results_decode_to_what_was_encoded() -> None:
     assert decode_multi_response(encode_multi_response(results), 0) == results
 
 
-def test_culprit_of_returns_the_refused_operation() -> None:
+def test_find_failure_returns_the_refused_operation() -> None:
     """Results of [check, failing delete, check]: 0, the delete's error code, -2."""
     refused = decode_multi_response(encode_multi_failure(3, 1, Code.NO_NODE), 0)
 
     assert [record.err for _, record in refused if isinstance(record, ErrorResponse)] == [0, -101, -2]
-    assert culprit_of(refused) == (1, Code.NO_NODE)
-    assert culprit_of([(OpCode.DELETE, None)]) is None
+    assert find_failure(refused) == (1, Code.NO_NODE)
+    assert find_failure([(OpCode.DELETE, None)]) is None
 
 
 @given(st.lists(records_of(DeleteRequest) | records_of(SetDataRequest), max_size=5))

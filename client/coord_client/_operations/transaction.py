@@ -28,7 +28,7 @@ from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import ApiError, Code, CoordError, LocalProtocolError, NoNode, error_for
 from coord_protocol.extensions import CreateWithLeaseRequest
 from coord_protocol.jute import Record
-from coord_protocol.multi import Operation, Result, culprit_of
+from coord_protocol.multi import Operation, Result, find_failure
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import (
@@ -262,10 +262,10 @@ def missing_parent(path: str, chroot: Chroot, remedy: str) -> NoNode:
 
 def failure_of(operations: list[Op], results: list[Result], chroot: Chroot) -> CoordError | None:
     """Return the error of a refused transaction; None if it was applied."""
-    culprit = culprit_of(results)
-    if culprit is None:
+    failure = find_failure(results)
+    if failure is None:
         return None
-    index, code = culprit
+    index, code = failure
     operation, place = operations[index], f"operation {index + 1} of {len(operations)}"
     error: CoordError
     if code == Code.NO_NODE and isinstance(operation, Create):

@@ -22,24 +22,24 @@ class MustBeUsed:
     If it is dropped without that step, it causes a `RuntimeWarning`, as a coroutine does that is never awaited.
     """
 
-    _is_excused = False
+    _is_used = False
 
-    def _excuse(self) -> None:
-        self._is_excused = True
+    def _mark_used(self) -> None:
+        self._is_used = True
 
     def _omission(self) -> str | None:
         """Return the text of the warning; None if no step is missing."""
         raise NotImplementedError
 
     def __del__(self) -> None:
-        if not self._is_excused and (omission := self._omission()) is not None:
+        if not self._is_used and (omission := self._omission()) is not None:
             warnings.warn(omission, RuntimeWarning, stacklevel=2)
 
 
 def mark_used(target: object) -> None:
     """Prevent the warning of a `MustBeUsed`, because a call was interrupted before it has reached the object."""
     if isinstance(target, MustBeUsed):
-        target._excuse()
+        target._mark_used()
 
 
 def _refuse_plain_with(target: object, name: str) -> NoReturn:

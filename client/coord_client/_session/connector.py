@@ -98,9 +98,9 @@ class Connector:
         return list(self._new_names.values())
 
     async def connect(
-        self, shake_hands: Callable[[Address, ByteStream], Awaitable[Transport]], round_timeout: float
+        self, do_handshake: Callable[[Address, ByteStream], Awaitable[Transport]], round_timeout: float
     ) -> Transport:
-        """Try servers until `shake_hands` succeeds with one, and return its result.
+        """Try servers until `do_handshake` succeeds with one, and return its result.
 
         `round_timeout`: seconds in which each server should be tried once. The attempts share this time equally.
         """
@@ -113,7 +113,7 @@ class Connector:
             for ip in ips:
                 share = round_timeout / len(self.host_provider.addresses) / len(ips)
                 timeout = max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, share))
-                if transport := await self._attempt(address, ip, shake_hands, timeout):
+                if transport := await self._attempt(address, ip, do_handshake, timeout):
                     return transport
 
     def on_disconnected(self, reason: str) -> None:
@@ -151,7 +151,7 @@ class Connector:
         self,
         address: Address,
         ip: str,
-        shake_hands: Callable[[Address, ByteStream], Awaitable[Transport]],
+        do_handshake: Callable[[Address, ByteStream], Awaitable[Transport]],
         timeout: float,
     ) -> Transport | None:
         """Try one IP address of a server. If that fails, record the step and the reason, and return None."""
@@ -172,7 +172,7 @@ class Connector:
                         step = begin(_Step.TLS)
                         stream = await start_tls(stream, self._options.tls, address.host)
                     step = begin(_Step.HANDSHAKE)
-                    return await shake_hands(address, stream)
+                    return await do_handshake(address, stream)
                 except BaseException:
                     await close_now(stream)
                     raise

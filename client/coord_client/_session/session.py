@@ -396,7 +396,7 @@ class Session:
         `RequestTooLarge` if the credentials are above its limit.
         """
         while not self.is_closed:
-            transport = await self.connector.connect(self._shake_hands, self._round_timeout())
+            transport = await self.connector.connect(self._do_handshake, self._round_timeout())
             log.info("connected to %s: session %#x, timeout %g s", transport.address, self.session_id, self.timeout)
             connection, connected_at = transport.connection, anyio.current_time()
             try:
@@ -418,7 +418,7 @@ class Session:
         seconds = self.timeout * 2 / 3
         return seconds if self.connections else min(seconds, self.options.connect_timeout)
 
-    async def _shake_hands(self, address: Address, stream: ByteStream) -> Transport:
+    async def _do_handshake(self, address: Address, stream: ByteStream) -> Transport:
         if self._accepts_read_only and self.session_id != NO_SESSION and anyio.current_time() > self.deadline:
             # Only a quorum can tell whether the session is alive, and a server without one accepts only new sessions.
             self.expire()
@@ -431,7 +431,7 @@ class Session:
             is_status_only=self.options.is_status_only,
         )
         transport = Transport(address, stream, Connection(hello, anyio.current_time()), self._on_events)
-        await transport.shake_hands()
+        await transport.do_handshake()
         if transport is not self.transport and transport.connection.phase is Phase.OPEN:
             await self._log_in(transport)
             self._open(transport)

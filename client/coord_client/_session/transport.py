@@ -20,7 +20,7 @@ _STREAM_ERRORS: Final = (OSError, anyio.BrokenResourceError, anyio.ClosedResourc
 
 
 class Transport:
-    """Runs one `Connection` over one byte stream: first `shake_hands`, then `serve`.
+    """Runs one `Connection` over one byte stream: first `do_handshake`, then `serve`.
 
     `on_events` is called with the events of each piece of received data, in the task that reads the stream.
     """
@@ -52,7 +52,7 @@ class Transport:
         self.connection.close(reason)
         self._serving.cancel()
 
-    async def shake_hands(self) -> None:
+    async def do_handshake(self) -> None:
         """Send the handshake, and wait until it is answered or the connection is closed. Raises the stream's errors."""
         await self.stream.send(self.connection.take_bytes())
         await self._receive_during(Phase.HANDSHAKE)

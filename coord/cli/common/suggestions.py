@@ -12,7 +12,7 @@ from coord_protocol.paths import join, parent_of
 
 SUGGESTION_TIMEOUT: Final = 2.0  # seconds by which a suggestion may delay the error
 MAX_CHILDREN: Final = 1000  # a mistyped path must not make the server list a very large znode
-MAX_NAME_LENGTH: Final = 100  # characters; comparing names takes at least quadratic time, and cannot be cancelled
+MAX_COMPARED_LENGTH: Final = 100  # characters; comparing names takes at least quadratic time, and cannot be cancelled
 
 
 async def similar_path(client: Client, path: str) -> str | None:
@@ -25,7 +25,7 @@ async def similar_path(client: Client, path: str) -> str | None:
         if stat is None or parent == path or stat.num_children > MAX_CHILDREN:
             return None
         name, slash, rest = path.removeprefix(parent).lstrip("/").partition("/")
-        if len(name) > MAX_NAME_LENGTH:
+        if len(name) > MAX_COMPARED_LENGTH:
             return None
         if similar := get_close_matches(name, await client.list_children(parent), n=1):
             return join(parent, similar[0]) + slash + rest

@@ -39,7 +39,7 @@ another cluster."""
 
 MAX_CLOCK_SKEW_MS: Final = 60_000  # tolerated difference between the clocks of the members' machines
 
-MAX_LISTED: Final = 20
+MAX_LISTED_ZNODES: Final = 20
 """Maximum number of invalid znodes that an error message lists."""
 
 T = TypeVar("T")
@@ -132,7 +132,7 @@ class BootstrapPlan:
     def _check_losses(self, losses: Sequence[DroppedItem]) -> None:
         """Raise `BootstrapError` if data of applications would be lost without the operator's consent."""
         if losses and not self.drops_invalid:
-            listed = "".join(f"\n  {one}" for one in losses[:MAX_LISTED])
+            listed = "".join(f"\n  {one}" for one in losses[:MAX_LISTED_ZNODES])
             raise BootstrapError(
                 f"coord cannot store {len(losses):,} of the znodes or ACLs, and has written nothing. Repair them in the"
                 f" old cluster, or add --drop-invalid to drop them:{listed}"

@@ -46,11 +46,11 @@ def setting_flags(command: Callable[..., None]) -> Callable[..., None]:
     for key in reversed(KEYS.values()):
         if key.flag is None:
             continue
-        default = key.meaning.default or key.default_text
+        default = key.info.default or key.default_text
         command = click.option(
             f"{key.flag}/--no-{key.flag[2:]}" if key.type is bool else key.flag, key.name.replace(".", "__"),
             type=TYPES.get(key.type, str), default=None, metavar=FORMS[key.type] or None,
-            help=key.meaning.summary + (f"  [default: {default}]" if default else ""),
+            help=key.info.summary + (f"  [default: {default}]" if default else ""),
         )(command)  # fmt: skip
     return command
 
@@ -158,7 +158,7 @@ def reporting_errors(log_format: str | None) -> Iterator[None]:
 
 def warn_of_readable_secrets(settings: Settings, toml: Path | None, translation: Translation) -> None:
     """Log a warning for each file with a secret that all users of the machine can read."""
-    in_toml = {name for name, key in KEYS.items() if key.meaning.is_secret and getattr(settings, name)}
+    in_toml = {name for name, key in KEYS.items() if key.info.is_secret and getattr(settings, name)}
     in_toml -= settings_in(os.environ).keys()
     in_toml -= {name for name in in_toml if getattr(settings, name) == translation.settings.get(name)}
     if settings.super_digest_file is not None:

@@ -107,10 +107,12 @@ def _totals(model: ClusterView, width: int) -> list[Line]:
         counts += [(" " if not counts else "  ", ""), (f"{label} ", LABEL), (count(number), "")]
     version: Line = [(f"version {model.version}", LABEL)] if model.version and width >= 80 else []
     left_half = width // 2
-    pace = _metric("requests/s", rate(model.requests[-1] if model.requests else None), model.requests, left_half)
+    request_rate = _metric(
+        "requests/s", rate(model.requests[-1] if model.requests else None), model.requests, left_half
+    )
     newest = next((value for value in reversed(model.latency_ms) if value is not None), None)
     writes = _metric("write", milliseconds(newest), model.latency_ms, width - left_half)
-    return [joined(counts, version, width), [*pace, *writes]]
+    return [joined(counts, version, width), [*request_rate, *writes]]
 
 
 def _leadership(model: ClusterView, *, is_short: bool) -> Line:

@@ -230,7 +230,7 @@ class Follower:
     def on_peer_lost(self, raft: "Raft", member: MemberId, now: float) -> None:
         """Prepare for an election if the lost peer is the leader, or the candidate that has this member's vote."""
         if member == raft.leader:
-            raft.distrust(member, now)
+            raft.ignore_leader(member, now)
         # A member that has yielded keeps its deadline. Otherwise a link that keeps breaking would postpone it for ever.
         if member == raft.leader or (raft.leader is None and member == raft.voted_for and not self.has_yielded):
             # A random delay below one heartbeat interval: the other members saw the broken connection too, and the

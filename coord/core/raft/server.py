@@ -70,10 +70,10 @@ class Raft:
     __slots__ = (
         "_commit_taken",
         "_disk_moved_at",
-        "_distrusted",
-        "_distrusted_until",
         "_events",
         "_hard_state_changed",
+        "_ignored_leader",
+        "_ignored_until",
         "_integrity_changed",
         "_last_token",
         "_read_batches",
@@ -126,9 +126,9 @@ class Raft:
         self.integrity = stored.integrity
         self._integrity_changed = False
         self._read_batches = 0
-        self._distrusted: MemberId | None = None
-        """Leader whose messages are ignored until `_distrusted_until` (`distrust`)."""
-        self._distrusted_until = now
+        self._ignored_leader: MemberId | None = None
+        """Leader whose messages are ignored until `_ignored_until` (`ignore_leader`)."""
+        self._ignored_until = now
         self.outbox: list[Outgoing] = []
         """Messages that become `Ready.messages` at the end of this turn."""
         self._reads: list[ReadReady] = []
@@ -421,11 +421,11 @@ class Raft:
 
     def _follow(self, sender: MemberId, now: float) -> Follower | None:
         """Follow the sender, which leads our term (Raft paper, section 5.2). Returns None if the connection to the
-        sender was just lost (`distrust`)."""
+        sender was just lost (`ignore_leader`)."""
         role = self.role
         if isinstance(role, Follower) and self.leader == sender:
             return role
-        if sender == self._distrusted and now < self._distrusted_until:
+        if sender == self._ignored_leader and now < self._ignored_until:
             return None
         assert not isinstance(role, Leader), f"two leaders in term {self.term}: {self.member} and {sender}"
         assert self.leader is None, f"two leaders in term {self.term}: {self.leader} and {sender}"
@@ -540,14 +540,14 @@ class Raft:
         self.role = Leader(self, now)
         self.emit(BecameLeader(self.term))
 
-    def distrust(self, leader: MemberId, now: float) -> None:
+    def ignore_leader(self, leader: MemberId, now: float) -> None:
         """Ignore this leader for one heartbeat interval after its connection broke, because the leader may have failed
         after sending the messages that still arrive.
 
         The loss of these messages does no harm. If the leader is alive, its next heartbeat arrives.
         """
-        self._distrusted = leader
-        self._distrusted_until = now + self.config.heartbeat_interval
+        self._ignored_leader = leader
+        self._ignored_until = now + self.config.heartbeat_interval
 
     def draw_election_timeout(self) -> float:
         """Return a random time in [T, 2T), so that two members rarely become candidates at once (Raft paper, section

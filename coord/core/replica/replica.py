@@ -6,7 +6,7 @@ The driver (`coord.server.driver`) calls these methods in each turn:
     handle(input)                takes one input; it is called for each input, in the order of arrival
     take_ready() → ReplicaReady  returns messages for other members, and writes for the disk
     apply(ready) → Replies       applies committed entries, and returns the replies to clients
-    take_snapshot_work()         returns the disk's next work apart from the log, such as a piece of a snapshot
+    take_disk_requests()         returns the disk's next work apart from the log, such as a piece of a snapshot
 
 `coord/docs/contributing/architecture.md` follows a write and a read through these steps.
 
@@ -303,7 +303,7 @@ class Replica:
         assert self.machine.applied_index <= self.raft.commit_index, "only committed entries are applied"
         return self.frontend.take_replies()
 
-    def take_snapshot_work(self) -> list[DiskRequest]:
+    def take_disk_requests(self) -> list[DiskRequest]:
         """Return the disk's next work apart from the log. The driver calls this at the end of a turn."""
         context = self.context
         if self._applier.is_interrupted:

@@ -22,7 +22,7 @@ from coord_protocol.status import PINGS_KEPT, ServerStatus
 LOST_AFTER: Final = 1.0
 """Seconds after which an unanswered ping no longer delays the next ping. A later answer still counts."""
 
-MAX_AGE: Final = 10.0
+MAX_SAMPLE_AGE: Final = 10.0
 """Seconds for which a sample describes the link."""
 
 _WRAP: Final = MAX_NUMBER + 1
@@ -58,14 +58,14 @@ class RoundTrips(Subsystem):
         now = self._context.clock.now
         milliseconds = (round(now * 1e6) - pong.sent_us) % _WRAP / 1000
         self._unanswered.pop(sender, None)
-        if milliseconds < MAX_AGE * 1000:
+        if milliseconds < MAX_SAMPLE_AGE * 1000:
             self._samples.setdefault(sender, deque(maxlen=PINGS_KEPT)).append((now, milliseconds))
 
     def report(self, status: ServerStatus) -> ServerStatus:
         """Add the recent round trips to the status, and ask for the next pings."""
         self._is_wanted = True
         self._context.schedule.wake()
-        members, oldest = dict(status.members), self._context.clock.now - MAX_AGE
+        members, oldest = dict(status.members), self._context.clock.now - MAX_SAMPLE_AGE
         for member, samples in self._samples.items():
             if member in members:
                 members[member] = replace(members[member], pings_ms=tuple(ms for at, ms in samples if at > oldest))

@@ -35,7 +35,7 @@ class Key:
 
     type: Any
     default: Any
-    meaning: SettingInfo
+    info: SettingInfo
 
     @property
     def variable(self) -> str:
@@ -46,7 +46,7 @@ class Key:
     def flag(self) -> str | None:
         """Option of `coord serve`; None for a secret."""
         name = re.sub(r"^(timing|limits)\.", "", self.name).replace("snapshots.", "snapshot-")
-        return None if self.meaning.is_secret else "--" + re.sub(r"[._]", "-", name)
+        return None if self.info.is_secret else "--" + re.sub(r"[._]", "-", name)
 
     @property
     def default_text(self) -> str:

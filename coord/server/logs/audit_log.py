@@ -1,7 +1,7 @@
 """The file of the audit log: one line of JSON for each change.
 
 The main loop queues events. A thread encodes and writes them, so the server never waits for this file. While the
-disk is slow or full, events wait in memory. Above `MAX_QUEUED_BYTES`, events are dropped, and a later record states
+disk is slow or full, events wait in memory. Above `MAX_UNWRITTEN_BYTES`, events are dropped, and a later record states
 their number.
 
 Clients can send requests faster than the thread encodes them, and could hide a change among the dropped records in this
@@ -28,7 +28,7 @@ from coord.server.logs.log_lines import timestamp
 
 log = logging.getLogger("coord.server")
 
-MAX_QUEUED_BYTES: Final = 32 * 1024 * 1024  # 40,000 small writes
+MAX_UNWRITTEN_BYTES: Final = 32 * 1024 * 1024  # 40,000 small writes
 BEHIND_BYTES: Final = 1024 * 1024  # above this size of the queue, the main loop encodes events itself
 EVENT_BYTES: Final = 512  # memory of an event without its request and reply
 WRITE_BYTES: Final = 8 * 1024 * 1024  # total length of encoded lines at which the thread starts a write
@@ -79,7 +79,7 @@ class AuditLog:
     def add(self, event: Audited | EndedLease) -> None:
         """Queue an event, or drop it if the queue is full."""
         queued = self._added_bytes - self._taken_bytes
-        if queued > MAX_QUEUED_BYTES:
+        if queued > MAX_UNWRITTEN_BYTES:
             self.lost += 1
             return
         size = EVENT_BYTES + (len(event.request) + len(event.reply or b"") if isinstance(event, Audited) else 0)

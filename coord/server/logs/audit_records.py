@@ -16,7 +16,7 @@ from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, LeaseGrantResponse
 from coord_protocol.frames import LENGTH, REPLY_HEADER
 from coord_protocol.jute import Record
-from coord_protocol.multi import culprit_of, decode_multi_request, decode_multi_response
+from coord_protocol.multi import decode_multi_request, decode_multi_response, find_failure
 from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import CreateMode, CreateResponse, OpCode
 
@@ -88,9 +88,9 @@ def _multi(request: bytes, reply: bytes | None) -> Fields:
     """Return the fields for a multi. `reply` is None unless the reply's header reports success."""
     operations = [{"operation": _NAMES[op], **_arguments(one)} for op, one in decode_multi_request(request, BODY)]
     results = decode_multi_response(reply, _REPLY_BODY) if reply else []
-    culprit = culprit_of(results)
-    if culprit is not None:
-        return {"result": _RESULTS[culprit[1]], "failed": culprit[0], "operations": operations}
+    failure = find_failure(results)
+    if failure is not None:
+        return {"result": _RESULTS[failure[1]], "failed": failure[0], "operations": operations}
     for operation, (_, result) in zip(operations, results, strict=False):
         operation["path"] = getattr(result, "path", operation["path"])
     return {"operations": operations}

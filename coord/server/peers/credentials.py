@@ -161,7 +161,7 @@ async def _authenticate(
     if method == Methods.TLS:
         assert credentials.tls is not None, "a member offers TLS in its hello only if it has certificates"
         stream = _TlsStream(stream, credentials.tls, side, pair)
-        await stream.shake_hands()
+        await stream.do_handshake()
         keys, guard = [NO_SECRET], stream.tls
     if side == ACCEPTOR:
         await stream.send_all(proof(keys[0], ACCEPTOR, hellos))
@@ -191,7 +191,7 @@ class _TlsStream:
         """Decrypted bytes that `receive_some` has not returned yet."""
         self.tls = start(side == ACCEPTOR)
 
-    async def shake_hands(self) -> None:
+    async def do_handshake(self) -> None:
         self.tls.start_handshake()
         await self._send(self.tls.take_output())
         while not self.tls.is_established:

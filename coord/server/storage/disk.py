@@ -263,9 +263,9 @@ class Disk:
         with suppress(Exception):  # `fail` has informed the loop
             while (given := self._snapshot_queue.get()) is not None:
                 if not self._is_closing:
-                    self._call_or_fail(self._do_snapshot_work, given)
+                    self._call_or_fail(self._execute_request, given)
 
-    def _do_snapshot_work(self, given: tuple[DiskRequest, _SummaryRequest | None]) -> None:
+    def _execute_request(self, given: tuple[DiskRequest, _SummaryRequest | None]) -> None:
         """Do one item of snapshot work. For `BeginSnapshot`, first wait until the log thread has sent the log's
         hashes."""
         item, summary = given

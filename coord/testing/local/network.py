@@ -27,7 +27,7 @@ from coord.server.peers.handshake import sender_of
 from coord.testing.local.ports import LOOPBACK
 
 PIECE_BYTES: Final = 65536
-MAX_PIECES: Final = 1024  # pieces in flight on one connection; it limits memory, and no delayed link reaches it
+MAX_PIECES_IN_FLIGHT: Final = 1024  # for one connection; it limits memory, and no delayed link reaches it
 
 
 class Network:
@@ -115,7 +115,7 @@ class Network:
 
         Each piece is delayed, and is held back while the direction is cut.
         """
-        send, arriving = trio.open_memory_channel[tuple[float, bytes]](MAX_PIECES)
+        send, arriving = trio.open_memory_channel[tuple[float, bytes]](MAX_PIECES_IN_FLIGHT)
 
         async def receive() -> None:
             piece = beginning or await _receive(source)

@@ -53,7 +53,7 @@ class ProcessObserver(Protocol):
     def on_durable(self, persists: Sequence[Persist]) -> None:
         """A write to the log has become durable."""
 
-    def on_snapshot_work(self, items: Sequence[DiskRequest]) -> None:
+    def on_disk_requests(self, items: Sequence[DiskRequest]) -> None:
         """The driver submits the snapshot work of one turn."""
 
     def on_snapshot_answer(self, answer: SnapshotAnswer) -> None:

@@ -63,7 +63,7 @@ PHASES: Final[Sequence[tuple[Phase, object, str]]] = (
     (Phase.FSYNC, RealFiles, "sync"),
     (Phase.APPLY, Replica, "apply"),
     (Phase.SEND_TO_CLIENTS, SocketHub, "reply"),
-    (Phase.SNAPSHOT, Replica, "take_snapshot_work"),
+    (Phase.SNAPSHOT, Replica, "take_disk_requests"),
 )
 """Functions that are a phase. The rest of `gather` is RECEIVE, and the rest of the loop is HANDLE."""
 

@@ -15,7 +15,7 @@ from coord.cli.common.cluster import ClusterOptions
 from coord.cli.servers.doctor import acls, machine
 from coord.cli.servers.doctor.configuration import check_configuration
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad
-from coord.cli.servers.doctor.machine import check_data, judge_syncs
+from coord.cli.servers.doctor.machine import check_data, evaluate_syncs
 from coord.cli.servers.doctor.servers import Probe, check_servers, probe_cluster
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
@@ -177,9 +177,9 @@ def test_data_on_tmpfs_gives_a_warning() -> None:
 
 
 def test_disk_verdict_depends_on_sync_latency() -> None:
-    assert judge_syncs("disk", "syncs", 0.1, 1.0).verdict is Verdict.OK
-    assert judge_syncs("disk", "syncs", machine.SLOW_SYNC_MS, 50.0).verdict is Verdict.WARN
-    assert judge_syncs("disk", "syncs", 0.1, machine.STALLED_SYNC_MS).verdict is Verdict.BAD
+    assert evaluate_syncs("disk", "syncs", 0.1, 1.0).verdict is Verdict.OK
+    assert evaluate_syncs("disk", "syncs", machine.SLOW_SYNC_MS, 50.0).verdict is Verdict.WARN
+    assert evaluate_syncs("disk", "syncs", 0.1, machine.STALLED_SYNC_MS).verdict is Verdict.BAD
 
 
 def probe(member: int, *, skew: float = 0.0, **changes: Any) -> Probe:
@@ -341,7 +341,7 @@ def test_doctor_reads_hidden_acls_as_an_operator() -> None:
 def test_doctor_names_open_children_of_a_closed_root() -> None:
     with coord.embedded() as server, connect(server.address) as client:
         client.create("/closed", acl=[parse_acl("world:anyone:r")])
-        client.multi([Create(f"/open{number:04}") for number in range(acls.MAX_CHILDREN + 1)])
+        client.multi([Create(f"/open{number:04}") for number in range(acls.MAX_CHECKED_CHILDREN + 1)])
         for path in "/zookeeper", "/zookeeper/quota", "/":
             client.set_acl(path, [parse_acl("world:anyone:r")])
 

@@ -20,7 +20,7 @@ from coord_protocol.requests import AuthPacket, ConnectRequest, ConnectResponse,
 from tests.compatibility.differential.wire import Wire
 
 EPHEMERAL: Final = 1
-PATIENCE: Final = 30.0  # seconds; ZooKeeper closes a silent connection after 10 to 20 s
+MAX_WAIT: Final = 30.0  # seconds; ZooKeeper closes a silent connection after 10 to 20 s
 
 
 def handshake(
@@ -48,7 +48,7 @@ class Client:
     """One connection. Its methods describe in a word what the server has sent."""
 
     def __init__(self, address: str) -> None:
-        self._wire = Wire(Address.parse(address), PATIENCE)
+        self._wire = Wire(Address.parse(address), MAX_WAIT)
         self.send, self.close = self._wire.send, self._wire.close
         self.response: ConnectResponse | None = None
 

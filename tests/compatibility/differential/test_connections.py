@@ -15,7 +15,7 @@ from coord_client._admin.four_letter_words import ask
 from tests.compatibility.differential import servers
 from tests.compatibility.differential.connection_cases import (
     DIFFERENT,
-    PATIENCE,
+    MAX_WAIT,
     SAME,
     Server,
     handshake,
@@ -126,7 +126,7 @@ def test_shutdown_closes_connections_and_keeps_sessions(kind: str, tmp_path: Pat
             client, mute = server.connect(30_000), server.dial()
             process.terminate()
             assert (client.ask(), mute.ask()) == ("closed", "closed")
-            process.wait(PATIENCE)
+            process.wait(MAX_WAIT)
 
         with serving(command, address, tmp_path):
             assert server.dial().greet(client.resumption()) == "session"

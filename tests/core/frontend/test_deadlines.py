@@ -236,11 +236,11 @@ def test_recovering_member_disconnects_its_clients_if_the_quorum_needs_it() -> N
 # Handshakes
 
 
-@pytest.mark.parametrize(("timeout", "patience"), [(2, 2 / 3), (6, 1.5), (18, 3)])
+@pytest.mark.parametrize(("timeout", "max_wait"), [(2, 2 / 3), (6, 1.5), (18, 3)])
 @pytest.mark.parametrize("is_returning", [False, True])
 @pytest.mark.parametrize("fail", [mute, stall_disk])
 def test_handshake_has_a_deadline_while_a_leader_is_known(
-    fail: Failure, is_returning: bool, timeout: float, patience: float
+    fail: Failure, is_returning: bool, timeout: float, max_wait: float
 ) -> None:
     world = World(3)
     member = follower_of(world)
@@ -249,7 +249,7 @@ def test_handshake_has_a_deadline_while_a_leader_is_known(
 
     client = greet(world, member, timeout, session, zxid=world.leader.machine.applied_index if is_returning else 0)
 
-    assert seconds_until_closed(client, timeout) == pytest.approx(patience + STEP / 2, abs=STEP)
+    assert seconds_until_closed(client, timeout) == pytest.approx(max_wait + STEP / 2, abs=STEP)
     assert not client.frames, "any answer would tell the client something about its session"
     assert world.replicas[member].raft.leader is not None
 

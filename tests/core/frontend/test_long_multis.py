@@ -9,7 +9,7 @@ from coord.core.replica import command_sender
 from coord.core.state import admission
 from coord_protocol.errors import Code
 from coord_protocol.frames import MAX_FRAME_BYTES
-from coord_protocol.multi import Operation, culprit_of, decode_multi_response, encode_multi_request
+from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.policies import POLICY_PATH, policy_path
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CheckVersionRequest, CreateRequest, GetDataRequest, GetDataResponse, OpCode
@@ -44,7 +44,7 @@ def test_number_of_operations_is_not_limited(opcode: OpCode, operations: list[Op
     code, body = connected(World()).ask(opcode, encode_multi_request(operations))
 
     results = decode_multi_response(body, 0)
-    assert (code, len(results), culprit_of(results)) == (Code.OK, len(operations), None)
+    assert (code, len(results), find_failure(results)) == (Code.OK, len(operations), None)
 
 
 def test_stats_do_not_count_for_the_length_of_a_multi_read_reply(monkeypatch: pytest.MonkeyPatch) -> None:

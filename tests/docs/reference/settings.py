@@ -30,12 +30,12 @@ def settings() -> Iterator[str]:
     for name, keys in groupby(KEYS.values(), lambda key: key.name.rpartition(".")[0]):
         yield from (f"## The table `{name}`", *paragraphs(tables[name])) if name else ("## General settings",)
         for key in keys:
-            default = key.meaning.default or (f"`{key.default_text}`" if key.default_text else "none")
+            default = key.info.default or (f"`{key.default_text}`" if key.default_text else "none")
             if key.name.endswith("_bytes") and key.default % MIB == 0:
                 default += f" ({key.default // MIB} MiB)"
             flag = f"`{key.flag}`" if key.flag else "none, because the value is a secret"
             yield f"### `{key.name}`"
-            yield prose(key.meaning.summary)
-            yield prose(key.meaning.details)
+            yield prose(key.info.summary)
+            yield prose(key.info.details)
             kind = TYPES[FORMS[key.type]]
             yield f"* Type: {kind}\n* Default: {default}\n* Flag: {flag}\n* Variable: `{key.variable}`"

@@ -75,7 +75,7 @@ def test_renamed_file_is_replaced(file: Path, tmp_path: Path) -> None:
 
 
 def test_full_disk_delays_records_and_counts_the_dropped_ones(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(audit_log, "MAX_QUEUED_BYTES", 1)
+    monkeypatch.setattr(audit_log, "MAX_UNWRITTEN_BYTES", 1)
     file.symlink_to("/dev/full")
     with AuditLog(file, 1) as log:
         log.add(deletion("/first"))

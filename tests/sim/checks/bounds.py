@@ -116,7 +116,7 @@ class TurnMeter:
             self._fail(f"applies more entries after {self._applying:.3f} s")
         self._applying += self._stopwatch.spend()
 
-    def on_snapshot_work(self, items: Sequence[DiskRequest]) -> None:
+    def on_disk_requests(self, items: Sequence[DiskRequest]) -> None:
         pieces = [item for item in items if isinstance(item, WritePiece)]
         if len(pieces) > 1:
             self._fail(f"encodes {len(pieces)} pieces of a snapshot")

@@ -22,7 +22,7 @@ from coord.testing.sim.trace import Trace
 from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER
-from coord_protocol.multi import culprit_of, decode_multi_request, decode_multi_response
+from coord_protocol.multi import decode_multi_request, decode_multi_response, find_failure
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import POLICY_PATH, Policy
 from coord_protocol.records import WatcherEvent
@@ -210,7 +210,7 @@ def _paths_evaluated(write: _Request, reply: bytes) -> list[str]:
     if len(reply) == REPLY_HEADER.size:
         return []
     operations = decode_multi_request(write.frame, REQUEST_HEADER.size)
-    culprit = culprit_of(decode_multi_response(reply, REPLY_HEADER.size))
+    culprit = find_failure(decode_multi_response(reply, REPLY_HEADER.size))
     if culprit is not None:
         operations = operations[: culprit[0] + 1] if culprit[1] in _REVEALING else []
     return [record.path for _, record in operations]  # type: ignore[attr-defined]

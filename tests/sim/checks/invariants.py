@@ -324,7 +324,7 @@ class Invariants:
         is_told = self._rafts[member].integrity is not Integrity.INTACT
         return member in self._silent and not is_told and self._durable[member].end >= self._before_loss[member].end
 
-    def on_snapshot_work(self, server: Server, item: DiskRequest) -> None:
+    def on_disk_request(self, server: Server, item: DiskRequest) -> None:
         if isinstance(item, BeginSnapshot):
             assert server.process is not None, "only a running member begins a snapshot"
             machine = server.process.replica.machine

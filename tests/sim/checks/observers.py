@@ -67,10 +67,10 @@ class CheckingObserver:
     def on_durable(self, persists: Sequence[Persist]) -> None:
         self._invariants.on_durable(self._server, persists)
 
-    def on_snapshot_work(self, items: Sequence[DiskRequest]) -> None:
-        self._meter.on_snapshot_work(items)
+    def on_disk_requests(self, items: Sequence[DiskRequest]) -> None:
+        self._meter.on_disk_requests(items)
         for item in items:
-            self._invariants.on_snapshot_work(self._server, item)
+            self._invariants.on_disk_request(self._server, item)
 
     def on_snapshot_answer(self, answer: SnapshotAnswer) -> None:
         self._invariants.on_snapshot_answer(self._server, answer)

@@ -22,7 +22,7 @@ from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
 from coord_protocol.extensions import CreateWithLeaseRequest
 from coord_protocol.jute import Record
-from coord_protocol.multi import Operation, culprit_of, decode_multi_request, decode_multi_response
+from coord_protocol.multi import Operation, decode_multi_request, decode_multi_response, find_failure
 from coord_protocol.records import Stat
 from coord_protocol.requests import (
     CheckVersionRequest,
@@ -133,7 +133,7 @@ class Replay:
             self._on_result(call.zxid, operations[0][1], call.error or 0, _decode_result(call))
             return
         results = decode_multi_response(call.answer, 0)
-        culprit = culprit_of(results)
+        culprit = find_failure(results)
         if culprit is not None:
             self._on_result(call.zxid, operations[culprit[0]][1], culprit[1], None)
             return

@@ -15,7 +15,7 @@ import trio
 
 from coord_client._session.watches import WatchStream
 from coord_protocol.errors import Code
-from coord_protocol.multi import culprit_of, decode_multi_response, encode_multi_request
+from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import (
     AddWatchMode,
@@ -89,7 +89,7 @@ async def pair(client: CheckedSession, world: WorkloadWorld) -> None:
         call = client.send(OpCode.MULTI, encode_multi_request(operations))
         await call
         if call.is_ok:
-            culprit = culprit_of(decode_multi_response(call.answer, 0))
+            culprit = find_failure(decode_multi_response(call.answer, 0))
             world.ledger.judge_multi(client.who, culprit, (2, Code.BAD_VERSION.value) if fails else None)
 
 

@@ -48,9 +48,9 @@ class Raised(NamedTuple):
 class Machine:
     """The state after the entries up to `position`."""
 
-    def __init__(self, path: str, state: Any, rules: MachineSpec) -> None:
+    def __init__(self, path: str, state: Any, spec: MachineSpec) -> None:
         self._path = path
-        self._rules = rules
+        self._spec = spec
         self.state = state
         self.position = 0
         self.digests: dict[int, Digest] = {}
@@ -97,7 +97,7 @@ class Machine:
     def restore(self, position: int, data: bytes) -> None:
         """Replace the state by a snapshot. Raises the errors of the codec."""
         assert position > self.position, "a replica never returns to an older state"
-        self.state = self._rules.codec.decode(data)
+        self.state = self._spec.codec.decode(data)
         self.position = position
         self._adapt_interval(len(data))
 
@@ -108,14 +108,14 @@ class Machine:
             return
         data = self._encode(is_checked=is_checked)
         value = blake2b(data, digest_size=DIGEST_BYTES).digest()
-        self.digests[self.position] = Digest(self._rules.version, self.position, value)
+        self.digests[self.position] = Digest(self._spec.version, self.position, value)
         if len(self.digests) > KEPT_DIGESTS:
             del self.digests[next(iter(self.digests))]
         self._adapt_interval(len(data))
 
     def _encode(self, *, is_checked: bool) -> bytes:
         try:
-            data = self._rules.codec.encode(self.state)
+            data = self._spec.codec.encode(self.state)
             problem = self._find_loss(data) if is_checked else None
         except Exception as error:  # a codec may raise anything
             raise UnsupportedState(self._path, self.position, describe(error)) from error
@@ -125,9 +125,9 @@ class Machine:
 
     def _find_loss(self, data: bytes) -> str | None:
         """Describe what the state would lose in a snapshot with this data; None if it would lose nothing."""
-        encode, decode = self._rules.codec
+        encode, decode = self._spec.codec
         copy = decode(data)
-        if not self._rules.is_plain_data:
+        if not self._spec.is_plain_data:
             return None if encode(copy) == data else "decoding the state and encoding it again gives different bytes"
         difference = find_difference(self.state, copy)
         return difference and f"{type(self.state).__name__}{difference}"

@@ -438,9 +438,9 @@ async def replicated(
     apply = getattr(state, "apply", None)
     if not callable(apply) or iscoroutinefunction(apply):
         raise TypeError(f"{path}: {kind.__name__} needs a method `def apply(self, command)`, without `async`")
-    rules = MachineSpec(snapshots or _typed.codec_for_state(kind), snapshots is None, version)
+    spec = MachineSpec(snapshots or _typed.codec_for_state(kind), snapshots is None, version)
     commands = commands or _typed.codec_for_commands(kind)
-    machine = Machine(path, state, rules)
+    machine = Machine(path, state, spec)
     tasks = _Tasks(client, path, machine, commands, snapshot_bytes)
     async with tasks.running():
         yield Replicated(path, machine, commands, tasks)

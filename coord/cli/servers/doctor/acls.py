@@ -24,7 +24,7 @@ from coord_protocol.paths import join
 from coord_protocol.policies import POLICY_PATH
 
 SURVEY_TIMEOUT: Final = 20.0  # seconds to read all ACLs
-MAX_CHILDREN: Final = 1000  # at most this many children of the root have their ACLs read
+MAX_CHECKED_CHILDREN: Final = 1000  # at most this many children of the root have their ACLs read
 MAX_NAMED: Final = 10  # at most this many paths are named in one finding
 
 ALL_CLIENTS: Final = {("world", "anyone"), ("ip", "0.0.0.0/0"), ("ip", "::/0")}
@@ -41,7 +41,7 @@ class Survey:
     """Paths whose ACL or children the client may not read."""
 
     skipped: int = 0
-    """Number of the root's children that were not checked, because there are more than `MAX_CHILDREN`."""
+    """Number of the root's children that were not checked, because there are more than `MAX_CHECKED_CHILDREN`."""
 
 
 async def check_acls(cluster: ClusterOptions) -> list[Finding]:
@@ -49,7 +49,7 @@ async def check_acls(cluster: ClusterOptions) -> list[Finding]:
     try:
         with trio.move_on_after(SURVEY_TIMEOUT):
             async with cluster.connect(connect_timeout=cluster.timeout) as client:
-                return list(_judge(await read_unfiltered(client, _survey, lambda survey: bool(survey.refused))))
+                return list(_evaluate(await read_unfiltered(client, _survey, lambda survey: bool(survey.refused))))
     except CoordError as error:
         return [unknown("ACLs", f"not checked: {error}")]
     return [unknown("ACLs", f"not checked: they could not be read in {SURVEY_TIMEOUT:g} s")]
@@ -88,12 +88,12 @@ async def _survey(client: Client) -> Survey:
         children: list[str] = []
         await add_children(children, ROOT)
         children = sorted(set(children) - {SYSTEM_ROOT})
-        survey.skipped = len(children[MAX_CHILDREN:])
-        await for_each(children[:MAX_CHILDREN], read_acl)
+        survey.skipped = len(children[MAX_CHECKED_CHILDREN:])
+        await for_each(children[:MAX_CHECKED_CHILDREN], read_acl)
     return survey
 
 
-def _judge(survey: Survey) -> Iterator[Finding]:
+def _evaluate(survey: Survey) -> Iterator[Finding]:
     # A user without operator rights must close the root last: ADMIN on the root is needed to close the system znodes.
     for path in sorted(filter(is_system_path, survey.open_entries)):
         what = "change its quota" if path.startswith(QUOTA_PATH) else "give it a policy that escapes its quota"
@@ -116,7 +116,9 @@ def _judge(survey: Survey) -> Iterator[Finding]:
             "run this on a server's machine as its user or root, or set COORD_AUTH=digest:super:PASSWORD",
         )
     if survey.skipped:
-        yield unknown("ACLs", f"not checked: {survey.skipped:,} children of the root after the first {MAX_CHILDREN:,}")
+        yield unknown(
+            "ACLs", f"not checked: {survey.skipped:,} children of the root after the first {MAX_CHECKED_CHILDREN:,}"
+        )
     if not (survey.open_entries or survey.refused or survey.skipped):
         yield ok("ACLs", "the root and the system znodes are closed")
 

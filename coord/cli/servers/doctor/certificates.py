@@ -30,7 +30,7 @@ def check_certificates(settings: TlsSettings | PeerTls, table: str) -> Iterator[
     except ConfigError as error:
         yield bad(table, str(error), "correct it: the server would not start")
         return
-    findings = [_judge_validity(each.setting, each, time.time()) for each in validities]
+    findings = [_evaluate_validity(each.setting, each, time.time()) for each in validities]
     yield from findings
     if all(finding.verdict is not Verdict.BAD for finding in findings):
         yield from _check_handshakes(settings, table, server)
@@ -40,7 +40,7 @@ def check_served_certificates(statuses: Iterable[ServerStatus]) -> Iterator[Find
     """Check the certificates that running servers use, by the clock of each server."""
     for status in statuses:
         for each in status.certificates:
-            yield _judge_validity(f"{each.setting} of member {status.member}", each, status.wall_ms / 1000)
+            yield _evaluate_validity(f"{each.setting} of member {status.member}", each, status.wall_ms / 1000)
 
 
 def check_own_certificates(environment: Mapping[str, str]) -> Iterator[Finding]:
@@ -60,7 +60,7 @@ def check_own_certificates(environment: Mapping[str, str]) -> Iterator[Finding]:
             yield ok(option, describe(validity, now))
 
 
-def _judge_validity(check: str, validity: CertificateStatus, now: float) -> Finding:
+def _evaluate_validity(check: str, validity: CertificateStatus, now: float) -> Finding:
     """Judge the certificates of one file at the time `now`, in seconds since 1970."""
     if not needs_attention(validity, now):
         return ok(check, describe(validity, now))
@@ -71,7 +71,7 @@ def _check_handshakes(settings: TlsSettings | PeerTls, table: str, server: ssl.S
     """Make a TLS handshake in memory: with another member, or with a client that trusts only the server's file."""
     if isinstance(settings, PeerTls):
         try:
-            _, accepted = _shake_hands(context_of(settings, table, ssl.PROTOCOL_TLS_CLIENT), server)
+            _, accepted = _do_handshake(context_of(settings, table, ssl.PROTOCOL_TLS_CLIENT), server)
             accepted.do_handshake()
         except ssl.SSLError as error:
             remedy = "use a certificate of that CA, with both serverAuth and clientAuth if it has an extendedKeyUsage"
@@ -82,13 +82,13 @@ def _check_handshakes(settings: TlsSettings | PeerTls, table: str, server: ssl.S
     client.load_verify_locations(settings.cert)
     client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
-        _shake_hands(client, server)
+        _do_handshake(client, server)
     except ssl.SSLError as error:
         remedy = "use a certificate with serverAuth, if it has an extendedKeyUsage"
         yield bad(table, f"{settings.cert}: clients refuse it: {error}", remedy)
 
 
-def _shake_hands(client: ssl.SSLContext, server: ssl.SSLContext) -> tuple[ssl.SSLObject, ssl.SSLObject]:
+def _do_handshake(client: ssl.SSLContext, server: ssl.SSLContext) -> tuple[ssl.SSLObject, ssl.SSLObject]:
     """Start a TLS connection in memory, and return the client's end and the server's end.
 
     The client has checked the server's certificate. The server checks the client's certificate in its next

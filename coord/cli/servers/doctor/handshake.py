@@ -37,7 +37,7 @@ def diagnose_connection(address: Address, tls: "Tls | None", timeout: float) -> 
             return finding
         if tls is not None:
             answer = _first_answer(address, tls, timeout)
-    return bad(check, *_judge_answer(answer, timeout))
+    return bad(check, *_evaluate_answer(answer, timeout))
 
 
 def _remedy_for_connection(error: OSError) -> str:
@@ -48,7 +48,7 @@ def _remedy_for_connection(error: OSError) -> str:
     return "check that its machine runs, and that no firewall blocks the port"
 
 
-def _judge_answer(answer: bytes | None, timeout: float) -> tuple[str, str]:
+def _evaluate_answer(answer: bytes | None, timeout: float) -> tuple[str, str]:
     """Return the message and the remedy for a port's answer to `QUESTION`; None stands for silence."""
     if answer is None:
         remedy = "if this is a client port, see whether the server's process is stopped, or waits for its disk"

@@ -117,10 +117,10 @@ def _check_disk(place: Path) -> Finding:
         )
     last = len(milliseconds) - 1  # rounding down leaves out the slowest sync, which may be an outlier
     p50, p99 = milliseconds[last // 2], milliseconds[last * 99 // 100]
-    return judge_syncs("disk", f"{len(milliseconds)} syncs of 4 KiB in {place}", p50, p99)
+    return evaluate_syncs("disk", f"{len(milliseconds)} syncs of 4 KiB in {place}", p50, p99)
 
 
-def judge_syncs(check: str, what: str, p50: float, p99: float) -> Finding:
+def evaluate_syncs(check: str, what: str, p50: float, p99: float) -> Finding:
     """Judge the latency of disk syncs. `what` describes the syncs; `p50` and `p99` are in milliseconds."""
     message = f"{what}: median {p50:.2f} ms, 99th percentile {p99:.2f} ms"
     if p99 >= STALLED_SYNC_MS:
@@ -129,10 +129,10 @@ def judge_syncs(check: str, what: str, p50: float, p99: float) -> Finding:
             f"{message}: a sync of this length on the leader can cause an election",
             "give the log a disk of its own, or raise timing.election on all members",
         )
-    return judge_median_sync(check, message, p50)
+    return evaluate_median_sync(check, message, p50)
 
 
-def judge_median_sync(check: str, message: str, p50: float) -> Finding:
+def evaluate_median_sync(check: str, message: str, p50: float) -> Finding:
     """Judge the median latency of disk syncs, in milliseconds. `message` describes the measurement."""
     if p50 >= SLOW_SYNC_MS:
         return warn(

@@ -24,7 +24,7 @@ from coord.cli.servers.doctor.certificates import check_served_certificates
 from coord.cli.servers.doctor.configuration import check_voters
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, unknown, warn
 from coord.cli.servers.doctor.handshake import diagnose_connection
-from coord.cli.servers.doctor.machine import judge_median_sync
+from coord.cli.servers.doctor.machine import evaluate_median_sync
 from coord.cli.servers.doctor.timing import check_timing, links_of, syncs_of
 from coord.version import __version__
 from coord_client import Client
@@ -323,7 +323,7 @@ def _check_disk(check: str, status: ServerStatus) -> Finding:
         return unknown(check, "no data: it has not synced anything yet")
     [syncs] = syncs_of([status])
     message = f"a sync of member {syncs.member} takes {syncs.median_ms:.2f} ms, a slow sync {syncs.slow_ms:.2f} ms"
-    return judge_median_sync(check, message, syncs.median_ms)
+    return evaluate_median_sync(check, message, syncs.median_ms)
 
 
 def _check_clocks(probes: Sequence[Probe]) -> Iterator[Finding]:

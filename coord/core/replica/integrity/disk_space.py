@@ -46,7 +46,7 @@ class DiskSpace(Subsystem):
         self._warned_at = -inf
         """Time of the latest warning of the leader, which may be this member."""
         self.message_handlers = {NoDiskSpace: self._on_no_room}
-        self.input_handlers = {DiskSpaceChanged: self._on_disk_room}
+        self.input_handlers = {DiskSpaceChanged: self._on_disk_space_changed}
 
     @property
     def is_cluster_full(self) -> bool:
@@ -65,7 +65,7 @@ class DiskSpace(Subsystem):
         if proposer is not None:
             self._limit_commands(proposer, now)
 
-    def _on_disk_room(self, change: DiskSpaceChanged) -> None:
+    def _on_disk_space_changed(self, change: DiskSpaceChanged) -> None:
         self.has_room = change.has_room
         self._report_at = inf if change.has_room else self._context.clock.now
         self._context.environment.on_event(change)

@@ -13,7 +13,7 @@ from coord.server.peers.handshake import (
 )
 
 
-def _shake_hands(dialler: HandshakeState, acceptor: HandshakeState) -> None:
+def _do_handshake(dialler: HandshakeState, acceptor: HandshakeState) -> None:
     """Run the checks of both sides of a handshake. Raises `LinkRefused` if a side refuses the link.
 
     The refusal is `LocalDataLost` if the dialler has lost data, and `PeerDataLost` if the acceptor has lost data.
@@ -43,7 +43,7 @@ def can_link(one: HandshakeState, other: HandshakeState, on_loss: Callable[[Memb
     for dialler, acceptor in ((one, other), (other, one)):
         if _would_dial(dialler, acceptor):
             try:
-                _shake_hands(dialler, acceptor)
+                _do_handshake(dialler, acceptor)
             except LocalDataLost:
                 on_loss(dialler.member)
                 continue

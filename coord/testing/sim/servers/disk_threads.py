@@ -104,7 +104,7 @@ class VirtualDisk:
         """Execute the work on the log at once, and pass the work on snapshot files to the snapshot thread."""
         loop = self._loop
         if self._observer is not None:
-            self._observer.on_snapshot_work(items)
+            self._observer.on_disk_requests(items)
         for item in items:
             if isinstance(item, CutLog):
                 self.store.cut_log(item.before)
