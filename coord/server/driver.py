@@ -63,7 +63,7 @@ class DiskQueue(Protocol):
         ...
 
     def work(self, items: Sequence[DiskRequest]) -> None:
-        """Execute snapshot work in order, independent of the log. Answers come through the hub."""
+        """Execute disk requests in order, independent of the log. Answers come through the hub."""
         ...
 
 

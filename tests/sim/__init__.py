@@ -5,6 +5,7 @@ results.
     options           the options that both commands have
     run  shrink       executes a run: faults, healing, silence, verdict; reduces a failing run to fewer faults
     generator         draws a run from a seed: the cluster, the server's limits, the clients and the faults
+    digests           digests of short runs, which two processes compute and compare
     scenarios         runs with chosen clients and faults
     bugs              seeded bugs, which the checks must report: `python -m tests.sim.bugs`
     faults            kinds of faults and of membership changes, and the code that injects them

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 LOSSES_TO_PAUSE: Final = 2  # one loss is normal when a server fails
 LOSSES_TO_REFUSE: Final = 5
-LONGEST_PAUSE: Final = 0.25  # seconds; many round trips, so that two suspects are rarely in flight together
+LONGEST_PAUSE: Final = 0.25  # seconds; many round trips, so that two suspected requests rarely overlap
 REFUSED_FOR: Final = 5.0  # seconds until a refused request is tried again, as the network may have been the cause
 KEPT_FOR: Final = 60.0  # seconds for which a loss is remembered
 

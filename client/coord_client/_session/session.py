@@ -18,7 +18,7 @@ one turn of the event loop are sent together, and all answers received together 
     SessionLifetime    the session's id and deadline, and the locks that end with the session
     StateBroadcast     the state, and the tasks that wait for its changes
     WatchRegistration  sets the watches again on each connection
-    PoisonRequests           detects a request that breaks each connection
+    PoisonRequests     detects a request that breaks each connection
 """
 
 from __future__ import annotations

@@ -17,5 +17,17 @@ These modules keep the state of connections:
     connections   the table of all connections, and their watches
     sessions/     handshakes, signs of life, and the read-only mode
 
+These modules have shared types and helpers:
+
+    inputs          the messages between the hub and the frontend
+    events          events about clients, for the server's log and its metrics
+    clock           the time of the current turn
+    budget          the time budget of a turn
+    view            the znodes from which reads are answered
+    visibility      decides which paths and names a client may see
+    pages           splits long lists into pages
+    logins          the secrets against which logins are checked
+    reply_encoding  encodes replies and notifications
+
 Two objects lead from the frontend to the log: `command_queue` for writes, and `read_index` for linearizable reads.
 """

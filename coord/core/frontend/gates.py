@@ -1,7 +1,7 @@
 """Output that waits until an index of the log is stable.
 
 Some subtrees promise that no client sees a change before certain members have it. An index is *stable* when these
-members have the log up to that index. A `OutputBarrier` knows the stable index, and which output shows a later change.
+members have the log up to that index. An `OutputBarrier` knows the stable index, and which output shows a later change.
 
 A *gate* is a position in the output of one connection. The replies and events before the gate can be sent. All later
 output waits until the gate's index is stable, so the client still receives its output in order. Other connections are

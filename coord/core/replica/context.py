@@ -1,5 +1,7 @@
-"""The parts that every member has, whatever its features are. `coord.core.assembly` builds the features on top of
-them."""
+"""The parts that every member has, whatever its features are.
+
+`coord.core.assembly` builds the features on top of these parts.
+"""
 
 from collections.abc import Iterable
 

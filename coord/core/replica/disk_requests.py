@@ -1,7 +1,7 @@
-"""Snapshot work that a replica requests from its disk, and the answers.
+"""Requests of a replica to its disk, apart from writes to the log, and the answers.
 
-Snapshots are separate files, so this work is not ordered with `Persist` and does not delay the log. The disk does the
-work in the order of the requests. Its answers come back as inputs of the replica.
+Most requests concern snapshots, which are separate files. So the requests are not ordered with `Persist`, and do not
+delay the log. The disk executes them in order. Its answers come back as inputs of the replica.
 
   request            answer
   BeginSnapshot      none; begins a snapshot of this member's state

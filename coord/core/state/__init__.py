@@ -14,6 +14,16 @@ caches: encoded replies (`Znode.body`), decoded and shared ACLs (`acl`), the low
     multi              several operations as one, all or nothing
     snapshots          the whole state in pieces, from a frozen view, and back
     acl                permissions for znodes
+    admission          validates the commands that another member forwards to the leader
+    system             rules for /zookeeper and the znodes below it
+    configuration      the data of /zookeeper/config
+    policies           the index of the policies of subtrees
+    quotas             limits for the znodes and bytes in a subtree
+    sizes              the number of znodes and bytes below each znode
+    alerts             warnings for the operator about limits
+    change_history     the latest changes of znodes, from which watches resume
+    replicated_state   the replicated state as one value, which `Machine.adopt` takes over
+    restore            turns a saved state into the initial state of a new cluster
 
 This package uses no clock and no random numbers: the leader writes the time into each entry batch. Client errors do not
 raise exceptions, which would cost as much as the command itself. The outcome of a command is a value, and an error is a

@@ -17,7 +17,7 @@ All numbers are big-endian. The steps are:
 4. After an acceptance, the dialler checks the acceptor's hello (`check_acceptor`), and sends its verdict.
 
 After two acceptances the stream carries frames. Before step 3, the other side can be any program, so every failure is
-an `PeerNotAuthenticated`. An acceptor that cannot reach step 3 sends a refusal as a hint for the dialler's log.
+a `PeerNotAuthenticated`. An acceptor that cannot reach step 3 sends a refusal as a hint for the dialler's log.
 
 `lowest` and `highest` are the supported versions of the protocol between members; a link uses the highest common one.
 Magic, length, these two fields, and the refusal have the same format in every version, so that members without a common

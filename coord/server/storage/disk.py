@@ -154,7 +154,7 @@ class Disk:
         self._confirm(due, start)
 
     def work(self, items: Sequence[DiskRequest]) -> None:
-        """Start snapshot work (`coord.core.replica.disk_requests`). Raises an earlier disk error, like `submit`."""
+        """Start disk requests (`coord.core.replica.disk_requests`). Raises an earlier disk error, like `submit`."""
         if items and self._failure is not None:
             raise self._failure
         for item in items:
@@ -266,7 +266,7 @@ class Disk:
                     self._call_or_fail(self._execute_request, given)
 
     def _execute_request(self, given: tuple[DiskRequest, _SummaryRequest | None]) -> None:
-        """Do one item of snapshot work. For `BeginSnapshot`, first wait until the log thread has sent the log's
+        """Execute one disk request. For `BeginSnapshot`, first wait until the log thread has sent the log's
         hashes."""
         item, summary = given
         value = None

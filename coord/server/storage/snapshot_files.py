@@ -169,8 +169,8 @@ class SnapshotFiles:
             self._append(draft, HEAD, encode_head(head))
 
     def carry_out(self, item: DiskRequest) -> SnapshotAnswer:
-        """Do one item of snapshot work, and return its answer. `Store` handles `BeginSnapshot` and the work that
-        concerns the log."""
+        """Execute one disk request, and return its answer. `Store` handles `BeginSnapshot` and the requests that
+        concern the log."""
         match item:
             case WritePiece(data):
                 with self._giving_up_if_full():

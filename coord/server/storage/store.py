@@ -268,8 +268,8 @@ class Store:
         self._is_consistent = True
 
     def carry_out(self, item: DiskRequest, summary: LogSummary | None = None) -> SnapshotAnswer | None:
-        """Do snapshot work, except `CutLog`. For `BeginSnapshot`, `summary` has the hashes of the log at the snapshot's
-        position. Raises `DiskFailed`."""
+        """Execute a request, except `CutLog`. For `BeginSnapshot`, `summary` has the hashes of the log at the
+        snapshot's position. Raises `DiskFailed`."""
         try:
             if isinstance(item, BeginSnapshot):
                 assert summary is not None

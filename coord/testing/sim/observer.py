@@ -54,7 +54,7 @@ class ProcessObserver(Protocol):
         """A write to the log has become durable."""
 
     def on_disk_requests(self, items: Sequence[DiskRequest]) -> None:
-        """The driver submits the snapshot work of one turn."""
+        """The driver submits the disk requests of one turn."""
 
     def on_snapshot_answer(self, answer: SnapshotAnswer) -> None:
         """The snapshot thread has completed an item of work that has an answer."""

@@ -44,7 +44,7 @@ def option_table(rows: Iterable[tuple[str, str]]) -> str:
             if note.partition(": ")[0] not in named:
                 meaning += " Required." if note == "required" else f" Range: `{note}`."
         cells.append((f"`{usage}`", meaning, prose(named.get("default", "")), prose(named.get("env var", ""))))
-    return table(("Option", "SettingInfo", "Default", "Variable"), cells)
+    return table(("Option", "Meaning", "Default", "Variable"), cells)
 
 
 def connection_rows() -> list[tuple[str, str]]:
@@ -67,7 +67,7 @@ def connection_options() -> Iterator[str]:
 def exit_codes() -> Iterator[str]:
     for is_code, entries in groupby(re.split(r"\n+(?=\S)", EXIT_CODES.strip()), lambda entry: entry[0].isdigit()):
         if is_code:
-            yield table(("Code", "SettingInfo"), [prose(entry).split(" ", 1) for entry in entries])
+            yield table(("Code", "Meaning"), [prose(entry).split(" ", 1) for entry in entries])
         else:
             yield prose(" ".join(entries))
 

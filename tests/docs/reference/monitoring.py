@@ -16,7 +16,7 @@ def metrics() -> Iterator[str]:
             (f"`{name}`", prose(metric.text), metric.kind, ", ".join(f"`{label}`" for label in metric.labels))
             for name, metric in definitions.items()
         ]
-        yield table(("Metric", "SettingInfo", "Type", "Labels"), rows)
+        yield table(("Metric", "Meaning", "Type", "Labels"), rows)
 
 
 def alerts() -> Iterator[str]:

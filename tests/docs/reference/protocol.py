@@ -93,7 +93,7 @@ def enumeration(kind: type[Enum]) -> Iterator[str]:
     yield f"### {kind.__name__}"
     yield from paragraphs(texts[""])
     rows = [(f"`{each.value}`", f"`{name}`", prose(texts.get(name, ""))) for name, each in kind.__members__.items()]
-    yield table(("Value", "Name", "SettingInfo"), rows)
+    yield table(("Value", "Name", "Meaning"), rows)
 
 
 def constants() -> Iterator[str]:
@@ -115,7 +115,7 @@ def records() -> Iterator[str]:
         (f"`{name}`", kind, prose(texts.get(name, ""))) for name, kind in zip(values.Stat._fields, types, strict=True)
     ]
     yield from ("### Stat", f"Metadata of a znode, in {values.STAT_STRUCT.size} bytes.")
-    yield table(("Field", "Type", "SettingInfo"), rows)
+    yield table(("Field", "Type", "Meaning"), rows)
     for kind in classes(*MODULES):
         if issubclass(kind, jute.Record):
             texts = docstrings(kind)
@@ -124,7 +124,7 @@ def records() -> Iterator[str]:
             rows = [
                 (f"`{name}`", wire_type(hint), prose(texts.get(name, ""))) for name, hint in kind.wire_fields.items()
             ]
-            yield table(("Field", "Type", "SettingInfo"), rows) or "This record has no fields."
+            yield table(("Field", "Type", "Meaning"), rows) or "This record has no fields."
 
 
 def json_type(hint: Any) -> str:
@@ -146,4 +146,4 @@ def status() -> Iterator[str]:
             yield f"### {kind.__name__}"
             yield from paragraphs(texts[""])
             rows = [(f"`{each.name}`", json_type(each.type), prose(texts.get(each.name, ""))) for each in fields(kind)]
-            yield table(("Key", "Type", "SettingInfo"), rows)
+            yield table(("Key", "Type", "Meaning"), rows)

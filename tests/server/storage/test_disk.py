@@ -118,12 +118,12 @@ class AlwaysFast(DiskLatency):
 
 
 def fast() -> DiskLatency:
-    """Return a pace that stays fast, even if a busy machine stops the test in the middle of a write."""
+    """Return a `DiskLatency` that stays fast, even if a busy machine stops the test during a write."""
     return AlwaysFast()
 
 
 def slow() -> DiskLatency:
-    """Return a pace that stays slow during the test."""
+    """Return a `DiskLatency` that stays slow during the test."""
     latency = DiskLatency()
     latency.add(STALL_SECONDS, now=float("inf"))
     return latency

@@ -104,7 +104,7 @@ class OperationHistory:
     def forget(self, pending: Pending) -> None:
         """Drop an operation that was certainly not applied, and whose answer does not depend on the key (the session
         had expired)."""
-        assert pending.is_open, "an operation has one fate"
+        assert pending.is_open, "an operation has one outcome"
         pending.is_open = False
 
     def _close(self, pending: Pending, now: float, result: tuple[Hashable, ...] | None) -> None:

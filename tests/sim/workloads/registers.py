@@ -133,7 +133,7 @@ class RegisterUser:
         await self._read(self._invoke(path, "read"), self._has_policy)
 
     def _has_policy(self, call: SimulatedRequest) -> bool:
-        """Return whether the server has answered under the policy that is still in force."""
+        """Return whether the server has answered under the policy that is still active."""
         return call.zxid >= self.world.chain_since
 
     async def test_existence(self, path: str) -> None:

@@ -37,7 +37,7 @@ SNAPSHOT_POINTS: Final[dict[type, str]] = {
     WriteReceived: "snapshot piece",
     EndSnapshot: "snapshot naming",
 }
-"""Name of the kill point after each kind of snapshot work. At that point, the store has made the calls for the work,
+"""Name of the kill point after each kind of disk request. At that point, the store has made the calls for it,
 and the calls have not reached the disk."""
 
 UNSYNCED_SHARE: Final = 0.05
@@ -202,7 +202,7 @@ class VirtualDisk:
 
 
 class SnapshotThread:
-    """Executes one item of snapshot work at a time."""
+    """Executes one disk request at a time."""
 
     def __init__(
         self,
