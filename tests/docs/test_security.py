@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from coord.core.config import Limits
-from coord.core.state import acl, commands, leases, system
+from coord.core.state import acl, command_bodies, leases, system
 from coord.server.network.admission import MAX_HANDSHAKES
 from coord.testing.local.ports import free_ports
 from coord_protocol import multi, paths, policies, records
@@ -23,7 +23,7 @@ def test_tables_of_limits_match_the_code() -> None:
     """The tables have each setting of `[limits]`."""
     settings = {f"limits.{name}": value for name, value in asdict(Limits()).items()}
     limits = settings | {"MAX_HANDSHAKES": MAX_HANDSHAKES}
-    for module in acl, commands, leases, multi, paths, policies, records, system:
+    for module in acl, command_bodies, leases, multi, paths, policies, records, system:
         limits |= vars(module)
     table = (ROOT / "coord/docs/guarantees/limits.md").read_text()
     rows = re.findall(r"^\|[^|]+\| ([\d,]+) ?(\w*) \| `([\w.]+)` \|", table, re.MULTILINE)

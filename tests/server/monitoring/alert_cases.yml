@@ -1,5 +1,5 @@
 # For `promtool test rules`: each alert fires for the instance "bad", and no other alert fires.
-rule_files: [../../coord/packaging/monitoring/alerts.yml]
+rule_files: [../../../coord/packaging/monitoring/alerts.yml]
 tests:
   - interval: 1m
     input_series:
