@@ -12,71 +12,24 @@ from __future__ import annotations
 
 import os
 import ssl
-import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from ssl import SSLContext
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final, TypeAlias, TypeVar
 
 import anyio
 
 from coord_client._runtime.logs import log
 from coord_protocol.dns import POLL, in_daemon_thread
 from coord_protocol.errors import LocalProtocolError
+from coord_protocol.renewable import File, Renewable
+
+__all__ = ["Renewable", "Tls", "renewed", "tls_files"]
 
 RENEWAL_TIMEOUT: Final = 0.1  # seconds that a connection attempt waits for renewed files; reading them takes a few ms
 
 T_co = TypeVar("T_co", covariant=True)
-
-File: TypeAlias = "str | os.PathLike[str]"
-
-
-class Renewable(Generic[T_co]):
-    """A value that is read again before each connection. Clients and threads can share it."""
-
-    def __init__(
-        self,
-        what: str,
-        read: Callable[[], T_co],
-        files: Sequence[File] = (),
-        *,
-        warn: Callable[[str], None] = log.warning,
-    ) -> None:
-        """`what` names the value in log messages. `read` returns the value, and may block. It is called at once, and
-        later in threads of the client. With `files`, it is called again only if one of them has changed.
-        `warn` is called with the text of each warning."""
-        self._what = what
-        self._read = read
-        self._files = files
-        self._warn = warn
-        self._seen = [*map(_state_of, files)]
-        self._last_error = ""
-        self._reading = threading.Lock()
-        self.value = read()
-        """The latest value that could be read."""
-
-    def renew(self) -> T_co:
-        """Read the value again, and return `value`. Blocks, unless another thread is reading already.
-
-        If `read` raises `OSError`, `ValueError` or `LocalProtocolError`, the earlier value stays in use, with a
-        warning. For example, a certificate may have been replaced, and its key not yet.
-        """
-        if not self._reading.acquire(blocking=False):
-            return self.value
-        try:
-            state = [*map(_state_of, self._files)]  # taken first, so that a change during the read is not missed
-            if not state or state != self._seen:
-                self.value = self._read()
-                self._seen, self._last_error = state, ""
-        except (OSError, ValueError, LocalProtocolError) as error:
-            if str(error) != self._last_error:
-                self._warn(f"cannot renew {self._what}; the earlier version stays in use: {error}")
-            self._last_error = str(error)
-        finally:
-            self._reading.release()
-        return self.value
-
 
 Tls: TypeAlias = SSLContext | Renewable[SSLContext]
 
@@ -88,15 +41,6 @@ async def renewed(renewable: Renewable[T_co]) -> T_co:
         while not outcome.done():
             await anyio.sleep(POLL)
     return outcome.result() if outcome.done() else renewable.value
-
-
-def _state_of(file: File) -> tuple[int, ...]:
-    """Return a value that changes whenever the file, or the target of a symbolic link, changes."""
-    try:
-        status = os.stat(file)
-    except OSError:
-        return ()  # reading the file will report the reason
-    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
 
 
 def tls_files(

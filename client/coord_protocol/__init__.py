@@ -3,7 +3,8 @@
 errors      error codes and exceptions, which say whether the request may have been applied
 paths       rules for the paths of znodes
 address     addresses of servers in the form HOST:PORT
-names       look-ups of host names; no other module does I/O
+dns         look-ups of host names
+renewable   certificates and passwords that are read again; only this module and `dns` do I/O
 jute        encoding; codecs are compiled from the declarations of records
 records     Stat, ACL, watch events
 requests    all opcodes and their records

@@ -75,7 +75,7 @@ def test_server_notifies_systemd_and_reloads_on_sighup(tmp_path: Path) -> None:
             papers.key.write_bytes(bytes(status.st_size))
             os.utime(papers.key, ns=(status.st_atime_ns, status.st_mtime_ns))
             finished(["sh", "-c", command_of("ExecReload")], {"MAINPID": str(server.process.pid)})
-            server.until_logged("the earlier ones stay in use")
+            server.until_logged("the earlier version stays in use")
             assert serial_of(address, authority.client_context()) == before
 
             authority.issue(host)

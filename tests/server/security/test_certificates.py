@@ -66,7 +66,7 @@ async def test_renewed_files_are_used_unless_they_are_invalid(
 
     files.cert.unlink()
     await kept.check()
-    assert "the earlier ones stay in use: tls.cert" in caplog.text
+    assert "the earlier version stays in use: tls.cert" in caplog.text
     assert kept.value is first
 
     authority.issue("127.0.0.1")

@@ -24,7 +24,7 @@ async def test_secret_is_replaced_without_a_restart(tmp_path: Path, caplog: pyte
 
     path.write_text("short\n")
     await credentials.check()
-    assert "the earlier ones stay in use: peer_secret_file" in caplog.text
+    assert "the earlier version stays in use: peer_secret_file" in caplog.text
     assert credentials.value.keys == [key_of(OLD.encode())]
 
     path.write_text(f"{NEW}\n\n  {OLD}\n")

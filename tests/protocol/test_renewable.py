@@ -1,0 +1,22 @@
+"""Values that are read again. The tests of the client and of the server renew real certificates."""
+
+from itertools import count
+from pathlib import Path
+
+from coord_protocol.renewable import Renewable
+
+
+def test_forced_renewal_during_a_read_happens_at_the_next_call(tmp_path: Path) -> None:
+    versions = count()
+
+    def read() -> int:
+        version = next(versions)
+        if version == 1:
+            renewable.renew(force=True)
+        return version
+
+    renewable = Renewable("the password", read, [tmp_path / "unchanged"])
+
+    assert renewable.renew(force=True) == 1
+    assert renewable.renew() == 2
+    assert renewable.renew() == 2
