@@ -171,7 +171,7 @@ class Connections:
             self.sent_events += 1
             if self.sent_events <= MAX_EVENTS:
                 gates = self._output.gates
-                if gate := gates.keeper.gate_for_event(path, zxid):
+                if gate := gates.barrier.gate_for_event(path, zxid):
                     gates.close(connection, gate)
                 self._output.enqueue(connection, reply_encoding.notification(zxid, event_type, path))
             else:

@@ -50,8 +50,8 @@ class _Gate:
 class Gates:
     """The closed gates of all connections."""
 
-    def __init__(self, keeper: OutputBarrier) -> None:
-        self.keeper = keeper
+    def __init__(self, barrier: OutputBarrier) -> None:
+        self.barrier = barrier
         self.closed: dict[Connection, deque[_Gate]] = {}
         """Closed gates of each connection that has any. Their indexes and positions increase."""
         self.turn = 0
@@ -66,7 +66,7 @@ class Gates:
         A read-only connection gets no gate, because the gate would not open without a quorum. Its reads of such
         subtrees are refused, so it can only receive events for watches that it has set again.
         """
-        if index <= self.keeper.stable_index or connection.phase is Phase.READ_ONLY:
+        if index <= self.barrier.stable_index or connection.phase is Phase.READ_ONLY:
             return
         gates, position = self.closed.setdefault(connection, deque()), len(connection.outbox.frames)
         if gates and (index <= gates[-1].index or gates[-1].turn == self.turn):
@@ -78,11 +78,11 @@ class Gates:
     @property
     def may_open(self) -> bool:
         """Whether the stable index has advanced since the last call of `open`."""
-        return self.keeper.stable_index > self._opened_index
+        return self.barrier.stable_index > self._opened_index
 
     def open(self) -> list[Connection]:
         """Open the gates whose index is stable. Return the connections that may send more."""
-        stable = self.keeper.stable_index
+        stable = self.barrier.stable_index
         assert stable > self._opened_index, "`open` is called only after the stable index has advanced"
         self._opened_index = stable
         opened = [connection for connection, gates in self.closed.items() if gates[0].index <= stable]
@@ -104,7 +104,7 @@ class Gates:
     def take_output(self, connection: Connection) -> bytes:
         """Remove and return the output before the first closed gate of a connection."""
         gates, frames = self.closed[connection], connection.outbox.frames
-        assert gates[0].index > self.keeper.stable_index, "gates with a stable index are open"
+        assert gates[0].index > self.barrier.stable_index, "gates with a stable index are open"
         count = gates[0].position
         output = b"".join(frames[:count])
         del frames[:count]

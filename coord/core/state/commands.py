@@ -464,7 +464,7 @@ def renew_read_lease(request: LeaseRequest) -> bytes:
 
 def hand_over(member: int, index: int, leaves_at: int) -> bytes:
     """Return a member's statement that the log contains its last CRDT writes
-    (`coord.core.state.merging.MergeReport`)."""
+    (`coord.core.state.merging.HandOver`)."""
     return _with_body(CommandKind.HAND_OVER, bodies.WritesHandedOver(member, index, leaves_at))
 
 

@@ -57,7 +57,7 @@ from coord.core.state.digest import StateDigest
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels, may_activate
 from coord.core.state.leases import ZNODES_NAMED, EndedLease, EndReason, Lease, Leases, Session
 from coord.core.state.members import ClusterIdentity, Members, MembersChange, encode_members
-from coord.core.state.merging import MergeReport, Merging
+from coord.core.state.merging import HandOver, Merging
 from coord.core.state.multi import Multi
 from coord.core.state.origins import LastApplied, Origin
 from coord.core.state.outcomes import (
@@ -568,7 +568,7 @@ class Machine:
 
     def _hand_over(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
         body = bodies.WritesHandedOver.decode(data[offset:end])
-        self.merging.hand_overs[body.member] = MergeReport(min(body.applied_index, zxid), body.leaves_at)
+        self.merging.hand_overs[body.member] = HandOver(min(body.applied_index, zxid), body.leaves_at)
         self._count_hand_overs()
         return None
 

@@ -6,7 +6,7 @@ limits and quotas apply when a member accepts a write.
 A delta can only be merged while its subtrees have their policy. So a CRDT policy ends in three steps:
 
 1. A client adds `writes=off` to the policy. Each member refuses further writes as soon as it has applied that.
-2. Each member waits until the log contains all writes that it holds for the subtree, and then proposes a `MergeReport`.
+2. Each member waits until the log contains all writes that it holds for the subtree, and then proposes a `HandOver`.
 3. When all members have handed over, a client can delete or change the policy (`Policies.conflict`). The znodes already
    contain the data that clients read, so nothing is converted.
 
@@ -35,7 +35,7 @@ _BYTES_PER_WORK_UNIT: Final = 4096
 """Length of a register that takes as long to merge as one small znode."""
 
 
-class MergeReport(NamedTuple):
+class HandOver(NamedTuple):
     """A member's statement that its writes to all closed subtrees (`writes=off`) are merged. If the member is leaving
     the cluster, the statement covers all CRDT subtrees."""
 
@@ -69,7 +69,7 @@ class Merging:
         row shows whether they are merged. A row takes about 30 bytes in a snapshot.
         """
         self.additions = MergedAdditions()
-        self.hand_overs: dict[int, MergeReport] = {}
+        self.hand_overs: dict[int, HandOver] = {}
         """Latest hand-over by member."""
         self.listener: MergeListener | None = None
         """The unmerged deltas of this process, if it has any. Not replicated."""
@@ -83,8 +83,8 @@ class Merging:
         """Return whether all writes of `writer` up to this serial number are merged."""
         return number_of(serial) <= self.numbers.get(writer, (0,))[0]
 
-    def hand_over_of(self, member: int) -> MergeReport:
-        return self.hand_overs.get(member, MergeReport())
+    def hand_over_of(self, member: int) -> HandOver:
+        return self.hand_overs.get(member, HandOver())
 
     def handed_over(self, members: Iterable[int]) -> int:
         """Return the highest index that the hand-overs of all these members cover; 0 if `members` is empty."""
@@ -208,5 +208,5 @@ def _fire(tree: Tree, watches: Watches, changes: list[tuple[EventType, str]], en
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _decode: Final = msgspec.msgpack.Decoder(
-    tuple[dict[str, tuple[int, ...]], dict[bytes, tuple[int, bytes]], dict[int, MergeReport]]
+    tuple[dict[str, tuple[int, ...]], dict[bytes, tuple[int, bytes]], dict[int, HandOver]]
 ).decode

@@ -271,7 +271,7 @@ class Links:
                 self._pending.pop(scope, None)
             if peer is not None:
                 if not self._keeps_own_link(peer.hello):  # our own link may have been made meanwhile
-                    await self._hand_over(stream, peer, is_dialled=False)
+                    await self._give_to_hub(stream, peer, is_dialled=False)
             elif scope.cancelled_caught:
                 log.warning(
                     "disconnected %s: it connected to the peer port of member %d and did not finish the handshake; "
@@ -404,7 +404,7 @@ class Links:
             if peer.hello.sender < self._me and peer.hello.sender in self._state.established:
                 return 0.0  # the other member has dialled meanwhile, and its link is kept
             since = trio.current_time()
-            await self._hand_over(stream, peer, is_dialled=True)
+            await self._give_to_hub(stream, peer, is_dialled=True)
             return trio.current_time() - since
 
     # -- both sides
@@ -426,7 +426,7 @@ class Links:
             self._on_loss()
             raise
 
-    async def _hand_over(self, stream: trio.SocketStream, peer: Authenticated, *, is_dialled: bool) -> None:
+    async def _give_to_hub(self, stream: trio.SocketStream, peer: Authenticated, *, is_dialled: bool) -> None:
         """Hand a link to the hub. Return when it is lost."""
         hello, guard = peer.hello, peer.guard
         member, version = hello.sender, self._handshake_state().versions.common(hello.versions)

@@ -5,10 +5,10 @@ from functools import partial
 from pathlib import Path
 
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
-from coord.server.security.reloadable import Reloadable
+from coord.server.security.secret_files import SecretFiles
 from coord.server.security.validity import read_validities
 
-Certificates = Reloadable[ssl.SSLContext]
+Certificates = SecretFiles[ssl.SSLContext]
 """The server's TLS context for clients."""
 
 
@@ -16,7 +16,7 @@ def load_certificates(settings: TlsSettings) -> Certificates:
     """Read the certificates for clients. Raises `ConfigError`, which names the unusable file."""
     files = settings.cert, settings.key, settings.ca
     validities = partial(read_validities, settings, "tls")
-    return Reloadable("the certificates for clients", files, partial(context_of, settings), validities)
+    return SecretFiles("the certificates for clients", files, partial(context_of, settings), validities)
 
 
 def context_of(

@@ -10,7 +10,7 @@ from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.peers.authentication import key_of
 from coord.server.peers.credentials import Credentials, StartTls
 from coord.server.security.certificates import context_of
-from coord.server.security.reloadable import Reloadable
+from coord.server.security.secret_files import SecretFiles
 from coord.server.security.tls import TlsConnection
 from coord.server.security.validity import read_validities
 from coord_protocol.address import Address
@@ -22,12 +22,12 @@ MIN_SECRET_LENGTH: Final = 16
 short secrets are refused."""
 
 
-def credentials_of(settings: Settings) -> Reloadable[Credentials]:
+def credentials_of(settings: Settings) -> SecretFiles[Credentials]:
     """Read the credentials. Raises `ConfigError`, which names the unusable file."""
     tls = settings.peer_tls
     files = settings.peer_secret_file, tls.ca, tls.cert, tls.key
     validities = partial(read_validities, tls, "peer_tls")
-    return Reloadable("the credentials for other members", files, partial(_read, settings), validities)
+    return SecretFiles("the credentials for other members", files, partial(_read, settings), validities)
 
 
 def warn_if_open(address: Address, credentials: Credentials) -> None:

@@ -15,7 +15,7 @@ import trio
 from coord.server.configuration.settings import Settings, read_super_digest
 from coord.server.security.certificates import load_certificates
 from coord.server.security.peer_credentials import credentials_of
-from coord.server.security.reloadable import Reloadable
+from coord.server.security.secret_files import SecretFiles
 from coord.server.security.users import read_users
 from coord.server.security.validity import DAY, describe, is_valid, needs_attention, remedy_for
 from coord_protocol.status import CertificateStatus
@@ -32,11 +32,11 @@ class Secrets:
     def __init__(self, settings: Settings) -> None:
         """Read all files. Raises `ConfigError`, which names the unusable file."""
         read = partial(read_users, settings.sasl_users, settings.sasl_passwords)
-        self._users = Reloadable("the passwords of SASL users", [settings.sasl_users], read)
+        self._users = SecretFiles("the passwords of SASL users", [settings.sasl_users], read)
         self._super_digest = _super_digest_of(settings)
         self.certificates = None if settings.tls.cert is None else load_certificates(settings.tls)
         self.credentials = credentials_of(settings)
-        self._all: list[Reloadable[Any]] = [
+        self._all: list[SecretFiles[Any]] = [
             each for each in (self._users, self._super_digest, self.certificates, self.credentials) if each is not None
         ]
         self._remind_at: dict[tuple[CertificateStatus, bool], float] = {}
@@ -80,8 +80,8 @@ class Secrets:
                 log.log(level, "%s: %s; %s", validity.setting, describe(validity, now), remedy_for(validity, now))
 
 
-def _super_digest_of(settings: Settings) -> Reloadable[str]:
+def _super_digest_of(settings: Settings) -> SecretFiles[str]:
     what, path = "the contents of super_digest_file", settings.super_digest_file
     if path is None or not path.is_file():  # a pipe can be read only once, and the settings have its content
-        return Reloadable(what, [], lambda: settings.super_digest)
-    return Reloadable(what, [path], partial(read_super_digest, path))
+        return SecretFiles(what, [], lambda: settings.super_digest)
+    return SecretFiles(what, [path], partial(read_super_digest, path))

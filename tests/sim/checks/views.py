@@ -24,8 +24,8 @@ class ProcessView(NamedTuple):
     def of(cls, server: Server, replica: Replica) -> "ProcessView":
         frontend = replica.frontend
         gates = frontend._output.gates
-        assert isinstance(gates.keeper, ChainBackend), "the chain decides which output waits"
-        return cls(server, replica.machine, frontend.connections, gates, gates.keeper)
+        assert isinstance(gates.barrier, ChainBackend), "the chain decides which output waits"
+        return cls(server, replica.machine, frontend.connections, gates, gates.barrier)
 
     @property
     def member(self) -> MemberId:

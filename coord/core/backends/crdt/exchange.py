@@ -31,7 +31,7 @@ from coord.core.replica.messages import Deltas
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state import commands
 from coord.core.state.commands import CommandKind
-from coord.core.state.merging import MergeReport
+from coord.core.state.merging import HandOver
 from coord_protocol.paths import is_valid_path
 from coord_protocol.status import ServerStatus
 
@@ -80,7 +80,7 @@ class Exchange(Subsystem):
         """Members that get a message in the next `tick`, because they wait for an answer or for the next part."""
         self._proposed: dict[DeltaId, int] = {}
         """Term in which this member has proposed each delta of an ended process. The command may end with that term."""
-        self._hand_over = MergeReport()
+        self._hand_over = HandOver()
         """Latest hand-over of this process."""
         self._hand_over_token: int | None = None
         """Token of the write to the disk that the hand-over waits for; None if it is proposed."""
@@ -225,7 +225,7 @@ class Exchange(Subsystem):
         if store.unmerged and (leaves_at or any(map(store.count_entries, policies.closed))):
             return []
         assert machine.applied_index >= self._hand_over.applied_index, "a hand-over covers all earlier hand-overs"
-        self._hand_over = MergeReport(machine.applied_index, leaves_at)
+        self._hand_over = HandOver(machine.applied_index, leaves_at)
         store.store_commit_index()
         self._hand_over_token = self._raft.unsaved_token()
         return []

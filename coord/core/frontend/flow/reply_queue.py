@@ -117,7 +117,7 @@ class ReplyQueue:
         first = pending.popleft()
         assert first is slot, "the requests before a write are answered before the write is applied"
         queue.weight -= slot.weight
-        if gate := self._gates.keeper.gate_for_write(zxid):
+        if gate := self._gates.barrier.gate_for_write(zxid):
             self._gates.close(connection, gate)
         self._output.enqueue(connection, slot.encode(slot.xid, zxid, outcome))
         # `_drain` has work only if a reply waits behind this write, or if this was the last pending request.
@@ -247,7 +247,7 @@ class ReplyQueue:
 
     def _send(self, connection: Connection, read: Operation | None, frame: bytes, reply: bytes) -> None:
         # A read of a plain znode may need a gate too: its subtree may have received a policy while the read waited.
-        if read is not None and (gate := self._gates.keeper.gate_for_read(read, frame)):
+        if read is not None and (gate := self._gates.barrier.gate_for_read(read, frame)):
             self._gates.close(connection, gate)
         self._output.enqueue(connection, reply)
 

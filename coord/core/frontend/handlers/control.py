@@ -111,7 +111,7 @@ class ControlRequests:
         if route is None:
             return self._machine.znodes.get(path)
         gates = self._output.gates
-        gates.close(connection, gates.keeper.gate_for_znode(path))
+        gates.close(connection, gates.barrier.gate_for_znode(path))
         znode = self._mounted.views[route.backend].find(path)
         if znode is None or not route.backend.has_own_data:
             return znode
@@ -143,5 +143,5 @@ class ControlRequests:
             self._output.release(connection)
             # Otherwise `Connections.close_departed` would close the connection while a reply may still wait.
             self._connections.by_session.pop(connection.caller.session, None)
-            gates.close(connection, gates.keeper.gate_for_write(zxid))  # the command has deleted ephemeral znodes
+            gates.close(connection, gates.barrier.gate_for_write(zxid))  # the command has deleted ephemeral znodes
             self._replies.settle(slot, self._replies.answer_of(partial(reply_encoding.done, outcome=outcome)))

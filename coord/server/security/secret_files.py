@@ -25,7 +25,7 @@ log = logging.getLogger("coord.server")
 T = TypeVar("T")
 
 
-class Reloadable(Generic[T]):
+class SecretFiles(Generic[T]):
     """A server's `Renewable` secret, together with the validity of its certificates."""
 
     def __init__(
