@@ -2,7 +2,7 @@
 
 from coord.core.state.acl import Acl
 from coord.core.state.machine import Machine
-from coord.core.state.watches import Change, ChangeKind
+from coord.core.state.watches import ChangeKind
 from coord_protocol.paths import parent_of
 
 
@@ -22,9 +22,9 @@ class Notifier:
 
         Only a backend whose view `has_own_acls` gives `acl`: the ACL of the znode, and of its parent if it is new.
         """
-        change = Change(kind, path, self._machine.applied_index)
+        zxid = self._machine.applied_index
         acl_of = self._machine.tree.nearest_acl
-        self._machine.watches.fire(change, acl or acl_of(path), acl or acl_of(parent_of(path)))
+        self._machine.watches.fire(kind, path, zxid, acl or acl_of(path), acl or acl_of(parent_of(path)))
 
     def finish(self) -> None:
         """Send the events that still wait because there were many. Call this after a series of calls of `fire`."""

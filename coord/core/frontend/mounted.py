@@ -118,8 +118,7 @@ class MountedRequests:
 
     def _check_and_serve(self, backend: Backend, operation: Operation, request: Request, reply: Reply) -> None:
         caller = request.caller
-        assert not self._has_departed(caller), "a connection is closed as soon as its session ends or moves"
-        if not backend.accepts_writes(caller):
+        if self._has_departed(caller) or not backend.accepts_writes(caller):
             reply.disconnect()
             return
         for path in operation.paths(request.frame):

@@ -12,7 +12,7 @@ BODY: Final = 8
 """Offset of the record in the frame of a request, after the xid and the opcode."""
 
 
-class Caller(msgspec.Struct, gc=False, array_like=True):
+class Caller(msgspec.Struct, gc=False):
     """The client of one connection. The handshake sets its session, and authentication adds identities."""
 
     connection: ConnectionId

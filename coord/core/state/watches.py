@@ -88,14 +88,6 @@ class ChangeKind(Enum):
     DATA_CHANGED = auto()
 
 
-class Change(NamedTuple):
-    """A change of a znode that is made outside of the log."""
-
-    kind: ChangeKind
-    path: str
-    zxid: int
-
-
 class TooManyWatches(Exception):
     """The memory limit of all watches is reached, and this connection has used its share. The new watch was not
     added."""
@@ -249,9 +241,8 @@ class Watches:
         if path in self._tables[table]:
             self._emit(self._without_dropped(self._take(table, path)), EventType.HISTORY_GREW, path, zxid, OPEN)
 
-    def fire(self, change: Change, acl: Acl, parent_acl: Acl) -> None:
+    def fire(self, kind: ChangeKind, path: str, zxid: int, acl: Acl, parent_acl: Acl) -> None:
         """Fire the watches for a change outside of the log. The caller then calls `deliver_waiting`."""
-        kind, path, zxid = change
         if kind is ChangeKind.DATA_CHANGED:
             self.fire_data_changed(path, zxid, acl)
         else:

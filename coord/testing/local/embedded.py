@@ -18,7 +18,7 @@ Unlike `coord serve`, an embedded server does not change the process's signal ha
 open files. It shares the interpreter with the application, so code that computes for long slows the server down.
 """
 
-import sys
+import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import Future
 from contextlib import (
@@ -208,4 +208,4 @@ def _caller_of_this_loop() -> Callable[[Callable[[], object]], object]:
     """Return a function with which other threads can schedule a call in the current event loop."""
     if trio.lowlevel.in_trio_run():
         return trio.lowlevel.current_trio_token().run_sync_soon
-    return sys.modules["asyncio"].get_running_loop().call_soon_threadsafe  # type: ignore[no-any-return]
+    return asyncio.get_running_loop().call_soon_threadsafe
