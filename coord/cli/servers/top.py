@@ -74,7 +74,7 @@ def _frame_of_now(cluster: ClusterOptions, interval: float, screen: Screen, cons
     model, answers = trio.run(sample_once, cluster, interval)
     if not model.answering:
         message = "\n".join(
-            [f"no server of {cluster.servers} answers; name others with --servers", *describe_problems(answers)]
+            [f"no server of {cluster.servers} reports its status; check --servers", *describe_problems(answers)]
         )
         raise Failure(message, exit_code_without_status(answers))
     if sys.stdout.isatty():

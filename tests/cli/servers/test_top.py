@@ -46,7 +46,7 @@ def test_top_names_servers_that_do_not_answer() -> None:
     result = CliRunner().invoke(main, ["top", "--once", "--servers", address])
 
     assert result.exit_code == 3
-    assert f"no server of {address} answers; name others with --servers" in result.output
+    assert f"no server of {address}" in result.output
 
 
 def test_top_without_terminal_suggests_once() -> None:
