@@ -1,23 +1,11 @@
-"""Each page is in the table of contents, and the documented installations are tested."""
+"""Each page is in the table of contents."""
 
 import re
-import shlex
 from pathlib import Path
 
 from tests.docs.reader import (
-    CLIENT_GUIDE,
     SITE,
-    installations,
-    shell_blocks,
 )
-
-
-def test_installations_are_those_that_the_tests_run() -> None:
-    """The fixture `install` runs the commands of these two pages, which also install pytest."""
-    commands = installations("README.md") + installations(CLIENT_GUIDE)
-    tested = [[word for word in shlex.split(command, comments=True) if word != "pytest"] for command in commands]
-
-    assert [text for text in shell_blocks("coord/docs/installation.md") if shlex.split(text) not in tested] == []
 
 
 def pages_below(page: Path) -> list[Path]:

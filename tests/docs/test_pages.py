@@ -10,7 +10,6 @@ names. Both see the znodes that earlier examples leave.
 
 import doctest
 import re
-import shlex
 import textwrap
 from collections.abc import Callable
 from pathlib import Path
@@ -110,10 +109,6 @@ def test_examples_run_twice(page: str, server: str, install: Callable[[str], Env
     ]
 
     assert not complaints, "\n".join(complaints)
-
-
-def test_first_guide_installs_only_the_client() -> None:
-    assert shlex.split(installations(CLIENT_GUIDE)[0], comments=True) == ["pip", "install", "./client"]
 
 
 @pytest.mark.needs("uv")

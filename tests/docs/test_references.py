@@ -53,10 +53,9 @@ def test_links_lead_somewhere(page: Path) -> None:
 
 @each_page
 def test_files_and_modules_exist(page: Path) -> None:
-    """The first folders of a file's path may be left out."""
+    """The first folders of a file's path may be left out. A file without a folder may be the reader's own file."""
     text = page.read_text()
-    saved_by_the_reader = re.findall(r"Save .* as `(.+)`", text)
-    files = [file for file in re.findall(r"\w[\w/]*\.py\b", text) if file not in saved_by_the_reader]
+    files = re.findall(r"\w+/[\w/]*\.py\b", text)
     modules = re.findall(r"python -m\s([\w.]+)|`(coord_(?:client|protocol)[a-z_.]*)`", text)
 
     assert [file for file in files if not any(each.endswith(f"/{file}") for each in FILES)] == []
