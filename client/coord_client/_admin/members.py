@@ -3,19 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 
 from coord_protocol.address import Address
+from coord_protocol.errors import LocalProtocolError
 from coord_protocol.status import ServerStatus
 
 
 def member_addresses(statuses: Iterable[ServerStatus]) -> dict[int, Address]:
-    """Return the client addresses of all members by member id. Members without such an address are left out."""
-    return {
-        member: Address.parse(known.client)
-        for status in statuses
-        for member, known in status.members.items()
-        if known.client
-    }
+    """Return the client addresses of all members by member id.
+
+    Members without a usable address are left out. For example, ZooKeeper's `reconfig` accepts the port 0.
+    """
+    addresses = {}
+    for status in statuses:
+        for member, known in status.members.items():
+            with suppress(LocalProtocolError):
+                addresses[member] = Address.parse(known.client)
+    return addresses
 
 
 def members_to_ask(statuses: Collection[ServerStatus], asked: Collection[Address]) -> list[Address]:

@@ -28,3 +28,7 @@ def test_each_member_is_asked_once() -> None:
     answers = [status(1, "127.0.0.1:2181", "10.0.0.2:2181", "[::1]:2181")]
 
     assert members_to_ask(answers, [HERE, OTHER]) == [NEW]
+
+
+def test_unusable_addresses_hide_no_other_member() -> None:
+    assert member_addresses([status(1, "127.0.0.1:0", "a..b:2181", "[::1]:2181")]) == {3: NEW}
