@@ -111,7 +111,7 @@ def build_server(
         handlers={opcode: handler for group in operations for opcode, handler in group.handlers.items()},
         listener=auditor,
     )
-    frontend = Frontend(_host_of(context, environment), features)
+    frontend = Frontend(_frontend_context(context, environment), features)
     replica: Replica = Replica(
         context,
         frontend,
@@ -133,7 +133,7 @@ def build_server(
     return ServerParts(replica, disk_space, chain, deltas, exchange, auditor)
 
 
-def _host_of(context: ReplicaContext, environment: Environment) -> FrontendContext:
+def _frontend_context(context: ReplicaContext, environment: Environment) -> FrontendContext:
     """Return the parts of the server that its frontend uses."""
     return FrontendContext(
         context.config,

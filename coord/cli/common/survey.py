@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.cli.common.exit_codes import ExitCode, exit_code_of
-from coord_client._admin.members import member_addresses, members_to_ask
+from coord.cli.common.member_addresses import member_addresses, members_to_ask
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.address import Address
 from coord_protocol.errors import AuthFailed, CoordError, ExtensionUnavailable, OperationTimeout, SessionRequiresSasl

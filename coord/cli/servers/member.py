@@ -12,11 +12,11 @@ from coord.cli.common.cluster import ClusterOptions, cluster_options, connection
 from coord.cli.common.diagnosis import describe_preferred, diagnose, leader_status, link_problems
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
+from coord.cli.common.member_addresses import member_addresses
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.survey import StatusAnswer, ask_cluster, describe_problems, exit_code_without_status, statuses_of
 from coord.cli.common.tables import PlainTable
 from coord_client import Client
-from coord_client._admin.members import member_addresses
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.extensions import JoiningMember

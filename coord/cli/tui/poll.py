@@ -16,6 +16,7 @@ from typing import Final
 import trio
 
 from coord.cli.common.cluster import ClusterOptions
+from coord.cli.common.member_addresses import members_to_ask
 from coord.cli.common.survey import (
     NOT_COORD,
     OTHER_CLUSTER,
@@ -29,7 +30,6 @@ from coord.cli.common.survey import (
 from coord.cli.tui.model import OWN_NAME, Sample, ServerAnswer
 from coord.cli.tui.reading import DetailReader
 from coord_client import Client
-from coord_client._admin.members import members_to_ask
 from coord_client._admin.operators import as_operator
 from coord_client._operations.pages import add_older_znodes, read_leases
 from coord_protocol.address import Address
