@@ -52,7 +52,7 @@ from coord.core.state.members import MembersChange
 from coord_protocol.errors import CoordError, MarshallingError
 from coord_protocol.records import ACL
 
-VERSION: Final = 1
+VERSION: Final = 2
 
 
 class CommandKind(IntEnum):

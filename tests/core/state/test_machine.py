@@ -182,7 +182,7 @@ def test_unknown_log_version_stops_server() -> None:
     """The message contains the versions."""
     machine = Machine(Watches(lambda *event: None))
 
-    with pytest.raises(UnreadableLog, match=r"entry 1 .* version 2; this is version 1"):
+    with pytest.raises(UnreadableLog, match=r"entry 1 .* version 3; this is version 2"):
         machine.apply(EntryBatch(Index(1), 1, Term(1), b"\2" + bytes(16)), ONE, lambda zxid, outcome: None)
 
 
