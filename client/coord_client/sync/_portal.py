@@ -44,7 +44,7 @@ _FORKED: Final = (
 )
 _STOPPED: Final = (
     "the interpreter is exiting, and all clients are closed; "
-    "to use a client in an atexit handler, import coord_client.sync before you register the handler"
+    "import coord_client.sync, and then register this work with atexit.register"
 )
 _INSIDE: Final = (
     "coord_client.sync was called from its own event loop's thread, by a callback or by `__del__`, where the call "
