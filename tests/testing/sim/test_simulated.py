@@ -170,7 +170,17 @@ async def test_mistakes_are_explained(
 @pytest.mark.ci
 def test_example_finds_the_double_execution_and_its_command_repeats_it() -> None:
     def run(arguments: str) -> str:
-        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *shlex.split(arguments)]
+        not_installed = ["-p", "no:xdist", "-p", "no:timeout", "-p", "no:asyncio"]  # for a reader of the guide
+        command = [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-q",
+            "-p",
+            "no:cacheprovider",
+            *not_installed,
+            *shlex.split(arguments),
+        ]
         return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=100, check=False).stdout
 
     (documented,) = re.findall(r"^pytest (.*)", "".join(shell_blocks(TESTING_GUIDE)), re.MULTILINE)
