@@ -6,6 +6,7 @@
 It prints the time of each step, and the memory of the largest process.
 """
 
+import argparse
 import resource
 import subprocess
 import sys
@@ -81,8 +82,11 @@ async def back_up_and_restore(directory: Path, znodes: int) -> None:
 
 
 def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("znodes", type=int, nargs="?", default=1_000_000)
+    options = parser.parse_args()
     with TemporaryDirectory() as directory:
-        trio.run(back_up_and_restore, Path(directory), int(sys.argv[1]) if sys.argv[1:] else 1_000_000)
+        trio.run(back_up_and_restore, Path(directory), options.znodes)
     unit = 1 if sys.platform == "darwin" else 1024
     print(f"largest process: {resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss * unit / 1e6:.0f} MB")
 

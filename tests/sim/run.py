@@ -604,7 +604,7 @@ def _figures(simulation: Simulation) -> dict[str, int]:
     return {
         "requests answered": sum(call.error is not None for call in simulation.world.calls),
         "operations on recipes": simulation.world.steps,
-        "runs committed": len(simulation.invariants.consensus.history),
+        "batches committed": len(simulation.invariants.consensus.history),
         "leaders": len(simulation.invariants.consensus.leaders),
         "locks won": simulation.world.exclusivity.won,
         "leases ended": len(simulation.world.book.ended),

@@ -1,6 +1,6 @@
 """Client for threads, without async: the same names as `coord_client`, without `await`.
 
-Written by `uv run python -m tests.client.sync.sync_stubs`; do not edit."""
+Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not edit."""
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractContextManager

@@ -1,6 +1,6 @@
 """The recipes of `coord_client.recipes` for threads, by the same names: see `coord_client.sync`.
 
-Written by `uv run python -m tests.client.sync.sync_stubs`; do not edit."""
+Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not edit."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager

@@ -1,6 +1,6 @@
 """Generate the stubs of `coord_client.sync`, from which type checkers and editors read its signatures.
 
-    uv run python -m tests.client.sync.sync_stubs
+    uv run --group ci python -m tests.client.sync.sync_stubs
 
 The synchronous classes are created at run time (`coord_client.sync._facade`), where type checkers cannot see them. So
 this module applies the same rule to the declarations of the async classes: `def` for `async def`, `Iterator` for
@@ -28,7 +28,7 @@ from coord_client.sync import _facade
 
 DIRECTORY: Final = Path(inspect.getfile(_facade)).parent
 TARGETS: Final = {"coord_client.sync": "__init__.pyi", "coord_client.sync.recipes": "recipes.pyi"}
-HEAD: Final = '"""{}\n\nWritten by `uv run python -m tests.client.sync.sync_stubs`; do not edit."""\n'
+HEAD: Final = '"""{}\n\nWritten by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not edit."""\n'
 
 _RENAMED: Final = {
     "AbstractAsyncContextManager": ("contextlib", "AbstractContextManager"),

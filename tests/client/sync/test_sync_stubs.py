@@ -16,7 +16,7 @@ from tests.client.sync.sync_stubs import Stubs
 def test_stubs_are_up_to_date() -> None:
     stale = [path.name for path, text in Stubs().written().items() if not path.exists() or path.read_text() != text]
 
-    assert stale == [], "run `uv run python -m tests.client.sync.sync_stubs`"
+    assert stale == [], "run `uv run --group ci python -m tests.client.sync.sync_stubs`"
 
 
 def test_declared_names_exist_at_run_time() -> None:

@@ -25,7 +25,9 @@ def prose(text: str) -> str:
 def paragraphs(docstring: str | None) -> list[str]:
     """Return the paragraphs of a docstring. A paragraph that click does not wrap becomes a listing."""
     return [
-        listing(inspect.cleandoc(text.removeprefix("\b"))) if text.startswith("\b") else prose(text)
+        listing(inspect.cleandoc(text.removeprefix("\b")))
+        if text.startswith("\b")
+        else "\n".join(map(prose, re.split(r"\n(?=- )", text)))
         for text in inspect.cleandoc(docstring or "").split("\n\n")
     ]
 

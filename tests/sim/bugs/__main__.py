@@ -3,6 +3,7 @@
 `python -m tests.sim.bugs chains oldest_disk_is_taken` searches only for the bugs of one module, and for another one.
 """
 
+import argparse
 import sys
 import time
 from multiprocessing import Pool
@@ -14,7 +15,9 @@ from tests.sim.bugs.search import SearchFailed, search
 def main() -> int:
     """Search for the bugs that the arguments select, or for all bugs. Return 0 if each one is found."""
     labels = {name: {name, bug.put_in.__module__.rpartition(".")[2]} for name, bug in BUGS.items()}
-    wanted = set(sys.argv[1:])
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("names", nargs="*", help="bugs, or modules of bugs")
+    wanted = set(parser.parse_args().names)
     if unknown := wanted.difference(*labels.values()):
         modules = sorted(set().union(*labels.values()).difference(BUGS))
         sys.exit(f"unknown: {', '.join(sorted(unknown))}; name single bugs, or these modules: {', '.join(modules)}")
