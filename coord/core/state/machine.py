@@ -212,7 +212,9 @@ class Machine:
         elif data:
             version, clock_ms, self.wall_ms = _unpack_batch_head(data)
             if version != VERSION:
-                raise UnreadableLog(f"entry {zxid} has log version {version}; this is version {VERSION}")
+                raise UnreadableLog(
+                    f"entry {zxid} has log version {version}; this is version {VERSION}: use the release that wrote it"
+                )
             if clock_ms > self.clock_ms:
                 self.clock_ms = self.tree.clock_ms = clock_ms
                 if clock_ms > self.leases.bound_ms:
