@@ -16,6 +16,12 @@ def test_simulator_finds_bug(name: str) -> None:
     search(BUGS[name])
 
 
+@pytest.mark.parametrize("name", [name for name, bug in BUGS.items() if bug.is_slow])
+def test_slow_bug_patches_names_that_exist(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise only `.ci/long` would show that a bug has not followed a renaming."""
+    BUGS[name].put_in(monkeypatch)
+
+
 def test_another_rule_is_no_finding() -> None:
     with pytest.raises(SearchFailed, match=r"not reported by .*Log Matching.*events only for watches"):
         search(EXAMPLE._replace(rules=("Log Matching",)), tries=8)

@@ -131,7 +131,7 @@ def member_does_not_join_again(patch: pytest.MonkeyPatch) -> None:
     async def never(operation: object) -> None:
         pass
 
-    patch.setattr(party, "forever", never)
+    patch.setattr(party, "repeat_until_closed", never)
 
 
 @bug(
