@@ -5,6 +5,7 @@ has the same methods.
 """
 
 import json
+import logging
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -92,3 +93,5 @@ class CoordCluster(common.ZookeeperCluster):  # type: ignore[misc]
 
 
 harness.ZookeeperCluster = CoordCluster
+# Some tests leave a client open, which would print warnings when the servers stop after the last test.
+logging.getLogger("kazoo").addHandler(logging.NullHandler())

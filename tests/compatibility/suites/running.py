@@ -20,7 +20,8 @@ ROOT: Final = Path(__file__).resolve().parents[3]
 PYTEST: Final = (
     *("uv", "run", "--project", str(ROOT), "--python", sys.executable),
     *("--isolated", "--locked", "--no-default-groups", "--group", "suites"),
-    *("python", "-m", "pytest", "--quiet", "--disable-warnings", "--timeout=120"),  # seconds; one test takes 45
+    *("python", "-m", "pytest", "--quiet", "--timeout=120"),  # seconds; one test takes 45
+    *("-p", "no:warnings"),  # they concern the foreign library, because coord runs in other processes
     *("-o", "asyncio_mode=auto", "-o", "asyncio_default_fixture_loop_scope=function"),
 )
 
@@ -60,6 +61,7 @@ def servers_of_kazoo(zookeeper: bool) -> Iterator[Mapping[str, str]]:
         yield {
             "CI": "1",
             "ZOOKEEPER_VERSION": ZOOKEEPER_VERSION,
+            "PYTHONWARNINGS": "ignore",  # such as the deprecation of eventlet, also in the workers of xdist
             "PYTEST_PLUGINS": "tests.compatibility.suites.kazoo_cluster",
             # Most tests mainly wait, and each class has its own cluster.
             "PYTEST_ADDOPTS": "-n 2 --dist loadscope",
