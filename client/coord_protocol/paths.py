@@ -21,8 +21,15 @@ MAX_PATH_LENGTH: Final = 4096
 MAX_DEPTH: Final = 128
 """Maximum number of components in a path. Each change visits all ancestors, for quotas, watches and sizes."""
 
-# A sequence number is a signed 32-bit count of creates, printed in ten digits as Java's "%010d" does.
 SEQUENCE_DIGITS: Final = 10
+
+MAX_SEQUENCE: Final = 9_999_999_999
+"""Highest sequence number that coord assigns. kazoo and Curator compare the numbers as text, so a sign or an eleventh
+digit would give their locks two holders."""
+
+OVERFLOW_SEQUENCE: Final = 2**31 - 1
+"""Sequence number at which ZooKeeper's counter overflows. From then on, ZooKeeper repeats this number or assigns
+negative numbers. coord assigns neither, so these numbers always show an overflow in ZooKeeper, also after an import."""
 
 GAPLESS: Final = ".gapless"
 """End of the name of a znode whose sequential children are numbered without a gap, also after a restore of the cluster.
@@ -96,22 +103,20 @@ def join(parent: str, name: str) -> str:
     return parent + name if parent == "/" else f"{parent}/{name}"
 
 
-def with_sequence(path: str, counter: int) -> str:
-    """Return the path of a sequential znode; `counter` wraps like Java's int.
+def with_sequence(path: str, creates: int) -> str | None:
+    """Return the path of a sequential znode whose parent has had `creates` children; None if no number is left.
 
-    >>> with_sequence("/q/n-", 7), with_sequence("/q/n-", 2**31)
-    ('/q/n-0000000007', '/q/n--2147483648')
+    >>> with_sequence("/q/n-", 7), with_sequence("/q/n-", OVERFLOW_SEQUENCE), with_sequence("/q/n-", MAX_SEQUENCE)
+    ('/q/n-0000000007', '/q/n-2147483648', None)
     """
-    if counter > 0x7FFF_FFFF:
-        counter = (counter + 0x8000_0000) % 0x1_0000_0000 - 0x8000_0000
-    return path + str(counter).zfill(SEQUENCE_DIGITS)
+    number = creates if creates < OVERFLOW_SEQUENCE else creates + 1
+    return path + str(number).zfill(SEQUENCE_DIGITS) if number <= MAX_SEQUENCE else None
 
 
 def sequence_of(path: str) -> int | None:
     """Return the number at the end of a sequential znode's name; None if the name has no number.
 
-    Counters from 2^31 on wrap to negative numbers. Their minus sign cannot be told from a dash at the end of the name,
-    so the result is never negative.
+    The result is never negative, because a minus sign cannot be told from a dash at the end of the name's prefix.
 
     >>> sequence_of("/q/n-0000000007"), sequence_of("/q/n")
     (7, None)

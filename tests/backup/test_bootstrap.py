@@ -146,13 +146,14 @@ def test_sequence_numbers_double_and_warn_before_overflow(backup: Path, tmp_path
         (2, 1_000_002),
         (10_000_000, 20_000_000),
         (NEAR_OVERFLOW, NEAR_OVERFLOW + NEAR_OVERFLOW // 2),
+        (3_000_000_000, 6_000_000_000),
     ):
         saved = opened(backup)
         machine = load(saved)
         machine.znodes["/q"] = replace(machine.znodes["/q"], creates=creates)
         restored = bootstrap_member(machine, saved, new_member(), RealFiles(str(tmp_path / str(creates))))
         assert abs(machine.znodes["/q"].creates - expected) <= 1
-        assert restored.near_overflow == (["/q"] if creates == NEAR_OVERFLOW else [])
+        assert restored.near_overflow == (["/q"] if creates >= NEAR_OVERFLOW else [])
 
 
 def test_restore_refuses_non_empty_directory(backup: Path, tmp_path: Path) -> None:

@@ -1,9 +1,16 @@
-"""Observe the queue of a lock."""
+"""Observe the queue of a lock, and put Curator's contenders into it."""
+
+import sys
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 import anyio
 import anyio.to_thread
+from anyio.abc import Process
+from anyio.streams.text import TextReceiveStream
 
 from coord_client import Client
+from tests.client.ways import ClientWorld
 from tests.e2e.clusters import TEST_TIMEOUT
 
 PATH = "/lock"
@@ -18,3 +25,43 @@ async def standing(client: Client, count: int, path: str = PATH) -> None:
                 change.cancel()
                 return
             await change.wait()
+
+
+class Curators:
+    """A Curator lock in its own process."""
+
+    def __init__(self, process: Process) -> None:
+        assert process.stdin is not None
+        assert process.stdout is not None
+        self._to = process.stdin
+        self._from = TextReceiveStream(process.stdout)
+
+    async def acquire(self) -> None:
+        """Wait until the lock is held."""
+        await self._to.send(b"acquire\n")
+        await self._answer("held\n")
+
+    async def release(self) -> None:
+        await self._to.send(b"release\n")
+        await self._answer("released\n")
+
+    async def expire(self) -> None:
+        await self._to.send(b"expire\n")
+        await self._answer("expired\n")
+
+    async def _answer(self, expected: str) -> None:
+        text = ""
+        with anyio.fail_after(TEST_TIMEOUT):
+            while not text.endswith("\n"):
+                text += await self._from.receive()
+        assert text == expected
+
+
+@asynccontextmanager
+async def curators(world: ClientWorld, kind: str) -> AsyncIterator[Curators]:
+    command = [sys.executable, "-m", "tests.client.curator", world.server + world.root, PATH, kind]
+    async with await anyio.open_process(command) as process:
+        try:
+            yield Curators(process)
+        finally:
+            process.kill()

@@ -91,8 +91,8 @@ def test_join_reverses_split(path: str) -> None:
 
 def test_sequence_numbers() -> None:
     assert with_sequence("/a/", 0) == "/a/0000000000"
-    assert with_sequence("/n", 2**31 - 1) == "/n2147483647"
-    assert with_sequence("/n", 2**32 - 5) == "/n-000000005"
+    assert with_sequence("/n", 2**31 - 2) == "/n2147483646"
+    assert with_sequence("/n", 2**32) == "/n4294967297"
     assert sequence_of("/locks/x-lock-0000000012") == 12
     assert sequence_of("/short7") is None
     assert sequence_of("/n-000000005") is None

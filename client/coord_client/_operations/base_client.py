@@ -19,6 +19,7 @@ from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.pages import ChildPages
 from coord_client._operations.receipts import IdempotentCommits
 from coord_client._operations.transaction import (
+    NO_SEQUENCE_NUMBER,
     Create,
     Op,
     OpResult,
@@ -39,7 +40,7 @@ from coord_client._session.watches import DEFAULT_STREAM_SIZE, Change, WatchStre
 from coord_client._znode import Znode
 from coord_client.reads import ReadConsistency, Reads
 from coord_protocol.arguments import require_type, wrong_type
-from coord_protocol.errors import LocalProtocolError, NoAuth, NodeExists, NoNode
+from coord_protocol.errors import BadArguments, LocalProtocolError, NoAuth, NodeExists, NoNode, RequestTooLarge
 from coord_protocol.multi import decode_multi_response, encode_multi_request
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
@@ -213,6 +214,10 @@ class BaseClient:
                 if not make_parents:
                     raise missing_parent(path, self.session.chroot, "pass make_parents=True") from None
                 await self._ensure_path(parent_of(path), entries)
+            except BadArguments as error:
+                if sequence and not isinstance(error, RequestTooLarge):
+                    raise BadArguments(path, NO_SEQUENCE_NUMBER) from error
+                raise
         response = Create2Response.decode(answer.frame, ANSWER_OFFSET)
         created = self.session.chroot.to_client(response.path)
         return (created, response.stat) if include_stat else created

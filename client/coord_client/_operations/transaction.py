@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from types import TracebackType
-from typing import NamedTuple, Self
+from typing import Final, NamedTuple, Self
 
 import anyio.lowlevel
 
@@ -25,7 +25,7 @@ from coord_client._operations.lease_key import LeaseKey
 from coord_client._runtime.misuse import MustBeUsed, async_only
 from coord_client._session.chroot import Chroot
 from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import ApiError, Code, CoordError, LocalProtocolError, NoNode, error_for
+from coord_protocol.errors import ApiError, BadArguments, Code, CoordError, LocalProtocolError, NoNode, error_for
 from coord_protocol.extensions import CreateWithLeaseRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import Operation, Result, find_failure
@@ -44,6 +44,9 @@ from coord_protocol.requests import (
     SetDataRequest,
     SetDataResponse,
 )
+
+NO_SEQUENCE_NUMBER: Final = "if the parent has no sequence number left or is in a CRDT subtree, use another parent"
+"""Advice for a sequential create that fails with `BadArguments`. The server's reply does not name the reason."""
 
 
 def create_mode(*, ephemeral: bool, sequence: bool) -> CreateMode:
@@ -270,6 +273,8 @@ def failure_of(operations: list[Op], results: list[Result], chroot: Chroot) -> C
     error: CoordError
     if code == Code.NO_NODE and isinstance(operation, Create):
         error = missing_parent(operation.path, chroot, f"{place}; a transaction has no make_parents: use ensure_path")
+    elif code == Code.BAD_ARGUMENTS and isinstance(operation, Create) and operation.sequence:
+        error = BadArguments(operation.path, f"{place}; {NO_SEQUENCE_NUMBER}")
     else:
         error = error_for(code, operation.path, place)
     if isinstance(error, ApiError):

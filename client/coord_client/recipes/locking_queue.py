@@ -41,6 +41,7 @@ from coord_client._runtime.timeouts import within
 from coord_client._runtime.validity import ValidityScope
 from coord_client._session.watches import Change
 from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes._common.overflow import require_numbers_left
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_client.recipes.holding import Claim
@@ -188,6 +189,7 @@ class LockingQueue:
         prefix = join(self._entries, entry_prefix(priority))
         creates = [Create(prefix, value, sequence=True) for value in values]
         while creates:
+            await require_numbers_left(self._client, self._entries)
             try:
                 await self._client.receipts.commit(*creates, home=self.path)
                 return

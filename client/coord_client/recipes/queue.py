@@ -35,10 +35,11 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Create, Delete
 from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
+from coord_client.recipes._common.overflow import require_numbers_left
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import BadArguments, NoNode, OperationTimeout
-from coord_protocol.paths import join, parent_of, validate_path
+from coord_protocol.paths import OVERFLOW_SEQUENCE, SEQUENCE_DIGITS, join, parent_of, validate_path
 
 DEFAULT_PRIORITY: Final = 100  # as in kazoo
 LAST_PRIORITY: Final = 999  # three digits, so that names sort in numeric order
@@ -63,7 +64,13 @@ def in_order(names: list[str]) -> list[str]:
     >>> in_order(["entry-100-0000000002", "notes", "entry-050-0000000003", "entry-100-0000000001"])
     ['entry-050-0000000003', 'entry-100-0000000001', 'entry-100-0000000002']
     """
-    return sorted(name for name in names if _is_entry(name))
+    return sorted(filter(_is_entry, names), key=_sort_key)
+
+
+def _sort_key(name: str) -> str:
+    """Return a key that puts ZooKeeper's negative numbers after its last number, and before coord's next number."""
+    prefix, _, digits = name.partition("--")
+    return f"{prefix}-{OVERFLOW_SEQUENCE}-{2**32 - int(digits[:SEQUENCE_DIGITS])}" if digits.isdecimal() else name
 
 
 class Queue:
@@ -84,6 +91,7 @@ class Queue:
         `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number.
         """
         entry = Create(join(self.path, entry_prefix(priority)), value, sequence=True)
+        await require_numbers_left(self._client, self.path)
         while True:
             try:
                 await self._client.receipts.commit(entry, home=self._receipts_home)

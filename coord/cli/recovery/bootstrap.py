@@ -103,8 +103,8 @@ class BootstrapPlan:
             click.echo(f"Warning: {warning}", err=True)
         for path in restored.near_overflow:
             click.echo(
-                f"Warning: half of the {MAX_INT32:,} sequence numbers below {path} are used up: have programs use"
-                " another parent before they run out",
+                f"Warning: the sequence numbers below {path} have passed half of {MAX_INT32:,}: have programs use"
+                " another parent before the numbers exceed 32 bits",
                 err=True,
             )
         bootstrap_time = datetime.fromtimestamp(self.new.bootstrap_ms / 1000, UTC).isoformat(timespec="milliseconds")

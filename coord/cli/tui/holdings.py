@@ -26,12 +26,13 @@ from coord_client.recipes.semaphore import QUEUE_SUFFIX
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.paths import SEQUENCE_DIGITS, join, sequence_of, split
 
-_NUMBER: Final = rf"[0-9]{{{SEQUENCE_DIGITS}}}$"
+_NUMBER: Final = rf"-?[0-9]{{{SEQUENCE_DIGITS}}}$"
 _WORD: Final = r"(?<![a-z])"  # start of a word: "block-" is no "lock-"
 
 _is_shared = re.compile(rf"(?:__rlock__|__READ__|{_WORD}read-){_NUMBER}").search
 _is_exclusive = re.compile(rf"(?:__lock__|__WRIT__|{_WORD}(?:lock[-_]?|write-|x-[0-9]+-)){_NUMBER}").search
 _is_candidate = re.compile(rf"{_WORD}(?:n_|(?:latch|election|candidate|leader)[-_]?){_NUMBER}").search
+_is_negative = re.compile(r"(?:-|__)-[0-9]+$").search
 _has_election_mark = re.compile(rf"(?:_c_)?{ELECTION_MARK}").match
 _is_permit = re.compile(r"[0-9a-f]{32}").fullmatch
 _is_curator_permit = re.compile(rf"{_WORD}lease-{_NUMBER}").search
@@ -130,7 +131,7 @@ def holdings_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[
             identifier = _text(data[znode]) if znode in data and _has_identifier(name) else ""
             directories.setdefault(parent, []).append(QueuedZnode(znode, lease, identifier))
     for children in directories.values():
-        children.sort(key=lambda child: (sequence_of(child.znode) or 0, child.znode))
+        children.sort(key=lambda child: (_number_of(child.znode), child.znode))
     for path in directories:
         if semaphore := _take_semaphore(path, directories, data) or _take_curator_semaphore(path, directories):
             holdings.append(semaphore)
@@ -153,9 +154,15 @@ def paths_to_read(leases: Iterable[LeaseInfo]) -> dict[str, int]:
             if _is_permit(name):
                 paths[parent] = lease.lease_id
             if not lease.name and _has_identifier(name):
-                unnamed.setdefault(parent, []).append((sequence_of(name) or 0, znode, lease.lease_id))
+                unnamed.setdefault(parent, []).append((_number_of(name), znode, lease.lease_id))
     places = sorted(place for siblings in unnamed.values() for place in enumerate(sorted(siblings)))
     return paths | {znode: owner for _, (_, znode, owner) in places}
+
+
+def _number_of(name: str) -> int:
+    """Return the sequence number in a name, or 0. A znode that was imported from ZooKeeper can have a negative one."""
+    number = sequence_of(name) or 0
+    return -number if _is_negative(name) else number
 
 
 def _is_queued(name: str) -> bool:

@@ -32,7 +32,7 @@ from coord.core.state.machine import Machine, Origin, Outcome
 from coord.core.state.members import ClusterIdentity, Members
 from coord.core.state.origins import CLUSTER_SENDER
 from coord.core.state.znode import MAX_INT32, NEAR_OVERFLOW
-from coord_protocol.paths import GAPLESS
+from coord_protocol.paths import GAPLESS, MAX_SEQUENCE
 
 INDEX_JUMP = 1 << 40
 """Minimum number of skipped log indexes: 127 days with 100,000 entries per second."""
@@ -137,7 +137,8 @@ def raised_sequence(creates: int) -> int:
     >>> raised_sequence(0), raised_sequence(30_000_000), raised_sequence(2_000_000_000)
     (1000000, 60000000, 2073741823)
     """
-    return creates + max(SEQUENCE_JUMP, min(creates, (MAX_INT32 - creates) // 2))
+    last = MAX_INT32 if creates < MAX_INT32 else MAX_SEQUENCE  # some applications parse the number as a Java int
+    return creates + max(SEQUENCE_JUMP, min(creates, (last - creates) // 2))
 
 
 def _raise_sequences(machine: Machine) -> list[str]:

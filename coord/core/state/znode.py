@@ -85,7 +85,7 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
     """Number of writes of the ACL (set_acl), wrapped to 32 bits."""
 
     creates: int
-    """Number of children ever created, which is the sequence number of the next sequential child. Never decreases."""
+    """Number of children ever created, which determines the next sequence number (`with_sequence`). Never decreases."""
 
     owner: int
     """Id of the session or lease whose end deletes this znode; 0 for none."""

@@ -98,7 +98,9 @@ def create(
     if parent.acl is not OPEN and not permits(parent.acl, CREATE, session.identities):
         return Code.NO_AUTH
     if mode & SEQUENTIAL:
-        path = with_sequence(path, parent.creates)
+        if (numbered := with_sequence(path, parent.creates)) is None:
+            return Code.BAD_ARGUMENTS
+        path = numbered
         tree.note_access(path)
     # The parent exists, so only the name must be checked. For most names these quick conditions suffice (0.6 µs less
     # than `is_valid_path`, about 5 % of a pipelined create; measured). The exceptions are: names that end like "", "."

@@ -190,7 +190,7 @@ def _log_alert(alert: Alert) -> None:
             )
         case CounterNearOverflow(path, what):
             log.warning(
-                "%s has used up half of its %s: after 2147483647 they are negative, as in ZooKeeper; move the "
+                "%s has used up half of its %s: after 2147483647 they do not fit into 32 bits; move the "
                 "clients to another znode before then",
                 path,
                 what,

@@ -55,6 +55,15 @@ def test_readers_before_a_writer_share_the_lock(reads: str, writes: str) -> None
     assert [each.lease.lease_id for each in holding.waiting] == [3, 4], "a reader behind a writer waits for it"
 
 
+@pytest.mark.parametrize("prefix", ["__lock__", "lock-"])
+def test_imported_contenders_with_negative_numbers_are_first(prefix: str) -> None:
+    numbers = ["-2147483648", "-2147483647", "2147483647", "2147483648", "9999999999"]
+
+    holding = the_holding(*(lease_info(place, each, f"/a/{prefix}{each}") for place, each in enumerate(numbers, 1)))
+
+    assert names(holding.contenders) == numbers
+
+
 def test_writer_in_front_holds_alone() -> None:
     holding = the_holding(lease_info(1, "r", kazoo("/c", 2, "__rlock__")), lease_info(2, "w", kazoo("/c", 1)))
 

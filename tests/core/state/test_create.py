@@ -185,13 +185,22 @@ def test_sequential_name_may_be_only_the_number(client: Client) -> None:
     assert path_of(client.create("/q/.", mode=SEQUENTIAL)) == "/q/.0000000001"
 
 
-def test_sequence_wraps_at_32_bits(world: MachineWorld, client: Client) -> None:
-    """The number is a signed 32-bit int. A negative number is written as its sign and ten digits."""
+def test_sequence_continues_beyond_32_bits(world: MachineWorld, client: Client) -> None:
+    """2147483647 is skipped: a znode that was imported from ZooKeeper may already have this number."""
     client.create("/p")
-    creates_so_far(world, "/p", 2**31 - 1)
+    creates_so_far(world, "/p", 2**31 - 2)
 
-    assert path_of(client.create("/p/s-", mode=SEQUENTIAL)) == "/p/s-2147483647"
-    assert path_of(client.create("/p/s-", mode=SEQUENTIAL)) == "/p/s--2147483648"
+    assert path_of(client.create("/p/s-", mode=SEQUENTIAL)) == "/p/s-2147483646"
+    assert path_of(client.create("/p/s-", mode=SEQUENTIAL)) == "/p/s-2147483648"
+
+
+def test_only_sequential_creates_are_refused_after_the_last_number(world: MachineWorld, client: Client) -> None:
+    client.create("/p")
+    creates_so_far(world, "/p", 10**10 - 2)
+
+    assert path_of(client.create("/p/s-", mode=SEQUENTIAL)) == "/p/s-9999999999"
+    assert client.create("/p/s-", mode=SEQUENTIAL) == Code.BAD_ARGUMENTS
+    assert path_of(client.create("/p/plain")) == "/p/plain"
 
 
 def creates_so_far(world: MachineWorld, path: str, creates: int) -> None:
@@ -237,7 +246,7 @@ def test_double_slash_path_is_bad_argument(client: Client) -> None:
 
 
 def test_alert_before_numbers_overflow(world: MachineWorld, client: Client) -> None:
-    """Numbers above 2^31 - 1 wrap to negative ones. The alert is created when half of the numbers are used."""
+    """The alert is created when half of the positive 32-bit numbers are used."""
     client.create("/p")
     creates_so_far(world, "/p", NEAR_OVERFLOW - 2)
     client.create("/p/a")

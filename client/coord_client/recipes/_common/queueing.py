@@ -34,6 +34,7 @@ from typing import Final, Literal, NamedTuple
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Delete
 from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes._common.overflow import require_ordered
 from coord_protocol.errors import ApiError, NoNode
 from coord_protocol.paths import join, split
 
@@ -100,7 +101,7 @@ class ContenderQueue:
         self._rules = rules
         self._mark = mark
         infixes = "|".join(re.escape(infix) for infix in sorted({rules.infix, *rules.waits_for}))
-        self._parse = re.compile(rf"({infixes})(-?\d{{10}})$").search
+        self._parse = re.compile(rf"({infixes})(\d{{10}}|-\d{{9,10}})$").search
 
     # Waiting.
 
@@ -112,7 +113,9 @@ class ContenderQueue:
     async def wait_for_turn(self, node: ContenderNode, *, may_wait: bool = True) -> bool:
         """Wait until we hold the lock. Without `may_wait`, return False at once if the lock is not free."""
         while True:
-            _, ours = split(await node.ensure_created())
+            znode = await node.ensure_created()
+            require_ordered(self.path, int(znode.removeprefix(node.path)))
+            _, ours = split(znode)
             queue = await self._read()
             if ours not in queue:
                 node.forget()  # our znode was deleted by another client: join the queue again
@@ -130,7 +133,10 @@ class ContenderQueue:
             await node.wait_for(change)
 
     async def _read(self) -> dict[str, str]:
-        """Names of the contenders in queue order, with the infix of each."""
+        """Names of the contenders in queue order, with the infix of each.
+
+        ZooKeeper's negative numbers come first, because kazoo and Curator take the lock with such a number.
+        """
         try:
             children = await self._client.get_children(self.path)
         except NoNode:

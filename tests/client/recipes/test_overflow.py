@@ -1,0 +1,201 @@
+"""Tests of locks and queues whose sequence numbers pass 2³¹, on coord and on ZooKeeper.
+
+Both servers start from the same files of a ZooKeeper. Each test has its own root in them.
+"""
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import anyio
+import pytest
+from msgspec.structs import replace
+
+import coord
+from coord_client import BadArguments, Create, LockTimeout, recipes
+from coord_client.sync import Client, connect
+from coord_client.sync.recipes import Election, Lock, LockingQueue, Queue, ReadWriteLock, Semaphore
+from tests.backup.zookeeper_import.keeper import client_of as kazoo_of
+from tests.backup.zookeeper_import.keeper import zookeeper
+from tests.backup.zookeeper_import.writing import SnapshotFile, create, entry, log_file
+from tests.cli.commands import Shell
+from tests.client.backends import on_both_backends
+from tests.client.contenders import curators, standing
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+from tests.client.ways import ClientWorld
+
+pytestmark = pytest.mark.e2e
+
+LAST = 2**31 - 2
+"""Last number that ZooKeeper assigns only once."""
+
+LOCKS: dict[str, Callable[[Client, float], Any]] = {
+    "lock": lambda client, timeout: Lock(client, "/lock", timeout=timeout),
+    "layout": lambda client, timeout: Lock(client, "/lock", timeout=timeout, layout="curator"),
+    "election": lambda client, timeout: Election(client, "/lock", timeout=timeout),
+    "writer": lambda client, timeout: ReadWriteLock(client, "/lock", timeout=timeout).write(),
+    "semaphore": lambda client, timeout: Semaphore(client, "/lock", 1, timeout=timeout),
+}
+COUNTERS = dict.fromkeys([*LOCKS, "kazoo", "curator", "numbers", "queues"], LAST) | {"min": -(2**31), "short": -5}
+"""Next sequence number of the znodes below each root."""
+
+PATIENT, BRIEF = 30.0, 0.05  # seconds to wait for a free lock, and for a held lock
+
+
+def write_files(directory: Path) -> Path:
+    snapshot = SnapshotFile().znode("/", cversion=len(COUNTERS))
+    for root, counter in COUNTERS.items():
+        for path in ("", "/lock", "/lock-__lock__", "/queue", "/jobs", "/jobs/entries"):
+            snapshot.znode(f"/{root}{path}", cversion=counter)
+    files = directory / "version-2"
+    files.mkdir()
+    (files / "snapshot.0").write_bytes(snapshot.finished())
+    (files / "log.1").write_bytes(log_file(entry(1, 1, create("/other", b"", len(COUNTERS) + 1))))
+    return directory
+
+
+@pytest.fixture(scope="module")
+def old_coord(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    files, data = write_files(tmp_path_factory.mktemp("files")), tmp_path_factory.mktemp("coord") / "data"
+    done = Shell("127.0.0.1:1").ask("import", str(files), "--data", str(data))
+    assert done.code == 0, done.stderr
+    with coord.embedded(data) as server:
+        yield server.address
+
+
+@pytest.fixture(scope="module")
+def old_zookeeper(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    with zookeeper(write_files(tmp_path_factory.mktemp("zookeeper"))) as keeper:
+        yield keeper.address
+
+
+@pytest.mark.parametrize("kind", LOCKS)
+def test_lock_has_one_holder_and_passes_on(old_coord: str, kind: str) -> None:
+    with connect(f"{old_coord}/{kind}") as first, connect(f"{old_coord}/{kind}") as second:
+        with LOCKS[kind](first, PATIENT):
+            for _ in range(3):
+                with pytest.raises(LockTimeout):
+                    LOCKS[kind](second, BRIEF).acquire()
+        with LOCKS[kind](second, PATIENT) as held:
+            held.check()
+
+
+def test_kazoo_and_our_lock_exclude_each_other(old_coord: str) -> None:
+    with connect(f"{old_coord}/kazoo") as client, kazoo_of(f"{old_coord}/kazoo") as kazoo:
+        for _ in range(2):
+            with client.lock("/lock"):
+                assert not kazoo.Lock("/lock").acquire(blocking=False)
+            with kazoo.Lock("/lock"), pytest.raises(LockTimeout):
+                client.lock("/lock", timeout=BRIEF).acquire()
+
+
+@pytest.mark.needs("java", "curator", "ci group")
+def test_curator_and_our_lock_exclude_each_other(old_coord: str) -> None:
+    world = ClientWorld(old_coord, is_coord=True)
+    world.root = "/curator"
+
+    async def contend() -> None:
+        async with world.connect() as client, curators(world, "mutex") as curator:
+
+            async def curator_waits(holder: str) -> None:
+                await curator.acquire()
+                assert await client.exists(holder) is None
+
+            for _ in range(2):
+                async with anyio.create_task_group() as tasks, recipes.Lock(client, "/lock", layout="curator") as held:
+                    tasks.start_soon(curator_waits, held.znode)
+                    await standing(client, 2)
+                    await anyio.sleep(BRIEF)  # time for Curator to take the lock wrongly
+                with pytest.raises(LockTimeout):
+                    await recipes.Lock(client, "/lock", layout="curator", timeout=BRIEF).acquire()
+                await curator.release()
+
+    anyio.run(contend)
+
+
+def test_queues_keep_their_order_for_our_consumers_and_kazoo(old_coord: str) -> None:
+    values = [b"%d" % number for number in range(6)]
+    with connect(f"{old_coord}/queues") as client, kazoo_of(f"{old_coord}/queues") as kazoo:
+        queue, jobs = Queue(client, "/queue"), LockingQueue(client, "/jobs")
+        jobs.put_all(values)
+        for value in values:
+            queue.put(value)
+
+        assert [each.get() for _ in range(3) for each in (queue, kazoo.Queue("/queue"))] == values
+        for value in values:
+            with jobs.take() as item:
+                assert item.value == value
+
+
+@on_both_backends
+async def test_imported_items_with_negative_numbers_keep_their_places() -> None:
+    numbers = [LAST, LAST + 1, -(2**31), -(2**31) + 1, -5, 2**31]
+    async with client_of(InlineServer()) as client:
+        for number in numbers:
+            await client.create(f"/queue/entry-100-{number:010d}", b"%d" % number, make_parents=True)
+
+        assert [await recipes.Queue(client, "/queue").get() for _ in numbers] == [b"%d" % each for each in numbers]
+
+
+@on_both_backends
+async def test_lock_waits_for_imported_holder_with_negative_number() -> None:
+    async with client_of(InlineServer()) as client:
+        for number in (-(2**31), -5):
+            await client.create(f"/{number}/lock-{number:010d}", make_parents=True)
+
+            with pytest.raises(LockTimeout):
+                await recipes.Lock(client, f"/{number}", layout="curator", timeout=1).acquire()
+
+
+@on_both_backends
+async def test_recipes_fail_after_the_last_number_of_coord() -> None:
+    server = InlineServer()
+    async with client_of(server) as first, client_of(server) as second:
+        await first.create("/old")
+        server.replace("/old", replace(server.znodes["/old"], creates=10**10 - 2, body=None))
+
+        async with first.lock("/old"):
+            with pytest.raises(BadArguments, match="sequence number"):
+                await second.lock("/old", timeout=1).acquire()
+            with pytest.raises(BadArguments, match="sequence number"):
+                await recipes.Queue(second, "/old").put(b"")
+
+
+@pytest.mark.needs("zookeeper")
+def test_zookeeper_repeats_its_last_number_or_assigns_negative_numbers(old_zookeeper: str) -> None:
+    with connect(f"{old_zookeeper}/numbers/lock") as client:
+        single = [client.create(f"/{name}", sequence=True) for name in "abc"]
+        together = client.multi([Create("/d", sequence=True)] * 3)
+
+    assert single == ["/a2147483646", "/b2147483647", "/c2147483647"]
+    assert together == ["/d2147483647", "/d-2147483648", "/d-2147483647"]
+
+
+@pytest.mark.needs("zookeeper")
+@pytest.mark.parametrize("kind", LOCKS)
+def test_contender_fails_and_leaves_after_overflow_on_zookeeper(old_zookeeper: str, kind: str) -> None:
+    with connect(f"{old_zookeeper}/{kind}") as first, connect(f"{old_zookeeper}/{kind}") as second:
+        with LOCKS[kind](first, PATIENT), pytest.raises(BadArguments, match="/lock"):
+            LOCKS[kind](second, PATIENT).acquire()
+
+        assert second.get_children("/lock") == second.get_children("/lock-__lock__") == []
+
+
+@pytest.mark.needs("zookeeper")
+@pytest.mark.parametrize("root", ["min", "short"])
+def test_contender_with_negative_number_fails_on_zookeeper(old_zookeeper: str, root: str) -> None:
+    with connect(f"{old_zookeeper}/{root}") as client, pytest.raises(BadArguments):
+        client.lock("/lock", timeout=PATIENT).acquire()
+
+
+@pytest.mark.needs("zookeeper")
+def test_queues_refuse_items_before_overflow_on_zookeeper(old_zookeeper: str) -> None:
+    """With a repeated number, a slow consumer would delete a new item in place of the item that it has read."""
+    with connect(f"{old_zookeeper}/queues") as client, kazoo_of(f"{old_zookeeper}/queues") as kazoo:
+        kazoo.Queue("/queue").put(b"old")
+
+        for queue in (Queue(client, "/queue"), LockingQueue(client, "/jobs")):
+            with pytest.raises(BadArguments):
+                queue.put(b"new")
+        assert Queue(client, "/queue").get() == b"old"
