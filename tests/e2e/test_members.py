@@ -167,3 +167,20 @@ async def test_initial_member_recovers_although_all_other_initial_members_were_r
 
             async with connect(cluster.address(1), connect_timeout=TEST_TIMEOUT) as reader:
                 assert (await reader.get("/a")).data == b"kept"
+
+
+@pytest.mark.ci
+async def test_removed_member_disconnects_its_clients(tmp_path: Path) -> None:
+    """The session timeout is so long that no other rule ends the connection during the test."""
+    config = tmp_path / "coord.toml"
+    config.write_text("[timing]\nmax_session = 3000\n")
+    async with running(tmp_path, options=["--config", str(config)]) as cluster:
+        leader = await cluster.leader()
+        gone = leader % 3 + 1
+        async with (
+            connect(cluster.address(leader)) as operator,
+            connect(cluster.address(gone), session_timeout=3000) as client,
+        ):
+            await operator.change_members([], [gone])
+
+            await until(lambda: client.session.transport is None)

@@ -147,11 +147,6 @@ class CheckedCluster:
         members = self.configuration.members
         return [self.servers[member] for member in members if member in self.servers]
 
-    def can_spare(self, members: Sequence[MemberId]) -> bool:
-        """Return whether the remaining voters keep a quorum without these members."""
-        voters = [voter for voter in self.configuration.voters if voter not in members]
-        return bool(voters) and _survives(voters, self.lost(voters))
-
     def may_lose(self, member: MemberId) -> bool:
         """Return whether the cluster survives the loss of this member's disk.
 

@@ -28,7 +28,7 @@ from tests.sim.faults.kinds import (
     SlowDisk,
     Upgrade,
 )
-from tests.sim.faults.moves import Add, Mistype, Remove, ReplaceAll, Return, Wipe
+from tests.sim.faults.moves import Add, Mistype, Remove, Replace, ReplaceAll, Return, Wipe
 from tests.sim.generator.swarm import Profile, draw_undisturbed
 from tests.sim.run import RunResult, run
 
@@ -280,6 +280,7 @@ RESTART_AFTER_JOIN = scenario(
     "pair pair", 2.5, Add(0.5, 1, False, 0.0), KillAll(2.0, 0.1), members=1, think=0.03, **SNAPSHOTS
 )
 WRONG_ADDRESS = scenario("", 2.0, Mistype(1.0))
+WRONG_MEMBER = scenario("", 3.0, Replace(1.5, 2, is_dead=True, mistake=3))
 MEMBER_RETURNS = scenario("register", 3.0, Remove(1.0, 2, False), Return(2.0, False))
 INTERRUPTED_CHANGES = scenario(
     "", 4.0, *[fault for at in times(1.0, 1.0, 3) for fault in (Add(at, 1, True, 0.0), cut(at + 0.05, LEADER, 0.7))]

@@ -99,6 +99,7 @@ MOVES_AND_WHAT_COMES_OF_THEM: list[tuple[list[Fault], str]] = [
     ([Mistype(3.0)], "change given up"),
     ([Add(3.0, 1, False, 0.0), Remove(5.0, LEADER, True)], "member removed"),
     ([Replace(3.0, LEADER, True)], "member replaced"),
+    ([Replace(3.0, 2, True, mistake=3)], "change given up"),
     ([ReplaceAll(3.0)], "all replaced"),
     ([Remove(3.0, 2, False), Return(5.0, True)], "member returned wiped"),
     ([Remove(3.0, 2, False), Return(5.0, False)], "added again"),

@@ -368,7 +368,7 @@ class Session:
                 if self.transport is not None:
                     return self.transport
                 await self.states.wait_changed()
-        raise ConnectionLost(f"not sent, as no server could be reached: {self.last_error}", definite=True)
+        raise ConnectionLost(f"no server could be reached: {self.last_error}", definite=True)
 
     @property
     def max_request_bytes(self) -> int:

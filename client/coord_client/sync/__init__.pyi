@@ -377,6 +377,8 @@ class Client(_BaseClient):
 
         Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
 
+        The change is given up if no majority of the new voters is running, even with `force`.
+
         With CRDT subtrees, the change is given up if a leaving member is down. `force` removes that member anyway,
         which loses the writes that no other member has."""
 

@@ -24,7 +24,7 @@ import click
 from click.core import ParameterSource
 
 from coord.cli.common.acl_option import acl_entry
-from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
+from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes, first_leaf
 from coord.cli.common.parameters import Duration, Parsed
 from coord.cli.common.suggestions import similar_path
 from coord.cli.common.unfiltered import read_unfiltered
@@ -233,7 +233,7 @@ class ClusterOptions:
     ) -> T:
         """Call `work` with a client and return its result. Raises `Failure` instead of `CoordError`.
 
-        `writes`: the work writes, so the message of a connection error says whether the write may have happened.
+        `writes`: the work writes, so the message of a connection error says whether the work may have had an effect.
         `endless`: the work has no timeout. Finding a server still has one.
         `is_list`: the work reads a list of any length, so `list_timeout` applies instead of `timeout`.
         `read_only`: a server without a quorum may be used.
@@ -248,6 +248,10 @@ class ClusterOptions:
             except NoNode as error:
                 if similar := await similar_path(client, error.path):
                     raise Failure(f"{error}; did you mean {similar}?", ExitCode.NO) from None
+                raise
+            except (CoordError, ExceptionGroup) as error:
+                if writes and isinstance(cause := first_leaf(error), CoordError):
+                    cause.definite = False  # the error describes one request, and the work may have sent others
                 raise
             raise OperationTimeout(f"{self.servers}: no answer in {self.timeout:g} s")
 

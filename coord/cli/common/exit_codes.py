@@ -39,7 +39,7 @@ EXIT_CODES: Final = """\
      of the cluster was changed.
 2    Invalid command line, profile or TLS file.
 3    No server could be reached, or the connection was lost. The message says "outcome unknown" if a write may have
-     happened.
+     happened, and "it did not happen" only if the whole command has had no effect.
 4    Not permitted: the znode's ACL, credentials that the server refuses, or the user is not an operator.
 5    The server cannot do this: it is a plain ZooKeeper and lacks an extension, or it failed.
 74   The input could not be read, or the output could not be written completely, as on a full disk. A change that the
@@ -133,7 +133,9 @@ def _failure_of(error: CoordError, *, writes: bool) -> Failure:
     code = exit_code_of(error)
     message = str(error) or type(error).__name__
     if code is ExitCode.UNREACHABLE and writes:
-        message += " (it did not happen)" if error.definite else " (outcome unknown: it may have happened)"
+        message += (
+            " (it did not happen)" if error.definite else " (outcome unknown: all or part of it may have happened)"
+        )
     if isinstance(error, errors.OperationTimeout) and error.definite:
         message += "; `coord doctor` checks the servers and the TLS settings"
     if remedy := _REMEDIES.get(type(error)):

@@ -22,6 +22,7 @@ from coord.cli.common.cluster import json_option
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.progress import progress_bar
 from coord.core.config import MAX_FRAME_BYTES
+from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.types import MemberId
 from coord.core.state.machine import Machine
 from coord.core.state.znode import MAX_INT32
@@ -196,7 +197,12 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         help="Data directory of the new member; must be empty or not exist.",
     )  # fmt: skip
     @click.option(
-        "--id", "member", type=click.IntRange(min=1), default=1, show_default=True, help="Id of the new member."
+        "--id",
+        "member",
+        type=click.IntRange(1, MAX_MEMBER_ID),
+        default=1,
+        show_default=True,
+        help="Id of the new member.",
     )
     @click.option(
         "--members", type=Parsed("1=HOST:PEERPORT,…", parse_new_members, ConfigError, LocalProtocolError),
@@ -232,7 +238,7 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
 
 
 def _number(text: str) -> int:
-    if not text.isdecimal() or not 0 < int(text) <= 0xFFFF_FFFF:
+    if not text.isdecimal() or not 0 < int(text) <= MAX_MEMBER_ID:
         raise ConfigError(f"members: {text!r} is not a member id")
     return int(text)
 

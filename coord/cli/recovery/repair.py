@@ -11,6 +11,7 @@ from coord.backup.survivors import Survivor, losses
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.lines import print_lines
 from coord.cli.recovery.options import require_terminal_or_yes, yes_option
+from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import Integrity, MemberId
 from coord.server.storage.files import RealFiles, StoppedFiles
@@ -19,7 +20,9 @@ from coord.server.storage.store import Store
 
 @click.command()
 @click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
-@click.option("--id", "member", type=click.IntRange(min=1), default=1, show_default=True, help="Id of the server.")
+@click.option(
+    "--id", "member", type=click.IntRange(1, MAX_MEMBER_ID), default=1, show_default=True, help="Id of the server."
+)
 @yes_option
 def repair(*, directory: Path, member: int, yes: bool) -> None:
     """Let a server without other members continue from the intact beginning of its damaged log.

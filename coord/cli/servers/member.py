@@ -10,15 +10,16 @@ from rich.text import Text
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, connection_options, json_option
 from coord.cli.common.diagnosis import describe_preferred, diagnose, leader_status, link_problems
-from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.exit_codes import ExitCode, Failure, exit_code_of
 from coord.cli.common.lines import print_lines
 from coord.cli.common.member_addresses import member_addresses
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.survey import StatusAnswer, ask_cluster, describe_problems, exit_code_without_status, statuses_of
 from coord.cli.common.tables import PlainTable
+from coord.core.raft.membership import MAX_MEMBER_ID
 from coord_client import Client
 from coord_protocol.address import Address
-from coord_protocol.errors import LocalProtocolError
+from coord_protocol.errors import CoordError, LocalProtocolError
 from coord_protocol.extensions import JoiningMember
 from coord_protocol.printable import printable
 from coord_protocol.status import Part, ServerStatus, encode_json
@@ -26,11 +27,13 @@ from coord_protocol.status import Part, ServerStatus, encode_json
 POLL_INTERVAL: Final = 0.1  # seconds between status requests; each step of a change takes at least one heartbeat
 
 
-MEMBER: Final = click.IntRange(min=1, max=(1 << 31) - 1)
+MEMBER: Final = click.IntRange(min=1, max=MAX_MEMBER_ID)
 address_argument = click.argument(
     "address", type=Parsed("HOST:PEERPORT", lambda text: str(Address.parse(text)), LocalProtocolError)
 )
-wait_option = click.option("--no-wait", is_flag=True, help="Return when the change has started.")
+wait_option = click.option(
+    "--no-wait", is_flag=True, help="Return when the change has started; it may still be aborted."
+)
 force_option = click.option(
     "--force",
     is_flag=True,
@@ -43,7 +46,8 @@ def member() -> None:
     """List, add, remove and replace members while the cluster serves.
 
     Only one change can run at a time. A new member first receives the state, and becomes a voter automatically when it
-    has caught up. If the new member never connects, the change is aborted and nothing is lost.
+    has caught up. If the new member never connects, the change is aborted and nothing is lost. A change is also
+    aborted if too few of the remaining voters run to form a quorum.
 
     Changes are only for operators. The server's user and root are operators on the server's machine. Elsewhere, set
     COORD_AUTH=digest:super:PASSWORD.
@@ -227,7 +231,22 @@ def _change(
 
 
 async def _wait(client: Client) -> None:
-    """Show the progress of the change until it is done. Raises `Failure` if it is given up."""
+    """Show the progress of the change until it is done. Raises `Failure` if it is given up, or its end is unknown."""
+    try:
+        await client.sync()  # the request may have used the operator socket of another server
+        status = await _show_progress(client)
+    except CoordError as error:
+        raise Failure(
+            f"{error} (outcome unknown: the change has begun, and continues without this command);"
+            " `coord member list` at a remaining member shows the result",
+            exit_code_of(error),
+        ) from None
+    if status.change.failure:
+        raise Failure(f"the change was aborted: {status.change.failure}", ExitCode.NO)
+
+
+async def _show_progress(client: Client) -> ServerStatus:
+    """Show the progress of the change, and return the first status after its end."""
     reported: set[str] = set()
     with Console(stderr=True).status("") as shown:
         while (status := await client.status()).change.doing:
@@ -239,5 +258,4 @@ async def _wait(client: Client) -> None:
             so_far = f", {min(matches):,} of {status.commit_index:,} entries" if matches and any(matches) else ""
             shown.update(Text(printable(f"{status.change.doing}{so_far} …")))
             await trio.sleep(POLL_INTERVAL)
-    if status.change.failure:
-        raise Failure(f"the change was aborted: {status.change.failure}", ExitCode.NO)
+    return status

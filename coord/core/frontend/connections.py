@@ -68,6 +68,8 @@ class Connections:
         self.watches = Watches(self._send_event, max_watch_bytes)
         self.has_leader = False
         """Whether the server knows a leader."""
+        self.is_removed = False
+        """Whether the server knows that it was removed from the cluster. It then serves only its status."""
         self.sent_events = self.withheld_events = 0
         """Numbers of watch events since the last turn that could serve requests."""
         self._past_traffic = Traffic()

@@ -163,6 +163,8 @@ class Frontend:
         request = self._handshakes.decode(connection, frame)
         if connection.caller.is_status_only:
             self._handshakes.accept_read_only(connection)
+        elif self.connections.is_removed:
+            self.connections.close(connection)
         elif request is not None and not self.read_only.try_handshake(connection, request):
             self._deadlines.on_handshake(connection, awaits_read_only=self.read_only.would_accept(request))
             self._handshakes.attach(connection, request)
@@ -241,8 +243,16 @@ class Frontend:
         self.connections.has_leader = is_known
         self._deadlines.on_leader(is_known=is_known)
         if is_known:
+            self.connections.is_removed = False
             self.read_only.on_leader_known()
             self._handshakes.continue_waiting()
+
+    def on_removed(self) -> None:
+        """Disconnect all clients, and refuse new clients until a leader is known. Status-only connections stay."""
+        self.connections.is_removed = True
+        for connection in list(self.connections.table.values()):
+            if connection.phase is not Phase.HANDSHAKE and not connection.caller.is_status_only:
+                self.connections.close(connection)
 
     def on_applied(self) -> None:
         """React to a completely applied entry batch: disconnect departed clients, and update the routes."""

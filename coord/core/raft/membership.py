@@ -16,7 +16,7 @@ import msgspec
 
 from coord.core.raft.types import BEFORE_FIRST, Index, MemberId
 
-MAX_MEMBER_ID = (1 << 32) - 1  # an unsigned 32-bit field in the handshake between members, and in the log
+MAX_MEMBER_ID = (1 << 31) - 1  # a signed 32-bit field in the operators' requests
 
 
 class MemberInfo(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -50,6 +50,10 @@ class DataLost(msgspec.Struct, frozen=True, gc=False):
     """Another member says that this member has lost votes or entries that it had acknowledged."""
 
 
+class Removed(msgspec.Struct, frozen=True, gc=False):
+    """Another member says that this member was removed from the cluster."""
+
+
 class DiskSpaceChanged(msgspec.Struct, frozen=True, gc=False):
     """The disk has no more space for new data, or has space again."""
 
@@ -65,6 +69,7 @@ RareInput = (
     | PeerLost
     | TransferLeadership
     | DataLost
+    | Removed
     | DiskSpaceChanged
     | SnapshotAnswer
 )

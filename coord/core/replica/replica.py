@@ -47,15 +47,16 @@ from coord.core.replica.inputs import (
     PeerUp,
     Persisted,
     RareInput,
+    Removed,
     ReplicaReady,
     TransferLeadership,
 )
 from coord.core.replica.integrity.state_comparison import StateComparison
 from coord.core.replica.messages import REPLICA_MESSAGES, FetchSnapshot, Forward, PeerMessage, SnapshotChunk
-from coord.core.replica.status import StatusCollector
+from coord.core.replica.status import StatusCollector, role_of
 from coord.core.replica.subsystem import Subsystem, Subsystems
 from coord.core.state.machine import Origin
-from coord_protocol.status import ServerStatus
+from coord_protocol.status import Role, ServerStatus
 
 Frames = list[tuple[MemberId, Sequence[PeerMessage]]]
 """Messages for other members. Each item becomes one frame."""
@@ -101,6 +102,9 @@ class Replica:
         self._led_by = (self.raft.term, self.raft.leader)
         self.led_since = context.clock.now
         """Time at which the current leader became known to this member."""
+        self._is_removal_reported = False
+        """Whether `Removed` is among the inputs of this turn."""
+        self._check_removal()
 
     @property
     def now(self) -> float:
@@ -179,6 +183,8 @@ class Replica:
                 self.raft.transfer_leadership(self.now)
             case DataLost():
                 self.raft.lose_data(Integrity.LOST, self.now)
+            case Removed():
+                self._is_removal_reported = True
             case DiskSpaceChanged():
                 self._subsystems.on_input(item)
             case _ if self._applier.is_interrupted:
@@ -245,6 +251,8 @@ class Replica:
         has_leader_changed = (raft.term, raft.leader) != self._led_by
         if has_leader_changed:
             self._on_leader_changed()
+        if has_leader_changed or self._is_removal_reported:
+            self._check_removal()
 
         may_read = not self._applier.is_interrupted
         self.frontend.finish_requests(may_serve=may_read and not self.is_congested)
@@ -323,6 +331,16 @@ class Replica:
         self._led_by, self.led_since = (self.raft.term, leader), self.now
         self.frontend.on_leader(is_known=leader is not None)
         self.context.sender.on_leader_changed()
+
+    def _check_removal(self) -> None:
+        """Stop serving clients if this member was removed, according to its log or to the report of another member.
+
+        The log and the report may both be outdated or uncommitted. So they count only while no leader replicates to
+        this member. The other members repeat their report at each attempt to connect.
+        """
+        if self.raft.leader is None and (self._is_removal_reported or role_of(self.raft) is Role.REMOVED):
+            self.frontend.on_removed()
+        self._is_removal_reported = False
 
     def _install_snapshot(self) -> None:
         """Replace the state by a snapshot of another member, as soon as that snapshot is loaded."""

@@ -8,6 +8,7 @@
     acceptance  b"CRDY" (4)  length (2)   0
     refusal     b"CRDN" (4)  length (2)   text
     loss        b"CRDL" (4)  length (2)   text: a refusal because the receiver has lost data without knowing it
+    removal     b"CRDR" (4)  length (2)   text: a refusal because the receiver was removed from the cluster
 
 All numbers are big-endian. The steps are:
 
@@ -53,6 +54,7 @@ MAGIC = b"CRDP"
 ACCEPTANCE_MAGIC = b"CRDY"
 REFUSAL_MAGIC = b"CRDN"
 LOSS_MAGIC = b"CRDL"
+REMOVAL_MAGIC = b"CRDR"
 MAX_HELLO_BYTES = 1024  # 20 times the current length: room for later fields, but little memory for strangers to use
 MAX_TEXT_BYTES = 1024  # maximum length of a refusal's text; a longer text is truncated
 
@@ -83,6 +85,18 @@ class PeerDataLost(LinkRefused):
 
 class LocalDataLost(LinkRefused):
     """The other member reports that this member has lost data."""
+
+
+class PeerRemoved(LinkRefused):
+    """The other member was removed from the cluster."""
+
+
+class LocalRemoved(LinkRefused):
+    """The other member reports that this member was removed from the cluster."""
+
+
+_SENT_REFUSALS: dict[type[LinkRefused], bytes] = {PeerDataLost: LOSS_MAGIC, PeerRemoved: REMOVAL_MAGIC}
+_RECEIVED_REFUSALS = {REFUSAL_MAGIC: LinkRefused, LOSS_MAGIC: LocalDataLost, REMOVAL_MAGIC: LocalRemoved}
 
 
 class AuthFailure(Enum):
@@ -271,16 +285,16 @@ def encode_verdict(refusal: LinkRefused | None) -> bytes:
     if refusal is None:
         return _HEAD.pack(ACCEPTANCE_MAGIC, 0)
     text = str(refusal).encode()[:MAX_TEXT_BYTES]
-    return _HEAD.pack(LOSS_MAGIC if isinstance(refusal, PeerDataLost) else REFUSAL_MAGIC, len(text)) + text
+    return _HEAD.pack(_SENT_REFUSALS.get(type(refusal), REFUSAL_MAGIC), len(text)) + text
 
 
 def verdict_steps() -> Generator[int, bytes, LinkRefused | None]:
     """Read a verdict. Return None for an acceptance. The caller must check the verdict's proof before it acts on it."""
     magic, length = _HEAD.unpack((yield _HEAD.size))
-    if magic not in (ACCEPTANCE_MAGIC, REFUSAL_MAGIC, LOSS_MAGIC) or length > MAX_TEXT_BYTES:
+    if magic not in (ACCEPTANCE_MAGIC, *_RECEIVED_REFUSALS) or length > MAX_TEXT_BYTES:
         raise PeerNotAuthenticated(AuthFailure.FORGED)
     text = _printable((yield length))
-    return None if magic == ACCEPTANCE_MAGIC else LocalDataLost(text) if magic == LOSS_MAGIC else LinkRefused(text)
+    return None if magic == ACCEPTANCE_MAGIC else _RECEIVED_REFUSALS[magic](text)
 
 
 def sender_of(beginning: bytes) -> MemberId | None:
@@ -388,7 +402,7 @@ def _check(hello: LinkHello, me: HandshakeState) -> None:
     if sender <= 0:
         raise LinkRefused(f"member {sender} dialled member {me.member}: ids must be positive")
     if me.is_non_member(sender, hello.configuration):
-        raise LinkRefused(_no_member(hello, me.membership))
+        raise _no_member(hello, me.membership)
     if hello.configuration > me.membership.index:
         return  # the sender may have replaced a member with the same id in this member's older configuration
     announced, incarnation = me.known_of(sender)
@@ -413,22 +427,22 @@ def _check(hello: LinkHello, me: HandshakeState) -> None:
         )
 
 
-def _no_member(hello: LinkHello, ours: Membership) -> str:
-    """Return the text of the refusal for a sender that is not in the configuration `ours`."""
+def _no_member(hello: LinkHello, ours: Membership) -> LinkRefused:
+    """Return the refusal for a sender that is not in the configuration `ours`."""
     sender = hello.sender
     if hello.configuration > BEFORE_FIRST:
-        return (
+        return PeerRemoved(
             f"member {sender} was removed from the cluster (configuration {ours.index}): stop its server; its data "
             f"directory is no longer needed; to add it again, run `coord member add {sender} HOST:PORT` and start it "
             "with an empty one"
         )
     if ours.index > BEFORE_FIRST:
-        return (
+        return LinkRefused(
             f"member {sender} is not in the cluster's configuration: run `coord member add {sender} HOST:PORT` with "
             f"its peer address, or `coord member replace OLD {sender} HOST:PORT` if it replaces a member"
         )
     listed = ", ".join(str(member) for member in ours.configuration.members)
-    return (
+    return LinkRefused(
         f"member {sender} is not in [members], which are {listed}: the list must be the same on all "
         f"members that start a cluster; to join a running cluster, use `coord member add {sender} HOST:PORT`"
     )

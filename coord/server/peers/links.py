@@ -29,6 +29,7 @@ from typing import NamedTuple, NoReturn, Protocol
 import trio
 
 from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import DataLost, Removed
 from coord.server.peers.authentication import LinkGuard, SecretGuard
 from coord.server.peers.credentials import Authenticated, Credentials, meet_acceptor, meet_dialler
 from coord.server.peers.handshake import (
@@ -37,6 +38,7 @@ from coord.server.peers.handshake import (
     LinkHello,
     LinkRefused,
     LocalDataLost,
+    LocalRemoved,
     PeerNotAuthenticated,
     check_acceptor,
     check_dialler,
@@ -164,7 +166,7 @@ class Links:
         state: LinkState,
         join: str = "",
         credentials: Callable[[], Credentials] = Credentials,
-        on_loss: Callable[[], None] = lambda: None,
+        on_report: Callable[[DataLost | Removed], None] = lambda report: None,
         initial_addresses: Mapping[MemberId, str] = MappingProxyType({}),
     ) -> None:
         """`handshake_state` and `credentials` return this member's current values.
@@ -172,12 +174,12 @@ class Links:
         `join` is HOST:PORT of a member of the cluster to join, or "". That address is dialled until the configuration
         in this member's log contains this member.
 
-        `on_loss` is called when an authenticated member reports that this member has lost data.
+        `on_report` is called when an authenticated member reports that this member has lost data, or was removed.
 
         `initial_addresses` has the members' addresses from this server's settings.
         """
         self._initial_addresses = initial_addresses
-        self._on_loss = on_loss
+        self._on_report = on_report
         self._credentials = credentials
         self._handshake_state = handshake_state
         self._me = handshake_state().member
@@ -423,7 +425,10 @@ class Links:
         try:
             await peer.receive_acceptance()
         except LocalDataLost:
-            self._on_loss()
+            self._on_report(DataLost())
+            raise
+        except LocalRemoved:
+            self._on_report(Removed())
             raise
 
     async def _give_to_hub(self, stream: trio.SocketStream, peer: Authenticated, *, is_dialled: bool) -> None:

@@ -387,12 +387,12 @@ def test_doctor_names_checks_impossible_with_zookeeper(zookeeper_address: str) -
 def test_doctor_exits_with_1_for_unreachable_server_or_bad_file(tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_ports(1)[0]}"
     file = tmp_path / "coord.toml"
-    file.write_text("id = 0")
+    file.write_text("id = 2147483648")
 
     assert Shell(address).ask("doctor").code == 1
     ended = Shell(address).ask("doctor", "--config", str(file), COORD_SERVERS="")
     assert ended.code == 1
-    assert "id = 0: expected a number from 1" in ended.text
+    assert "id = 2147483648: expected a number from 1" in ended.text
     assert address not in ended.text, "no server was to be asked"
 
 

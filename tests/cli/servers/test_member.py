@@ -137,3 +137,15 @@ async def test_addition_names_the_reason_for_a_refused_link(tmp_path: Path) -> N
         assert added.code == 1
         assert re.search("^waiting: .* no link to member 4 .* no secret in common", added.stderr, re.MULTILINE)
         assert re.search("aborted: no link to member 4 .* no secret in common", added.stderr)
+
+
+@pytest.mark.slow  # the command first tries to reconnect
+async def test_command_that_loses_its_server_says_that_the_change_has_begun(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster:
+        gone = await cluster.leader() % 3 + 1
+
+        lost = await run(cluster, "remove", str(gone), "--servers", cluster.address(gone))
+
+        assert lost.code == 3
+        assert "the change has begun" in lost.stderr
+        assert str(gone) not in await members(cluster)

@@ -7,11 +7,14 @@ from msgspec.structs import replace
 from coord.core.raft.leader import Leader
 from coord.core.raft.types import MemberId
 from coord.core.replica.events import MembersKnown
+from coord.core.replica.inputs import Removed
 from coord.core.replica.leadership.membership_changes import CATCH_UP_TIMEOUT_FACTOR
 from coord.core.replica.restart import AddedAgain
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
+    STATUS_ONLY_VERSION,
     ExtensionFailure,
+    JoiningMember,
     TransferLeadershipRequest,
 )
 from coord_protocol.records import OPEN_ACL_UNSAFE
@@ -23,7 +26,7 @@ from coord_protocol.requests import (
     OpCode,
     SetDataRequest,
 )
-from tests.core.membership import SECONDS, address_of, change, failure, has_settled, operator, parts
+from tests.core.membership import SECONDS, address_of, change, change_members, failure, has_settled, operator, parts
 from tests.core.world import MEMBER_CHANGE_TIMEOUT, World
 
 
@@ -249,6 +252,61 @@ def test_removed_member_neither_votes_nor_serves() -> None:
     assert not late.frames, "it serves no clients"
 
 
+def test_member_that_is_told_of_its_removal_serves_only_its_status() -> None:
+    world = World(3, read_only_mode=True)
+    gone = MemberId(follower(world))
+    client, tool = world.client(gone), world.client(gone)
+    client.connect()
+    tool.connect(version=STATUS_ONLY_VERSION)
+    change_members(world, [], [gone])
+    world.pass_time(1.0)
+    assert not client.is_closed
+
+    world.give(gone, Removed())
+    world.settle()
+
+    assert client.is_closed
+    assert not tool.is_closed
+    for _ in range(2):  # before and after the time at which read-only mode would begin
+        reader = world.client(gone)
+        reader.greet(read_only=True)
+        world.settle()
+        assert reader.is_closed
+        world.pass_time(3.0)
+    assert not world.replicas[gone].frontend.read_only.is_on
+
+
+def test_leader_that_removes_itself_disconnects_its_clients() -> None:
+    world = World(1)
+    client = operator(world)
+    world.join(2)
+
+    change(client, (2, address_of(2)), leaving=(1,))
+    world.pass_time(1.0)
+
+    assert parts(world, 2) == ([2], [])
+    assert client.is_closed
+
+
+def test_report_of_a_removal_counts_only_without_a_leader() -> None:
+    world = World(3)
+    member = MemberId(follower(world))
+    client = operator(world, member)
+    world.give(member, Removed())
+    world.settle()
+    world.cut_off.add(member)
+    world.pass_time(1.0)
+    assert not client.is_closed
+
+    world.give(member, Removed())
+    world.settle()
+    assert client.is_closed
+    world.cut_off.clear()
+    world.pass_time(1.0)
+
+    assert world.client(member).connect().session_id
+
+
 def test_removed_leader_transfers_leadership_first() -> None:
     world = World(3)
     first = world.leader.member
@@ -368,6 +426,43 @@ def test_address_of_a_member_can_be_changed() -> None:
 
 
 # Refused changes
+
+
+@pytest.mark.parametrize("down_for", [0.0, 1.0])
+@pytest.mark.parametrize("named", [1, 2], ids=["leader", "follower"])
+@pytest.mark.parametrize("stays_as_learner", [False, True])
+def test_voter_that_the_quorum_needs_keeps_its_vote(named: int, stays_as_learner: bool, down_for: float) -> None:
+    world = World(3)
+    world.cut_off.add(MemberId(3))
+    world.pass_time(down_for)
+
+    if stays_as_learner:
+        change_members(world, [JoiningMember(named, "", True)], [])
+    else:
+        change_members(world, [], [named])
+    world.pass_time(1.0)
+
+    assert "member 3 is down" in failure(world)
+    assert parts(world) == ([1, 2, 3], [])
+    assert change(operator(world), leaving=(3,)) == ""
+    world.pass_time(1.0)
+    assert parts(world) == ([1, 2], [])
+
+
+@pytest.mark.parametrize("catches_up", [False, True])
+def test_change_waits_for_a_needed_voter_with_a_stalled_disk(catches_up: bool) -> None:
+    world = World(3)
+    world.stalled.add(MemberId(3))
+    change_members(world, [], [2])
+    world.pass_time(MEMBER_CHANGE_TIMEOUT / 2)
+
+    if catches_up:
+        world.stalled.clear()
+        world.client().connect()  # a write, which the disk confirms
+    world.pass_time(MEMBER_CHANGE_TIMEOUT)
+
+    assert parts(world) == ([1, 3] if catches_up else [1, 2, 3], [])
+    assert ("member 3 lags" in failure(world)) != catches_up
 
 
 def test_second_change_at_the_same_time_is_refused() -> None:

@@ -105,7 +105,7 @@ def test_invalid_reconfig_is_refused(joining: str) -> None:
         ("server.4 = a:1:2:OBSERVER;2181", "", "server.4=a:1:2:observer;0.0.0.0:2181"),
         ("4=[fd00::1]:1:2:observer;", "-1, 99999999999", "server.4=[fd00::1]:1:2:observer"),
         ("server.4=a:1:2:observer,server.4=b:1:2:observer", "", "server.4=b:1:2:observer"),
-        ("# comment\nserver.4000000000=a\\:1\\:2\\:observer", "", "server.4000000000=a:1:2:observer"),
+        ("# comment\nserver.2147483647=a\\:1\\:2\\:observer", "", "server.2147483647=a:1:2:observer"),
         ("server.3=host3:2281:7;other:2182", "3", "server.3=host3:2281:7:participant;other:2182"),
     ],
 )

@@ -11,6 +11,7 @@ import trio
 from coord.core.raft.membership import UNKNOWN_MEMBERSHIP, Configuration, MemberInfo, Membership
 from coord.core.raft.messages import NewerTerm
 from coord.core.raft.types import BEFORE_FIRST, Index, MemberId, Term
+from coord.core.replica.inputs import DataLost, Removed
 from coord.core.replica.messages import Forward, PeerMessage
 from coord.server.peers.authentication import LinkGuard
 from coord.server.peers.codec import decode_frame, encode_frame
@@ -155,8 +156,8 @@ class Member:
             lambda one: KnownData(self.directories.get(one, 0), 0),
         )
 
-    def _count_loss(self) -> None:
-        self.losses += 1
+    def _count_loss(self, report: DataLost | Removed) -> None:
+        self.losses += isinstance(report, DataLost)
 
     async def run(self, join: str = "") -> None:
         state = LinkState()

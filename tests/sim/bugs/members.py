@@ -79,6 +79,12 @@ def configuration_outlives_its_entry(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Log, "truncate", truncate_and_remember)
 
 
+@bug(scenarios.WRONG_MEMBER, "a leader is elected", "every wait ends", is_slow=True)
+def voter_that_the_quorum_needs_is_removed(patch: pytest.MonkeyPatch) -> None:
+    """One of the two remaining voters has failed for good, so the change is never committed."""
+    patch.setattr(MembershipChanges, "_has_quorum", lambda self, voters: True)
+
+
 # -- new voters
 
 

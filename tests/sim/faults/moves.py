@@ -1,8 +1,8 @@
 """Membership changes by the operator, and permanent failures of disks and machines.
 
 They are drawn in advance, as faults are (`tests.sim.faults.kinds`). The simulated operator executes each with real
-requests (`tests.sim.faults.operator`). A change is skipped if it is unreasonable at its time: if more disks would be
-lost than the configuration survives, or too few working members would remain.
+requests (`tests.sim.faults.operator`). A loss is skipped if more disks would be lost than the configuration survives.
+The operator does not check whether a removal leaves a quorum, because the leader must do that.
 """
 
 from dataclasses import dataclass
@@ -50,6 +50,8 @@ class Replace:
     member: int
     is_dead: bool
     """If true, the old server has failed for good. Otherwise it is stopped after its removal."""
+    mistake: int | None = None
+    """Member that the operator first tries to remove, instead of the old server; None for no mistake."""
 
 
 @dataclass(frozen=True, slots=True)

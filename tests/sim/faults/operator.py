@@ -57,8 +57,8 @@ class Operator:
                 await self._swap_part(client)
             case Remove(member=number, stops=stops):
                 await self._remove(client, cluster.member_at(number), stops)
-            case Replace(member=number, is_dead=is_dead):
-                await self._replace(client, [cluster.member_at(number)], is_dead)
+            case Replace(member=number, is_dead=is_dead, mistake=mistake):
+                await self._replace(client, [cluster.member_at(number)], is_dead, mistake)
             case ReplaceAll():
                 await self._replace(client, list(cluster.configuration.voters), False)
             case Return(is_wiped=is_wiped):
@@ -80,19 +80,19 @@ class Operator:
         configuration = self._cluster.configuration
         if configuration.learners:
             await self._change(client, [_joining(configuration.learners[0], False)])
-        elif self._cluster.can_spare(configuration.voters[-1:]):
+        else:
             await self._change(client, [_joining(configuration.voters[-1], True)])
 
     async def _remove(self, client: CheckedSession, member: MemberId, stops: bool) -> None:
-        if not self._cluster.can_spare([member]):
-            return
         is_done = await self._change(client, leaving=[member])
         if is_done:
             self._cluster.trace.mark("member removed")
             if stops:
                 self._switch_off_former([member])
 
-    async def _replace(self, client: CheckedSession, old: list[MemberId], is_dead: bool) -> None:
+    async def _replace(
+        self, client: CheckedSession, old: list[MemberId], is_dead: bool, mistake: int | None = None
+    ) -> None:
         cluster = self._cluster
         if len(cluster.servers) + len(old) > MAX_SERVERS or cluster.lost(old):
             return
@@ -100,6 +100,10 @@ class Operator:
             if not cluster.may_lose(old[0]):
                 return
             cluster.switch_off(cluster.servers[old[0]])
+        if mistake is not None:
+            await self._remove(client, cluster.member_at(mistake), stops=True)
+            if old[0] not in cluster.configuration.members:
+                return
         is_done = False
         while not is_done:
             new = [cluster.add_server(0.0) for _ in old]

@@ -32,7 +32,7 @@ MAKERS: dict[str, Callable[[Random, float], Move]] = {
     "mistype": lambda rng, at: Mistype(at),
     "swap part": lambda rng, at: SwapPart(at),
     "remove": lambda rng, at: Remove(at, _member(rng), rng.random() < 0.4),
-    "replace": lambda rng, at: Replace(at, _member(rng), rng.random() < 0.5),
+    "replace": lambda rng, at: Replace(at, _member(rng), rng.random() < 0.5, rng.choice((None, _member(rng)))),
     "replace all": lambda rng, at: ReplaceAll(at),
     "return": lambda rng, at: Return(at, rng.random() < 0.6),
     "wipe": lambda rng, at: Wipe(at, _member(rng), rng.uniform(0.1, 1.5)),

@@ -7,6 +7,7 @@ import pytest
 
 from coord.core.raft.membership import NO_MEMBERS, Configuration, MemberInfo, Membership
 from coord.core.raft.types import Index, MemberId
+from coord.core.replica.inputs import DataLost, Removed
 from coord.server.peers.handshake import HandshakeState, KnownData
 from coord.server.peers.links import CLOSE_DELAY_SECONDS
 from coord.testing.sim.network.links import NetworkProfile, SimulatedLinks
@@ -34,8 +35,8 @@ class Recorder:
         self.greeted: list[int] = []
         self.was_told_of_loss = False
 
-    def on_data_lost(self) -> None:
-        self.was_told_of_loss = True
+    def on_report(self, report: DataLost | Removed) -> None:
+        self.was_told_of_loss |= isinstance(report, DataLost)
 
     def on_frame(self, sender: MemberId, frame: bytes) -> None:
         self.frames.append(frame)

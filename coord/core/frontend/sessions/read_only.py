@@ -71,7 +71,7 @@ class ReadOnlyMode:
         return self._deadlines.outage_at if self._is_wanted() else inf
 
     def _is_wanted(self) -> bool:
-        return self._is_configured or self._router.needs_read_only_mode()
+        return not self._connections.is_removed and (self._is_configured or self._router.needs_read_only_mode())
 
     def would_accept(self, request: ConnectRequest) -> bool:
         """Return whether the mode applies to this client, now or when it begins."""

@@ -7,6 +7,9 @@
   3  One joint configuration change makes all requested members voters and takes the vote from all other members.
      A leader that would lose its own vote transfers leadership first.
 
+Step 3 cannot be reverted without a majority of the new voters. So the leader takes it only if such a majority runs, is
+intact, and has stored the request for the change. Otherwise the leader gives the change up, even a forced change.
+
 A new member that makes no progress for `member_change_timeout` is given up, and the old members are restored. A wrong
 address therefore costs only that time. The requested change is in the log, so the next leader continues it.
 A `ChangeGuard` can delay the last step, or have the change given up, if a leaving member has data that the log lacks.
@@ -21,6 +24,7 @@ lost its data.
 """
 
 from collections.abc import Iterable
+from math import inf
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -102,6 +106,8 @@ class MembershipChanges:
         """Log index of the change that `_new_members` belong to."""
         self._change_since = 0.0
         """Time at which this leader began to work on that change."""
+        self._without_quorum_since = inf
+        """Time since which the last step of that change waits for a majority of the new voters; otherwise infinity."""
         self._given_up: TargetMembers | None = None
         """The newest change that this leader has given up."""
         self._leadership_transfers = 0
@@ -155,9 +161,35 @@ class MembershipChanges:
 
     def _has_quorum(self, voters: tuple[MemberId, ...]) -> bool:
         """Return whether these voters could commit an entry now."""
-        role = self._raft.role
-        assert isinstance(role, Leader)
-        return is_majority(voters, set(filter(self.is_running, voters))) and role.can_decide(voters)
+        return is_majority(voters, [voter for voter in voters if not self._problem_of(voter)])
+
+    def _problem_of(self, member: MemberId) -> str:
+        """Return why a quorum cannot rely on this member now, or "" if it can."""
+        raft = self._raft
+        assert isinstance(raft.role, Leader)
+        if member == raft.member:
+            return ""
+        peer = raft.role.progress[member]
+        if not self.is_running(member):
+            return f"member {member} is down or cut off"
+        if peer.recovery is not None:
+            return f"member {member} is restoring lost data"
+        # A member that has just failed counts as running for an election timeout, and a member with a stalled disk
+        # still answers heartbeats. Neither member stores the request for the change.
+        return f"member {member} lags behind" if peer.match_index < self._change_index else ""
+
+    def _wait_for_quorum(self, voters: tuple[MemberId, ...], now: float) -> bytes | None:
+        """Return the command that gives up the change if its voters have lacked a quorum for too long, or None."""
+        self._without_quorum_since = min(self._without_quorum_since, now)
+        may_catch_up = is_majority(voters, set(filter(self.is_running, voters)))
+        timeout = self._change_timeout if may_catch_up else self._raft.config.election_timeout
+        if now - self._without_quorum_since < timeout:
+            return None
+        problems = " and ".join(filter(None, map(self._problem_of, voters)))
+        return self._give_up(
+            f"the voters {', '.join(map(str, voters))} would have no quorum, because {problems}:"
+            " first start, repair or remove the failed members; see `coord status`"
+        )
 
     def _advance(self, target: TargetMembers, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the next step towards the requested members. Return the command that gives up the change, or None."""
@@ -168,6 +200,7 @@ class MembershipChanges:
         if target.index != self._change_index:
             self._change_index, self._change_since = target.index, now
             self._new_members = {}
+            self._without_quorum_since = inf
             self._leadership_transfers = 0
         if target.needs_hand_over and (
             reason := guard.why_impossible(target, present, now, has_new_members=bool(self._new_members))
@@ -211,14 +244,9 @@ class MembershipChanges:
         final = Configuration(target.voters, learners=target.learners, infos=infos)
         if final == present and not target.is_reconfig:
             return None  # the change is marked as done when the configuration is applied
-        if target.is_reconfig and not self._has_quorum(final.voters):
-            if not self._has_waited(now):
-                return None
-            return self._give_up("no majority of the new voters is running: start them first")
-        role = raft.role
-        assert isinstance(role, Leader)
-        if final.voters != present.voters and not role.can_decide(final.voters):
-            return None  # wait until the new voters have restored their lost data
+        if final.voters != present.voters and not self._has_quorum(final.voters):
+            return self._wait_for_quorum(final.voters, now)
+        self._without_quorum_since = inf
         if not guard.may_complete(target, present, now):
             return None
         if (

@@ -3,26 +3,15 @@
 from collections.abc import Callable
 
 from coord.core.raft.types import MemberId
+from coord.core.replica.inputs import DataLost, Removed
 from coord.server.peers.handshake import (
     HandshakeState,
     LinkRefused,
-    LocalDataLost,
     PeerDataLost,
+    PeerRemoved,
     check_acceptor,
     check_dialler,
 )
-
-
-def _do_handshake(dialler: HandshakeState, acceptor: HandshakeState) -> None:
-    """Run the checks of both sides of a handshake. Raises `LinkRefused` if a side refuses the link.
-
-    The refusal is `LocalDataLost` if the dialler has lost data, and `PeerDataLost` if the acceptor has lost data.
-    """
-    try:
-        check_dialler(dialler.hello_to(acceptor.member), acceptor)
-    except PeerDataLost as loss:
-        raise LocalDataLost(str(loss)) from None
-    check_acceptor(acceptor.hello_to(dialler.member), dialler, acceptor.member)
 
 
 def _would_dial(one: HandshakeState, other: HandshakeState) -> bool:
@@ -35,22 +24,26 @@ def _would_dial(one: HandshakeState, other: HandshakeState) -> bool:
     return not members or (one.member in members and other.member in members)
 
 
-def can_link(one: HandshakeState, other: HandshakeState, on_loss: Callable[[MemberId], None]) -> bool:
+def can_link(
+    one: HandshakeState, other: HandshakeState, report: Callable[[MemberId, DataLost | Removed], None]
+) -> bool:
     """Return whether a link can be established, whichever of the two members dials.
 
-    `on_loss` is called with each member that has lost data without knowing it.
+    `report` is called for each member that is refused because it has lost data, or was removed.
     """
     for dialler, acceptor in ((one, other), (other, one)):
         if _would_dial(dialler, acceptor):
+            checked = dialler.member
             try:
-                _do_handshake(dialler, acceptor)
-            except LocalDataLost:
-                on_loss(dialler.member)
-                continue
+                check_dialler(dialler.hello_to(acceptor.member), acceptor)
+                checked = acceptor.member
+                check_acceptor(acceptor.hello_to(dialler.member), dialler, acceptor.member)
             except PeerDataLost:
-                on_loss(acceptor.member)
-                continue
+                report(checked, DataLost())
+            except PeerRemoved:
+                report(checked, Removed())
             except LinkRefused:
                 continue
-            return True
+            else:
+                return True
     return False

@@ -24,6 +24,7 @@ from typing import Any, Protocol
 
 from coord.core.raft.messages import MalformedMessage
 from coord.core.raft.types import Index, MemberId
+from coord.core.replica.inputs import DataLost, Removed
 from coord.server.peers.handshake import HandshakeState
 from coord.server.peers.links import CLOSE_DELAY_SECONDS
 from coord.testing.sim.network.handshake import can_link
@@ -77,8 +78,8 @@ class Port(Protocol):
     def on_linked(self, member: MemberId) -> None:
         """The handshake with `member` has succeeded. Unlike `on_peer_up`, this call is never left out."""
 
-    def on_data_lost(self) -> None:
-        """A handshake has shown that this member has lost data."""
+    def on_report(self, report: DataLost | Removed) -> None:
+        """A handshake has shown that this member has lost data, or was removed."""
 
     def on_frame(self, sender: MemberId, frame: bytes) -> None:
         """A frame has arrived. Raises `MalformedMessage` if the frame is damaged."""
@@ -357,7 +358,7 @@ class SimulatedLinks:
         if pair in self._connected or there.cuts or back.cuts or one not in self._ports or other not in self._ports:
             return
         lower, higher = (self._ports[member].handshake_state for member in pair)
-        if not can_link(lower, higher, lambda member: self._ports[member].on_data_lost()):
+        if not can_link(lower, higher, lambda member, report: self._ports[member].on_report(report)):
             self._trace.mark("member refused")
             if pair not in self._retrying:
                 self._retrying.add(pair)

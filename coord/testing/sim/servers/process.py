@@ -16,7 +16,7 @@ from coord.core.raft.ready import IntegrityChanged
 from coord.core.raft.types import Integrity, MemberId
 from coord.core.replica.environment import Environment
 from coord.core.replica.events import ClusterKnown, Event, MembersKnown, PeerRefused
-from coord.core.replica.inputs import DataLost, FromPeer, Input, PeerLost, PeerUp
+from coord.core.replica.inputs import DataLost, FromPeer, Input, PeerLost, PeerUp, Removed
 from coord.core.replica.restart import AddedAgain
 from coord.core.replica.stored_incarnations import StoredIncarnations
 from coord.server.driver import drive
@@ -193,8 +193,8 @@ class Process:
         if self._observer is not None:
             self._observer.on_link(member)
 
-    def on_data_lost(self) -> None:
-        self.loop.deliver(DataLost())
+    def on_report(self, report: DataLost | Removed) -> None:
+        self.loop.deliver(report)
 
     def on_frame(self, sender: MemberId, frame: bytes) -> None:
         self.loop.deliver(FromPeer(sender, decode_frame(frame[LENGTH.size :])))
