@@ -196,8 +196,8 @@ class SetIntegrity(WireStruct, frozen=True, tag=13):
     data ignores an INTACT that was meant for its earlier process."""
 
 
-Reply: TypeAlias = AppendReply | AppendRejected | PreVoteReply | VoteReply
-"""Replies that count for a majority."""
+Reply: TypeAlias = AppendReply | AppendRejected | PreVoteReply | VoteReply | ReadIndex
+"""Messages that count for a majority. A ReadIndex counts because it confirms the leader (`reads`)."""
 
 Message: TypeAlias = (
     AppendReply

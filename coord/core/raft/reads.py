@@ -5,6 +5,7 @@
        leader's commit index, or the highest `durable_index` that it has sent (`follower`).
     3  A majority must confirm the leader in a round that started after the request arrived (etcd #20418). A follower
        that asks confirms it by asking. With the leader, it is a majority of three voters, so they need no round.
+       A follower that has lost data says so in its request, and does not count (`recovery`).
     4  The member that asked waits until it has applied that index, and then answers from its own state.
 
 All requests of a turn share one round, whose number is part of the Appends that are sent in that turn. A follower sends

@@ -315,6 +315,24 @@ def test_follower_does_not_confirm_its_read_when_majority_has_lost_data() -> Non
     assert not any(isinstance(message, ReadIndexReply) for _, message in raft.take_ready().messages)
 
 
+def test_recovering_follower_does_not_confirm_its_read_when_its_replies_are_lost() -> None:
+    """The follower may have forgotten a later leader, and only its request tells the old leader of the loss."""
+    raft = leader()
+    raft.step(TWO, AppendReply(raft.term, Round(1), raft.last_index), 0.0)
+    save(raft)
+    asker = forgetful()
+    asker.step(TWO, append(), 0.0)
+    asker.take_ready()
+    asker.read_index(1, 0.0)
+    ((_, request),) = asker.take_ready().messages
+
+    raft.step(THREE, request, 0.0)
+
+    assert not any(isinstance(message, ReadIndexReply) for _, message in raft.take_ready().messages)
+    beat(raft, raft.next_deadline())
+    assert any(isinstance(message, ReadIndexReply) for _, message in raft.take_ready().messages)
+
+
 def test_leader_that_lost_data_steps_down() -> None:
     raft = leader()
 

@@ -25,7 +25,7 @@ from coord.core.assembly import ServerParts
 from coord.core.frontend.inputs import ConnectionId, Replies
 from coord.core.raft import Persist, Raft
 from coord.core.raft.membership import Configuration
-from coord.core.raft.messages import Message, ReadIndex, ReadIndexReply
+from coord.core.raft.messages import Message, ReadIndex, ReadIndexReply, RecoveringReply
 from coord.core.raft.types import BEGINNING, EntryBatch, HardState, Index, Integrity, LogId, MemberId
 from coord.core.replica.disk_requests import (
     BeginSnapshot,
@@ -350,8 +350,9 @@ class Invariants:
                     self.consensus.sent(member, receiver, message, disk)
                 if isinstance(message, Message):
                     self._quorums.on_message(member, receiver, message, self.consensus.end)
-                if isinstance(message, ReadIndex):
-                    self._on_read_batch(member, message.read_batch)
+                request = message.reply if isinstance(message, RecoveringReply) else message
+                if isinstance(request, ReadIndex):
+                    self._on_read_batch(member, request.read_batch)
                 elif isinstance(message, ChainReport):
                     check_report(server, message)
                 elif isinstance(message, ReadIndexReply):

@@ -54,15 +54,15 @@ class Quorums:
         match message:
             case AppendReply(match_index=index):
                 sent.acknowledged = sent.acknowledged_intact = max(sent.acknowledged, index)
+            case ReadIndex(_, read_batch) | RecoveringReply(reply=ReadIndex(_, read_batch)):
+                sent.reads[read_batch] = self._count
+                sent.committed[read_batch] = committed
             case RecoveringReply(_, incarnation, reply):
                 missing = sent.missing.setdefault(incarnation, committed)
                 if isinstance(reply, AppendReply):
                     sent.acknowledged = max(sent.acknowledged, reply.match_index)
                     if reply.match_index >= missing:
                         sent.missing[incarnation] = 0
-            case ReadIndex(_, read_batch):
-                sent.reads[read_batch] = self._count
-                sent.committed[read_batch] = committed
             case SetIntegrity(term, Integrity.INTACT, incarnation):
                 if missing := self._sent[sender, term][receiver].missing.get(incarnation, 0):
                     raise Violation(
