@@ -70,6 +70,9 @@ REQUIREMENTS: Final = {
         ("chromium", "chromedriver"),
         modules=("furo", "myst_parser", "selenium", "sphinx", "sphinx_copybutton"),
     ),
+    "spin": Requirement(  # only `.ci/long` installs it
+        "apt-get install gcc libc6-dev spin", ("gcc", "spin"), (Path("/usr/include/stdio.h"),)
+    ),
     "ss": Requirement("apt-get install iproute2", ("ss",)),
     "strace": Requirement("apt-get install strace", ("strace",)),
     "systemd": Requirement("apt-get install systemd", ("systemd-analyze",)),

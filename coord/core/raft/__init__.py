@@ -100,7 +100,8 @@ local values    durable keys and values of one member, which are not replicated 
 
 The rules for all servers are in the module `server`, and the rules of each role in `follower`, `candidate` and
 `leader`. Linearizable reads are in `reads`. The module `recovery` describes members that have lost data.
-The simulator checks the invariants in `tests.sim.checks.consensus`.
+The simulator checks the invariants in `tests.sim.checks.consensus`. A change to the rules for commits, reads or
+recovery also belongs in the model, `tests/model/raft.pml`.
 
 Speed
 -----
