@@ -8,6 +8,7 @@ from typing import Final
 
 JARS: Final = Path("/usr/share/java")
 GO_PATH: Final = Path("/usr/share/gocode")
+POSTGRESQL: Final = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path("/usr/lib/postgresql"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +62,9 @@ REQUIREMENTS: Final = {
     "namespaces": Requirement("apt-get install iproute2 mount util-linux", ("ip", "mount", "nsenter", "unshare")),
     "node": Requirement("apt-get install npm", ("node", "npm")),
     "openssl": Requirement("apt-get install openssl", ("openssl",)),
+    "postgresql": Requirement(
+        "apt-get install postgresql && uv sync --group ci", files=(POSTGRESQL / "postgres",), modules=("psycopg",)
+    ),
     "prometheus": Requirement("apt-get install prometheus", ("prometheus", "promtool")),
     "ps": Requirement("apt-get install procps", ("ps",)),
     "rsync": Requirement("apt-get install rsync", ("rsync",)),

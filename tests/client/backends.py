@@ -3,6 +3,7 @@
 import asyncio
 import selectors
 from collections.abc import Awaitable, Callable
+from functools import partial, wraps
 
 import anyio
 import pytest
@@ -56,6 +57,16 @@ def block(seconds: float) -> None:
 def backend_of(seed: int) -> str:
     """Return the backend for a random run. They alternate, because the seeds matter more than the backend."""
     return ("trio", "asyncio")[seed % 2]
+
+
+def on_asyncio(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
+    """Create a test with a `JumpingLoop` from an async function, which may have fixtures and parameters."""
+
+    @wraps(test)
+    def run(**arguments: object) -> None:
+        anyio.run(partial(test, **arguments), backend_options={"loop_factory": JumpingLoop})
+
+    return run
 
 
 def on_both_backends(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:

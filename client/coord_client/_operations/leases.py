@@ -50,7 +50,7 @@ from coord_client._operations.transaction import Check
 from coord_client._runtime.blocks import cleaning_up, guarded
 from coord_client._runtime.event_loop import new_event
 from coord_client._runtime.misuse import checked_scope
-from coord_client._runtime.validity import ValidityScope
+from coord_client._runtime.validity import ValidityScope, least_margin
 from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
@@ -98,7 +98,7 @@ class Lease:
         self._confirmed_at = confirmed_at
         """Time at which the latest confirmed keep-alive, or the grant, was sent."""
         deadline = confirmed_at + ttl * (1 - client.session.options.drift)
-        self._validity = ValidityScope(repr(self), deadline, is_lease=True)
+        self._validity = ValidityScope(repr(self), deadline, margin=least_margin(ttl), is_lease=True)
         self._is_detached = False
 
     @property

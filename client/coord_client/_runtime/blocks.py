@@ -1,9 +1,9 @@
 """The `with` block of a grant, such as a lock or a lease, and what stops it when the grant is lost.
 
-The rule has two parts. When a grant is lost, its block is cancelled: by a cancel scope on trio, once on asyncio (as by
-`asyncio.timeout`), and at each blocking call of a client in a thread. From then on, each write through a client from
-that block raises, also in tasks and threads that have inherited the block's context variables, and the `with` statement
-raises `LockLost`.
+The rule has two parts. When a grant is lost, its block is cancelled: by a cancel scope on trio, repeatedly on asyncio
+(`coord_client._runtime.cancellation`), and at each blocking call of a client in a thread. From then on, each write
+through a client from that block raises, also in tasks and threads that have inherited the block's context variables,
+and the `with` statement raises `LockLost`.
 
 Cancellation alone would not be enough: code can shield or swallow a cancellation, and asyncio does not cancel the tasks
 and threads that a block has started. So a context variable lists the blocks around the running code, and `Session.call`
@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from contextvars import ContextVar, Token
+from contextvars import Context, ContextVar, Token
 from typing import Final, NoReturn, Protocol, TypeVar
 
 import anyio
@@ -58,6 +58,10 @@ class Block:
         """
         return self._ended_before_exit if self._token is None else self.validity.ended
 
+    def is_around(self, context: Context) -> bool:
+        """Return whether `context` belongs to a task of the application inside of this block."""
+        return self in context.get(_blocks, ()) and context.get(_thread) is None
+
     def __enter__(self) -> None:
         outer = [block for block in _blocks.get() if block._token is not None or block.ended is not None]
         self._token = _blocks.set((*outer, self))
@@ -87,8 +91,9 @@ def guarded(validity: ValidityScope, lock: str | None = None) -> Iterator[None]:
     Raises the grant's error if the grant has ended already, as it may have after a pause of this process.
     """
     validity.check()
+    block = Block(validity, lock)
     try:
-        with Block(validity, lock), validity.cancelling():
+        with block, validity.cancelling(block.is_around):
             yield
     except ExceptionGroup as group:
         # Before Python 3.13, `split` refuses a bound method.

@@ -2,6 +2,7 @@
 
 INFO     a connection is established; the client is closed
 WARNING  a connection is lost; a server cannot be reached; the session has expired; a recipe ignores invalid data
+ERROR    the block of a lost lock has not ended in time
 """
 
 import logging

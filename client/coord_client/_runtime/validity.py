@@ -2,24 +2,38 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from types import TracebackType
-from typing import TYPE_CHECKING, Final, cast
+from contextvars import copy_context
+from typing import Final
 
 import anyio
 
-from coord_client._runtime.event_loop import current_clock, current_task, new_event, running_trio
+from coord_client._runtime.cancellation import OVERDUE_AFTER, AsyncioScope, IsInside
+from coord_client._runtime.event_loop import current_clock, new_event, running_trio
+from coord_client._runtime.logs import log
 from coord_protocol.errors import LeaseLost, LockLost
-
-if TYPE_CHECKING:
-    from asyncio import Handle, Task
 
 GIVEN_UP: Final = "it was given up"
 
+CLEAN_UP_TIME: Final = 1.0
+"""Seconds that a cancelled block gets for its clean-up, unless its margin is longer or its deadline is earlier."""
+
+MARGIN_SHARE: Final = 0.05
+"""Share of a session timeout or ttl that is reserved for the clean-up. The client cannot use it to find a server."""
+
+
+def least_margin(timeout: float) -> float:
+    """Return the shortest margin of a grant with this session timeout or ttl.
+
+    >>> least_margin(10), least_margin(60)
+    (0.5, 1.0)
+    """
+    return min(MARGIN_SHARE * timeout, CLEAN_UP_TIME)
+
 
 class ValidityScope:
-    """Follows the deadline of a grant, and cancels the work under the grant at that deadline or at an earlier end.
+    """Follows the deadline of a grant, and cancels the work under the grant before that deadline or at its end.
 
     The work runs inside of `cancelling`. Afterwards, `lost` says why the grant has ended while the work ran, or is
     None. Any thread may read the properties and call `check` and `remaining`.
@@ -39,15 +53,19 @@ class ValidityScope:
         self._unconfirmed = f"the {'lease' if is_lease else 'session'} could not be confirmed in time"
         self._lost: str | None = None
         self._is_given_up = False
+        self._is_reported = False
         self._over = new_event()
-        self._scope: anyio.CancelScope | _CancelOnce | None = None
+        self._scope: anyio.CancelScope | AsyncioScope | None = None
         """Scope of the work; None while no work runs inside of `cancelling`."""
 
     @contextmanager
-    def cancelling(self) -> Iterator[None]:
-        """Cancel the `with` block when the grant ends, and swallow that cancellation."""
+    def cancelling(self, is_inside: IsInside = lambda _: False) -> Iterator[None]:
+        """Cancel the `with` block when the grant ends, and swallow that cancellation. Log a block that does not end."""
         assert self._scope is None, "a grant has one block"
-        scope = self._scope = anyio.CancelScope() if running_trio() else _CancelOnce(self._on_deadline)
+        trio, watching = running_trio(), anyio.CancelScope()
+        scope = self._scope = anyio.CancelScope() if trio else AsyncioScope(self, is_inside)
+        if trio:  # it has no timers without a task, and the block may outlive the client's tasks
+            trio.lowlevel.spawn_system_task(self._watch, watching, context=copy_context())
         try:
             with scope:
                 scope.deadline = self._stop_at
@@ -56,13 +74,42 @@ class ValidityScope:
                 yield
         finally:
             self._scope = None
+            watching.cancel()
+            if self._now() > self.deadline + OVERDUE_AFTER:  # no timer runs while the event loop is blocked
+                self.report_overdue()
+
+    async def _watch(self, watching: anyio.CancelScope) -> None:
+        with watching:
+            await self.wait_ended()
+            await anyio.sleep_until(self.end_of_clean_up() + OVERDUE_AFTER)
+            self.report_overdue()
+
+    def end_of_clean_up(self) -> float:
+        """Return the time at which a clean-up that begins now must end.
+
+        If the deadline has passed during a pause of this process, the clean-up still gets its time.
+        """
+        now = self._now()
+        end = now + max(self._margin, CLEAN_UP_TIME)
+        return min(end, self.deadline) if now < self.deadline else end
+
+    def report_overdue(self) -> None:
+        """Log that the block has not ended in time. Later calls do nothing."""
+        if not self._is_reported:
+            self._is_reported = True
+            log.error(
+                "%s: %s, but its block has not ended in time; let cancellations pass, call check() in threads and "
+                "long computations, and fence the block's writes",
+                self.subject,
+                self.ended,
+            )
 
     @property
     def _stop_at(self) -> float:
         return self.deadline - self._margin
 
-    def _on_deadline(self) -> None:
-        # The loss is recorded, because asyncio may run a timer shortly before its time.
+    def on_deadline(self) -> None:
+        """Record the loss, because asyncio may run a timer shortly before its time."""
         self.end(self._unconfirmed)
 
     def extend(self, deadline: float) -> None:
@@ -132,62 +179,3 @@ class ValidityScope:
                 return reason
             with anyio.CancelScope(deadline=self._stop_at):
                 await self._over.wait()
-
-
-class _CancelOnce:
-    """Scope that cancels the current task of asyncio once, as `asyncio.timeout` does.
-
-    anyio's cancel scope cancels the task again at each `await`. Libraries for asyncio do not expect that: it would also
-    abort their clean-up, such as the rollback of a transaction. `asyncio.timeout` itself cannot be used, because it
-    cancels only in a later turn of the loop, and does not report that its deadline has passed.
-    """
-
-    def __init__(self, on_deadline: Callable[[], None]) -> None:
-        self._task = cast("Task[object]", current_task())
-        self._earlier_cancellations = self._task.cancelling()
-        self._on_deadline = on_deadline
-        self._deadline = 0.0
-        self._timer: Handle | None = None
-        self._is_cancel_called = False
-        self._has_cancelled = False
-
-    @property
-    def deadline(self) -> float:
-        """Time at which `on_deadline` is called."""
-        return self._deadline
-
-    @deadline.setter
-    def deadline(self, deadline: float) -> None:
-        self._deadline = deadline
-        if not self._is_cancel_called:
-            self._replace_timer(self._task.get_loop().call_at(deadline, self._on_deadline))
-
-    def cancel(self) -> None:
-        """Cancel the task. Later calls do nothing."""
-        if self._is_cancel_called:
-            return
-        self._is_cancel_called = True
-        if current_task() is self._task:
-            # The task may leave the scope before its next `await`. Before Python 3.13, a cancellation that was
-            # requested cannot be withdrawn, and would hit the code after the scope.
-            self._replace_timer(self._task.get_loop().call_soon(self._cancel_task))
-        else:
-            self._cancel_task()
-
-    def _cancel_task(self) -> None:
-        self._has_cancelled = self._task.cancel()
-
-    def _replace_timer(self, timer: Handle | None) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = timer
-
-    def __enter__(self) -> None:
-        pass
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> bool:
-        self._replace_timer(None)
-        is_only_ours = self._has_cancelled and self._task.uncancel() <= self._earlier_cancellations
-        return is_only_ours and isinstance(error, anyio.get_cancelled_exc_class()) and current_task() is self._task

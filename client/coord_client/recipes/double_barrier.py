@@ -44,7 +44,7 @@ from coord_client._runtime.blocks import guarded
 from coord_client._runtime.misuse import async_only
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.timeouts import within
-from coord_client._runtime.validity import ValidityScope
+from coord_client._runtime.validity import ValidityScope, least_margin
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes._common.recovery import clean_up
 from coord_protocol.arguments import require_optional_seconds, require_type
@@ -116,7 +116,9 @@ class DoubleBarrier:
                     f"{self.path}: fewer than {self.count} participants arrived within {self.timeout:g} s"
                 )
             validity = ValidityScope(
-                f"{self.path}: the other participants may have left the barrier", self._client.session_deadline
+                f"{self.path}: the other participants may have left the barrier",
+                self._client.session_deadline,
+                margin=least_margin(self._client.session.timeout),
             )
             with self._client.session.lifetime.guarding(validity, node.session_id):
                 node.add_callback(validity.end)

@@ -39,7 +39,7 @@ from coord_client._runtime.blocks import (
 )
 from coord_client._runtime.misuse import async_only
 from coord_client._runtime.timeouts import within
-from coord_client._runtime.validity import ValidityScope
+from coord_client._runtime.validity import ValidityScope, least_margin
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes._common.queueing import Contender
 from coord_protocol.arguments import require_seconds
@@ -80,7 +80,7 @@ class Claim:
         self.at_end = ExitStack()
         """Callbacks for the end of the claim."""
         self._client = client
-        self._margin = margin
+        self._margin = max(margin, least_margin(client.session.timeout))
         self._has_block = False
         self._is_over = False
         self._key = (self.lock, self.holder)

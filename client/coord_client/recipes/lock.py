@@ -31,6 +31,7 @@ class Lock(Lockable[Held]):
     - `name`: shown to other clients; by default the client's name.
     - `timeout`: seconds to wait before `LockTimeout` is raised; 0: take the lock only if it is free; None: no limit.
     - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
+      The client reserves at least 5 % of the session timeout, or one second if that is less.
     - `layout`: "kazoo" or "curator", the library whose locks can use the same path.
     - `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
       `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders.

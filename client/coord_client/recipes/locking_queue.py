@@ -38,7 +38,7 @@ from coord_client._runtime.blocks import ended_block, guarded
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client._runtime.timeouts import within
-from coord_client._runtime.validity import ValidityScope
+from coord_client._runtime.validity import ValidityScope, least_margin
 from coord_client._session.watches import Change
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes._common.overflow import require_numbers_left
@@ -332,6 +332,7 @@ class LockingQueue:
                 await search.node.leave()
                 search.node = None
             else:
-                search.validity = ValidityScope(entry, self._client.session_deadline)
+                margin = least_margin(self._client.session.timeout)
+                search.validity = ValidityScope(entry, self._client.session_deadline, margin=margin)
                 search.item = Item(self._client, entry, value, search.node, search.validity)
                 return

@@ -15,6 +15,7 @@ from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.guarded_command import CommandEnded, GuardedCommand
 from coord.cli.locks.options import ENDING_SIGNALS, FORWARDED_SIGNALS, LockOptions, command_argument, lock_options
 from coord_client import Client
+from coord_client._runtime.validity import least_margin
 from coord_protocol.errors import ClientClosed, ConnectionLost, LockLost, OperationTimeout, SessionExpired
 
 MAX_RESTART_DELAY: Final = 60.0  # seconds; the longest delay before a failing command is restarted
@@ -99,24 +100,30 @@ class ElectionCandidate:
         With --once, returns how the command ended. Returns None if the leadership was lost or a signal has ended it.
         """
         kill_after = self._options.kill_after(client.session.timeout)
+        margin = least_margin(client.session.timeout)
         self._log("standing for election")
         try:
             async with client.election(self._path, name=self._options.name) as leadership:
                 self._log(f"elected, token {leadership.token}")
                 environment = self._options.environment(self._path, leadership.token, leadership.znode)
-                return await self._keep_running(guarded, environment, leadership.remaining, kill_after)
+                return await self._keep_running(guarded, environment, leadership.remaining, kill_after, margin)
         except LockLost as error:
             self._log(f"{error}; the command was killed")
             return None
 
     async def _keep_running(
-        self, guarded: GuardedCommand, environment: dict[str, str], remaining: Callable[[], float], kill_after: float
+        self,
+        guarded: GuardedCommand,
+        environment: dict[str, str],
+        remaining: Callable[[], float],
+        kill_after: float,
+        margin: float,
     ) -> CommandEnded | None:
         """Run the command, and restart it whenever it ends. Returns the same as `_lead`."""
         delay = self._restart_delay
         while True:
             began = trio.current_time()
-            ended = await guarded.run(environment, remaining, kill_after=kill_after)
+            ended = await guarded.run(environment, remaining, kill_after=kill_after, margin=margin)
             if ended.is_late:
                 self._log("the session could not be confirmed in time; the command was stopped")
                 return None

@@ -57,6 +57,8 @@ class GuardedCommand:
         self._link = link
         self._guard = guard
         self._received = b""
+        self._deadline = 0.0
+        """Latest deadline that the guard has got, on the clock of `time.monotonic`."""
         self.is_running = False
         """Whether the command runs, and so can get signals."""
 
@@ -88,16 +90,20 @@ class GuardedCommand:
             os.waitpid(pid, 0)
 
     async def run(
-        self, environment: Mapping[str, str], remaining: Callable[[], float], *, kill_after: float
+        self, environment: Mapping[str, str], remaining: Callable[[], float], *, kill_after: float, margin: float = 0.0
     ) -> CommandEnded:
         """Run the command until it ends. Cancellation kills the command first.
 
         `environment` is added to this process's environment. `remaining()` returns the seconds for which the lock is
         certainly held. `kill_after` is the time in seconds between SIGTERM and SIGKILL. Raises `GuardDied`.
+
+        A cancellation kills the command at once, except in the last `margin` seconds before the deadline. The client
+        cancels the lock's block at that time, and the guard then stops the command as planned.
         """
+        self._deadline = time.monotonic() + remaining()
         order = {
             "environment": os.environ | dict(environment),
-            "deadline": time.monotonic() + remaining(),
+            "deadline": self._deadline,
             "kill_after": kill_after,
         }
         with trio.CancelScope(shield=True):  # a cancellation must wait for the pid, or it could not kill the command
@@ -110,9 +116,9 @@ class GuardedCommand:
             try:
                 ended = await self._receive()
             except trio.Cancelled:  # the lock is lost
-                self._kill(pid)
+                left = self._deadline - time.monotonic()
                 with trio.CancelScope(shield=True):
-                    await self._receive()
+                    await self._end_within(pid, left - FALLBACK_SLACK if left <= margin else 0.0)
                 raise
             except GuardDied:
                 with trio.CancelScope(shield=True):
@@ -132,13 +138,23 @@ class GuardedCommand:
         """Send SIGTERM, and SIGKILL after `kill_after`. `run` returns when the command has ended."""
         self._send("stop")
 
+    async def _end_within(self, pid: int, seconds: float) -> None:
+        """Wait for the end of the command. Kill it after `seconds`, or if the guard dies."""
+        if seconds > 0:
+            with trio.move_on_after(seconds), suppress(GuardDied):
+                await self._receive()
+                return
+        self._kill(pid)
+        await self._receive()
+
     async def _keep_deadline(self, pid: int, remaining: Callable[[], float]) -> None:
         """Keep sending the lock's current deadline to the guard. Kill the group if the deadline is nearly reached."""
         while True:
             # Read the clock first: the deadline may then be too early, but never too late.
             now = time.monotonic()
             left = remaining()
-            self._send(f"deadline {now + left!r}")
+            self._deadline = now + left
+            self._send(f"deadline {self._deadline!r}")
             if left <= FALLBACK_SLACK:
                 self._kill(pid)
                 return

@@ -21,6 +21,7 @@ from coord.cli.locks.options import (
     lock_options,
 )
 from coord_client import Client
+from coord_client._runtime.validity import least_margin
 from coord_client.recipes import Held, ReadWriteLock
 from coord_protocol.errors import LockLost, LockTimeout
 
@@ -121,7 +122,10 @@ async def _hold(
                         return None
                     path = held.path
                     ended = await guarded.run(
-                        options.environment(path, held.token, held.znode), held.remaining, kill_after=kill_after
+                        options.environment(path, held.token, held.znode),
+                        held.remaining,
+                        kill_after=kill_after,
+                        margin=least_margin(client.session.timeout),
                     )
             except LockTimeout as error:
                 raise Failure(str(error), conflict) from None

@@ -18,6 +18,7 @@ import pytest
 from coord import Cluster
 from tests.cli.commands import TEST_TIMEOUT, Shell, children_of, is_alive
 from tests.cli.holders import Holder, holding, violations
+from tests.client.relay import relaying
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
@@ -151,3 +152,19 @@ def test_lock_survives_election_of_servers(coord_cluster: Cluster, tmp_path: Pat
         first.process.terminate()
 
         assert first.process.wait(TEST_TIMEOUT) == 128 + signal.SIGTERM
+
+
+@pytest.mark.slow
+def test_command_gets_sigterm_if_kill_after_is_shorter_than_the_margin(coord_address: str, tmp_path: Path) -> None:
+    """The client cancels the lock's block one second before the deadline, and SIGTERM is due after that."""
+    script = f"trap ': > {tmp_path}/stopped' TERM; : > {tmp_path}/started; sleep 1000 & wait"
+    options = ("--session-timeout", "20", "--kill-after", "0.75")
+    with (
+        relaying(coord_address) as relay,
+        Shell(relay.address).start("lock", "/l", *options, "--", "sh", "-c", script) as process,
+    ):
+        wait_until((tmp_path / "started").exists)
+        relay.hold()
+
+        assert process.wait(20 + TEST_TIMEOUT) == 75
+        assert (tmp_path / "stopped").exists()

@@ -61,7 +61,7 @@ async def test_body_is_cancelled_before_lease_can_expire() -> None:
         started = anyio.current_time()
         cancelled_at = await hold_until_lost(client, lose)
 
-        assert cancelled_at - started == pytest.approx(9.0 * 0.95)
+        assert cancelled_at - started == pytest.approx(9.0 * 0.9)
 
 
 @on_both_backends
@@ -98,7 +98,7 @@ async def test_next_holder_starts_after_first_body_has_ended() -> None:
             await anyio.sleep(5.0)
         server.heal()
 
-    assert begun_at - ended_at == pytest.approx(9.0 * 0.05 + grace_ms(9000) / 1000, abs=5 * TICK)
+    assert begun_at - ended_at == pytest.approx(9.0 * 0.1 + grace_ms(9000) / 1000, abs=5 * TICK)
 
 
 @pytest.mark.parametrize("seed", seeds(range(6), default=2))
@@ -180,7 +180,7 @@ async def test_uncancelled_code_can_check_or_wait_for_loss() -> None:
             await anyio.sleep(1.0)
 
     assert [reason for reason, _ in losses] == ["the lease could not be confirmed in time", "it was given up"]
-    assert losses[0][1] == pytest.approx(started + 9.0 * 0.95)
+    assert losses[0][1] == pytest.approx(started + 9.0 * 0.9)
 
 
 @on_both_backends

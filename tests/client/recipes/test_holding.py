@@ -85,7 +85,7 @@ async def test_task_outside_the_body_can_wait_for_loss() -> None:
 
 
 @on_both_backends
-async def test_lock_ends_at_deadline_without_replies() -> None:
+async def test_lock_ends_before_deadline_without_replies() -> None:
     server = InlineServer()
     notes: list[tuple[str, float]] = []
     async with client_of(server, timeout=TIMEOUT) as client, anyio.create_task_group() as tasks:
@@ -97,7 +97,7 @@ async def test_lock_ends_at_deadline_without_replies() -> None:
 
     ((reason, time),) = notes
     assert reason == UNCONFIRMED
-    assert time == pytest.approx(held.deadline)
+    assert time == pytest.approx(held.deadline - TIMEOUT * 0.05)
 
 
 # Margins.

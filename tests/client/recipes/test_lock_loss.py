@@ -54,7 +54,7 @@ async def test_body_is_cancelled_before_session_can_expire() -> None:
                 log.append(("b begins", anyio.current_time()))
 
     assert [what for what, _ in log] == ["a ends", "b begins"]
-    assert log[1][1] - log[0][1] == pytest.approx(9.0 * 0.05 + grace_ms(9000) / 1000, abs=5 * TICK)
+    assert log[1][1] - log[0][1] == pytest.approx(9.0 * 0.1 + grace_ms(9000) / 1000, abs=5 * TICK)
 
 
 @on_both_backends

@@ -2,39 +2,20 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 import anyio
 import pytest
 
-from coord_client import Client, ClientClosed, LeaseLost, LockLost, LockTimeout
-from coord_client.recipes import Counter, DoubleBarrier, LockingQueue, Log, ReadWriteLock, Semaphore
+from coord_client import ClientClosed, LockLost, LockTimeout
+from coord_client.recipes import Counter, DoubleBarrier, LockingQueue, Log
 from coord_protocol.requests import OpCode
-from tests.client.backends import JumpingLoop, block, on_both_backends
+from tests.client.backends import block, on_asyncio, on_both_backends
+from tests.client.grants import GRANTS, LOST
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
-
-GRANTS: list[Callable[[Client], AbstractAsyncContextManager[Any]]] = [
-    lambda client: client.lock("/lock"),
-    lambda client: client.election("/election"),
-    lambda client: ReadWriteLock(client, "/files").read(),
-    lambda client: Semaphore(client, "/permits", 2),
-    lambda client: client.once_per("/job", 60),
-    lambda client: LockingQueue(client, "/queue").take(),
-    lambda client: DoubleBarrier(client, "/round", 1),
-    lambda client: client.lease(ttl=10),
-]
-LOST = (LockLost, LeaseLost)
-
-
-def on_asyncio(test: Callable[[], Awaitable[None]]) -> Callable[[], None]:
-    def run() -> None:
-        anyio.run(test, backend_options={"loop_factory": JumpingLoop})
-
-    run.__name__, run.__doc__ = test.__name__, test.__doc__
-    return run
 
 
 @dataclass
@@ -153,32 +134,10 @@ async def test_write_that_waited_for_a_connection_is_refused() -> None:
 
 
 @on_asyncio
-async def test_asyncio_cancels_once_so_that_a_clean_up_can_wait() -> None:
-    server = InlineServer()
-    async with client_of(server) as client:
-        await LockingQueue(client, "/queue").put(b"")
-    for grant in GRANTS:
-        is_rolled_back = False
-        async with client_of(server) as client:
-            with pytest.raises(LOST):  # noqa: PT012
-                async with grant(client):
-                    try:
-                        server.is_silent = True
-                        await asyncio.sleep(600)
-                    finally:
-                        server.heal()
-                        await asyncio.sleep(1.0)
-                        is_rolled_back = True
-
-        assert is_rolled_back
-        assert asyncio.current_task().cancelling() == 0  # type: ignore[union-attr]
-
-
-@on_asyncio
 async def test_block_does_not_swallow_another_cancellation() -> None:
     async with client_of(InlineServer()) as client:
         with pytest.raises(TimeoutError):  # noqa: PT012
-            async with asyncio.timeout(5.0), client.lock("/lock") as held:
+            async with asyncio.timeout(0.5), client.lock("/lock") as held:
                 try:
                     await client.delete(held.znode)
                 finally:

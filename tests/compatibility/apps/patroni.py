@@ -3,7 +3,6 @@
 import os
 import subprocess
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 import psutil
@@ -11,9 +10,8 @@ import psutil
 from coord.testing.local.ports import LOOPBACK, free_ports
 from tests.compatibility.apps.application import Application, Site, State
 from tests.compatibility.apps.hosts import WAIT_TIMEOUT, Host, expect, get_json
+from tests.requirements import POSTGRESQL
 
-VERSIONS: Final = Path("/usr/lib/postgresql")
-PROGRAMS: Final = max(VERSIONS.glob("*/bin"), default=VERSIONS)
 LOCAL_SETTINGS: Final = """
 name: {home.name}
 restapi: {{listen: "{host}:{rest}", connect_address: "{host}:{rest}"}}
@@ -40,7 +38,7 @@ class Node(Host):
         super().__init__(home, "postgres" if os.geteuid() == 0 else None)  # PostgreSQL refuses to run as root
         site.add(self)
         self.rest, self._port = free_ports(2)
-        local = LOCAL_SETTINGS.format(home=home, host=LOOPBACK, rest=self.rest, port=self._port, programs=PROGRAMS)
+        local = LOCAL_SETTINGS.format(home=home, host=LOOPBACK, rest=self.rest, port=self._port, programs=POSTGRESQL)
         settings = self.write("patroni.yml", site.documented("yaml") + local)
         self.start([site.python, "-m", "patroni", settings], HOME=str(home), LC_ALL="C.UTF-8")
 
@@ -55,7 +53,7 @@ class Node(Host):
 
     def query(self, statement: str) -> str:
         """Return the output of a statement; empty if it fails."""
-        command = [str(PROGRAMS / "psql"), "-XAtc", statement, f"host={LOOPBACK} port={self._port} user=postgres"]
+        command = [str(POSTGRESQL / "psql"), "-XAtc", statement, f"host={LOOPBACK} port={self._port} user=postgres"]
         return subprocess.run(command, capture_output=True, text=True, timeout=WAIT_TIMEOUT, check=False).stdout.strip()
 
 
@@ -91,7 +89,7 @@ APPLICATION: Final = Application(
     Patroni,
     outage="no primary",
     session_timeout=20,
-    programs={str(PROGRAMS / "postgres"): "postgresql", "/usr/bin/python3": "python3"},
+    programs={str(POSTGRESQL / "postgres"): "postgresql", "/usr/bin/python3": "python3"},
     packages=["patroni[zookeeper,psycopg3]==4.1.5", "kazoo==2.11.0"],
     python="/usr/bin/python3",  # the user postgres cannot run an interpreter in the home directory of root
 )

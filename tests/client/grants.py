@@ -1,0 +1,20 @@
+"""Each kind of grant that has a block. The queue `/queue` needs an item."""
+
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
+from typing import Any
+
+from coord_client import Client, LeaseLost, LockLost
+from coord_client.recipes import DoubleBarrier, LockingQueue, ReadWriteLock, Semaphore
+
+GRANTS: list[Callable[[Client], AbstractAsyncContextManager[Any]]] = [
+    lambda client: client.lock("/lock"),
+    lambda client: client.election("/election"),
+    lambda client: ReadWriteLock(client, "/files").read(),
+    lambda client: Semaphore(client, "/permits", 2),
+    lambda client: client.once_per("/job", 60),
+    lambda client: LockingQueue(client, "/queue").take(),
+    lambda client: DoubleBarrier(client, "/round", 1),
+    lambda client: client.lease(ttl=10),
+]
+LOST = (LockLost, LeaseLost)

@@ -1,0 +1,163 @@
+"""Tests of blocks that do not end at their first cancellation."""
+
+import asyncio
+import logging
+import sys
+from contextlib import suppress
+from typing import Any
+
+import anyio
+import pytest
+import trio.testing
+
+from coord_client import LockLost, sync
+from coord_client.recipes import LockingQueue
+from tests.client.backends import block, on_asyncio
+from tests.client.grants import GRANTS, LOST
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+from tests.waiting import wait_until
+
+
+def errors_about(lock: str, caplog: pytest.LogCaptureFixture) -> int:
+    return sum(record.levelno == logging.ERROR and lock in record.getMessage() for record in caplog.records)
+
+
+async def work_through_backlog() -> None:
+    """On Python 3.11, this loop drops every cancellation of its task."""
+    jobs: asyncio.Queue[int] = asyncio.Queue()
+    for job in range(1000):
+        jobs.put_nowait(job)
+        await asyncio.wait_for(asyncio.create_task(jobs.get()), 60)
+        block(0.02)
+
+
+async def fail_in_clean_up() -> None:
+    """The errors of this loop replace three cancellations."""
+    for _ in range(3):
+        with suppress(OSError):
+            try:
+                await asyncio.sleep(600)
+            finally:
+                raise OSError
+    await asyncio.sleep(600)
+
+
+@on_asyncio
+async def test_clean_up_of_any_grant_runs_until_the_deadline(caplog: pytest.LogCaptureFixture) -> None:
+    for grant in GRANTS:
+        server = InlineServer()
+        async with client_of(server) as client:
+            await LockingQueue(client, "/queue").put(b"")
+            deadline, cancelled_at = client.session_deadline, []
+            with pytest.raises(LOST):  # noqa: PT012
+                async with grant(client):
+                    server.is_silent = True
+                    for _ in range(2):
+                        with suppress(asyncio.CancelledError):
+                            await asyncio.sleep(600)
+                        cancelled_at.append(anyio.current_time())
+            server.heal()
+            await asyncio.sleep(5.0)
+
+        assert cancelled_at == pytest.approx([deadline - 0.5, deadline])
+        assert asyncio.current_task().cancelling() == 0  # type: ignore[union-attr]
+    assert not errors_about("", caplog)
+
+
+@pytest.mark.parametrize(("margin", "seconds"), [(0, 1), (3, 3)])
+@pytest.mark.parametrize("end", ["deletion", "release", "pause"])
+@on_asyncio
+async def test_clean_up_gets_its_time_after_an_unforeseen_end(end: str, margin: int, seconds: int) -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        with suppress(LockLost):
+            async with client.lock("/lock", margin=margin) as held:
+                if end == "deletion":
+                    server.remove(held.znode)
+                elif end == "release":
+                    held.release()
+                else:
+                    block(20.0)
+                ended_at = anyio.current_time()
+                try:
+                    await asyncio.sleep(600)
+                finally:
+                    await asyncio.sleep(600)
+
+        assert anyio.current_time() - ended_at == pytest.approx(seconds, abs=0.01)
+
+
+@pytest.mark.parametrize("work", [work_through_backlog, fail_in_clean_up])
+@pytest.mark.parametrize("is_in_group", [False, True])
+@on_asyncio
+async def test_block_that_swallows_cancellations_ends_before_its_session(work: Any, is_in_group: bool) -> None:
+    if is_in_group and work is fail_in_clean_up and sys.version_info < (3, 12):
+        pytest.skip("Python 3.11 does not show which tasks a block has started")
+    server = InlineServer()
+    async with client_of(server) as client:
+        expiry = anyio.current_time() + 10.0
+        with pytest.raises(LockLost):  # noqa: PT012
+            async with client.election("/election"), client.lock("/lock"), asyncio.TaskGroup() as tasks:
+                server.is_silent = True
+                if is_in_group:
+                    tasks.create_task(work())
+                else:
+                    await work()
+
+        assert anyio.current_time() < expiry
+        assert asyncio.get_running_loop().get_task_factory() is None
+        server.heal()
+
+
+@on_asyncio
+async def test_overdue_block_is_logged_and_disturbs_no_other_task(caplog: pytest.LogCaptureFixture) -> None:
+    def factory(loop: asyncio.AbstractEventLoop, coroutine: Any, /, **options: Any) -> asyncio.Task[Any]:
+        created.append(asyncio.Task(coroutine, loop=loop, **options))
+        return created[-1]
+
+    async def start_tasks() -> None:
+        for _ in range(5):
+            await (task := asyncio.create_task(asyncio.sleep(1.0)))
+            assert task in created
+
+    created: list[asyncio.Task[Any]] = []
+    asyncio.get_running_loop().set_task_factory(factory)
+    other = asyncio.create_task(start_tasks())
+    async with client_of(InlineServer()) as client, client.lock("/lock") as held:
+        held.release()
+        while not other.done():
+            with suppress(asyncio.CancelledError):
+                await asyncio.wait([other])
+
+    await other
+    assert errors_about("/lock", caplog) == 1
+    assert asyncio.get_running_loop().get_task_factory() is factory
+
+
+async def test_shielded_or_computing_block_is_logged(
+    caplog: pytest.LogCaptureFixture, autojump_clock: trio.testing.MockClock
+) -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        with suppress(LockLost):
+            async with client.lock("/shielded") as held:
+                server.remove(held.znode)
+                with anyio.CancelScope(shield=True):
+                    for errors in (0, 1):
+                        await anyio.sleep(0.9)
+                        assert errors_about("/shielded", caplog) == errors
+        with suppress(LockLost):
+            async with client.lock("/computing"):
+                autojump_clock.jump(20.0)
+
+    assert errors_about("/computing", caplog) == 1
+
+
+@pytest.mark.e2e
+def test_thread_that_stays_in_a_lost_block_is_logged(coord_address: str, caplog: pytest.LogCaptureFixture) -> None:
+    with sync.connect(coord_address) as client, pytest.raises(LockLost), client.lock("/lock") as held:  # noqa: PT012
+        try:
+            client.delete(held.znode)
+        finally:
+            wait_until(lambda: errors_about("/lock", caplog), "the error is logged")
