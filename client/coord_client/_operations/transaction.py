@@ -24,8 +24,17 @@ import anyio.lowlevel
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._runtime.misuse import MustBeUsed, async_only
 from coord_client._session.chroot import Chroot
-from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import ApiError, BadArguments, Code, CoordError, LocalProtocolError, NoNode, error_for
+from coord_protocol.arguments import require_seconds, require_type
+from coord_protocol.errors import (
+    ApiError,
+    BadArguments,
+    Code,
+    CoordError,
+    LocalProtocolError,
+    LockLost,
+    NoNode,
+    error_for,
+)
 from coord_protocol.extensions import CreateWithLeaseRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import Operation, Result, find_failure
@@ -92,6 +101,21 @@ class Check(NamedTuple):
     def request(self, path: str) -> Operation:
         """Return the request; `path` is the path on the server."""
         return OpCode.CHECK, CheckVersionRequest(path, self.version)
+
+
+class _Fence(Check):
+    """A check whose refusal raises `LockLost`. A recipe would take `NoNode` or `BadVersion` as a reason to retry."""
+
+    __slots__ = ()
+
+
+def fencing(fence: Check | None) -> tuple[Check, ...]:
+    """Return the operations that a recipe adds to the end of a transaction for its argument `fence`.
+
+    They come last, so that a repeated transaction first learns whether an earlier attempt was applied.
+    """
+    require_type("fence", fence, Check, optional=True)
+    return () if fence is None else (_Fence(*fence),)
 
 
 class Create(NamedTuple):
@@ -270,6 +294,8 @@ def failure_of(operations: list[Op], results: list[Result], chroot: Chroot) -> C
         return None
     index, code = failure
     operation, place = operations[index], f"operation {index + 1} of {len(operations)}"
+    if isinstance(operation, _Fence) and code in (Code.NO_NODE, Code.BAD_VERSION):
+        return LockLost(f"{operation.path}: this fence has refused a write, because its grant has ended; stop the work")
     error: CoordError
     if code == Code.NO_NODE and isinstance(operation, Create):
         error = missing_parent(operation.path, chroot, f"{place}; a transaction has no make_parents: use ensure_path")

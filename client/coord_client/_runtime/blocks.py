@@ -7,14 +7,16 @@ and the `with` statement raises `LockLost`.
 
 Cancellation alone would not be enough: code can shield or swallow a cancellation, and asyncio does not cancel the tasks
 and threads that a block has started. So a context variable lists the blocks around the running code, and `Session.call`
-reads that variable directly before it queues a write. A write that is already queued is stopped only by a fence.
+reads that variable for each attempt of a write. The blocks are checked once more when the write leaves the connection's
+queue. A write that has left that queue is stopped only by a fence. A background task that writes for a caller follows
+the rule through `on_behalf_of`.
 
 A task or thread that has inherited a lost block may enter a block of the same lock, and can then write again.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import Context, ContextVar, Token
 from typing import Final, NoReturn, Protocol, TypeVar
@@ -34,7 +36,10 @@ _blocks: ContextVar[tuple[Block, ...]] = ContextVar("coord_client._runtime.block
 """The blocks around the running code, the outermost first."""
 
 _thread: ContextVar[object] = ContextVar("coord_client.thread", default=None)
-"""Identity of the thread for which the running task makes a call of `coord_client.sync`; None in other tasks."""
+"""Identity of the thread for which the running task makes a call of `coord_client.sync`. Within `on_behalf_of`, the
+task itself. None in other tasks."""
+
+T = TypeVar("T")
 
 
 class Block:
@@ -154,6 +159,13 @@ def outside_of_blocks() -> Iterator[None]:
     finally:
         _blocks.reset(blocks)
         _thread.reset(thread)
+
+
+async def on_behalf_of(blocks: tuple[Block, ...], work: Callable[[], Awaitable[T]]) -> T:
+    """Run `work` in a background task of the client, and refuse its writes when a grant of `blocks` has ended."""
+    with outside_of_blocks():  # its exit restores both variables
+        act_for_thread(current_task(), blocks)
+        return await work()
 
 
 @contextmanager

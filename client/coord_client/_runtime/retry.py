@@ -11,6 +11,7 @@ from coord_protocol.errors import (
     ClientClosed,
     ConnectionLost,
     CoordError,
+    LockLost,
     NotReadOnly,
     RequestTimeout,
     SessionExpired,
@@ -68,3 +69,6 @@ async def until_answered(operation: Callable[[], Awaitable[T]]) -> T:
             is_definite = False
         except (SessionExpired, ClientClosed) as error:
             raise type(error)(str(error), definite=is_definite and error.definite) from None
+        except LockLost as error:
+            error.definite = is_definite and error.definite
+            raise

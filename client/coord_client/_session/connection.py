@@ -26,6 +26,7 @@ from struct import Struct
 from struct import error as struct_error
 from typing import NamedTuple
 
+from coord_client._runtime.blocks import Block
 from coord_client._runtime.event_loop import Event
 from coord_client._session.watches import Change
 from coord_protocol.errors import Code, MarshallingError, RemoteProtocolError
@@ -79,8 +80,8 @@ class ServerFault(Enum):
 class RequestState(Enum):
     """State of a request.
 
-    UNSENT: the connection ended before the request was sent, so the request had no effect. LOST: the request was sent,
-    but the connection ended before its answer arrived.
+    UNSENT: the connection or the caller's grant ended before the request was sent, so the request had no effect.
+    LOST: the request was sent, but the connection ended before its answer arrived.
     """
 
     WAITING = auto()
@@ -96,6 +97,7 @@ class Request:
     """
 
     __slots__ = (
+        "blocks",
         "body",
         "done",
         "err",
@@ -126,6 +128,8 @@ class Request:
         """True if the request may be sent again after its answer was lost."""
         self.watch = watch
         """One-shot watch that this read sets, or None."""
+        self.blocks: tuple[Block, ...] = ()
+        """Blocks that have asked for this write. It is not sent after the end of one of their grants."""
         self.done: Event | None = None
         """Event that is set when the request is answered or its connection ends; None if no caller waits."""
         self.state = RequestState.WAITING
@@ -227,6 +231,16 @@ class Connection:
     def submit(self, request: Request) -> None:
         """Queue a request; the next `take_bytes` returns it."""
         self._unsent.append(request)
+
+    def take_refused(self) -> list[Request]:
+        """Remove the queued writes from blocks whose grants have ended, and return them with the state UNSENT."""
+        refused = [each for each in self._unsent if each.blocks and any(block.ended for block in each.blocks)]
+        if refused:
+            for request in refused:
+                request.state = RequestState.UNSENT
+            removed = set(refused)
+            self._unsent = [each for each in self._unsent if each not in removed]
+        return refused
 
     def take_bytes(self) -> bytes:
         """Return all bytes to send. The requests in these bytes count as sent from now on."""

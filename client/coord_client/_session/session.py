@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import anyio
 
-from coord_client._runtime.blocks import ended_block, refuse_write
+from coord_client._runtime.blocks import current_blocks, ended_block, refuse_write
 from coord_client._runtime.event_loop import event_class, loop_getter
 from coord_client._runtime.logs import log
 from coord_client._session.chroot import Chroot
@@ -235,12 +235,13 @@ class Session:
         write from the block of a lost grant raises `LockLost` or `LeaseLost`: see `coord_client._runtime.blocks`.
         """
         self.require_own_loop()  # otherwise the call would never be woken
+        request.blocks = () if request.opcode in _READS else current_blocks()
         give_up_at: float | None = None
         expiries = self.lifetime.expiries
         while True:
             transport = self.transport
             if transport is None:
-                if request.opcode not in _READS and (block := ended_block()) is not None:
+                if request.blocks and (block := ended_block()) is not None:
                     await refuse_write(block)
                 if give_up_at is None:
                     give_up_at = anyio.current_time() + self.options.retry_timeout
@@ -248,8 +249,7 @@ class Session:
             await self._poison_requests.admit(request)
             if transport is not self.transport:
                 transport = await self._next_transport(anyio.current_time() + self.options.retry_timeout, expiries)
-            # No task switch happens between this check and the moment when the request is queued.
-            if request.opcode not in _READS and (block := ended_block()) is not None:
+            if request.blocks and (block := ended_block()) is not None:
                 await refuse_write(block)
             self._check_size(request)
             request.state = RequestState.WAITING

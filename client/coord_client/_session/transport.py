@@ -107,6 +107,9 @@ class Transport:
     async def _write(self) -> None:
         try:
             while True:
+                for request in self.connection.take_refused():
+                    assert request.done is not None, "a write from a block has a caller"
+                    request.done.set()
                 if data := self.connection.take_bytes():
                     await self.stream.send(data)
                 else:

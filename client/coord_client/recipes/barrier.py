@@ -17,9 +17,10 @@ Fairness: all waiting clients continue at the same time; each is notified by one
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import create_in_containers
-from coord_client._operations.transaction import Create
+from coord_client._operations.transaction import Check, Create, Delete, fencing
 from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client._runtime.timeouts import within
+from coord_client.recipes._common import fenced
 from coord_protocol.errors import NoAuth, NodeExists, NoNode
 
 
@@ -34,18 +35,18 @@ class Barrier:
         self.path = path
         self._client = client
 
-    async def create(self) -> None:
-        """Create the barrier if it does not exist. Missing parents become containers."""
+    async def create(self, *, fence: Check | None = None) -> None:
+        """Create the barrier if it does not exist. Missing parents become containers. `fence`: see `Held.fence`."""
         try:
-            await until_answered(lambda: create_in_containers(self._client, Create(self.path)))
+            await until_answered(lambda: create_in_containers(self._client, Create(self.path), *fencing(fence)))
         except NodeExists:
             return
         except NoAuth:  # servers check the parent's ACL before they look for the znode
             if await self._client.exists(self.path) is None:
                 raise
 
-    async def remove(self) -> bool:
-        """Remove the barrier. Return False if the barrier did not exist.
+    async def remove(self, *, fence: Check | None = None) -> bool:
+        """Remove the barrier. Return False if the barrier did not exist. `fence`: see `Held.fence`.
 
         If a reply was lost and the barrier does not exist at the next attempt, the result is True: we assume that our
         first attempt deleted it.
@@ -56,7 +57,7 @@ class Barrier:
             nonlocal tries
             tries += 1
             try:
-                await self._client.delete(self.path)
+                await fenced.write(self._client, Delete(self.path), fence)
             except NoNode:
                 return tries > 1
             return True

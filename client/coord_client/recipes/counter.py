@@ -31,7 +31,7 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.policies import crdt_type
-from coord_client._operations.transaction import Delete, Op, Set
+from coord_client._operations.transaction import Check, Delete, Op, Set, fencing
 from coord_client._runtime.retry import until_answered
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_protocol.arguments import require_optional_seconds, require_type
@@ -88,14 +88,18 @@ class Counter(Generic[Number]):
         except NoNode:
             return self.default
 
-    async def add(self, amount: Number) -> Added[Number]:
-        """Add `amount`, which may be negative. Creates the znode and its parents if they are missing."""
+    async def add(self, amount: Number, *, fence: Check | None = None) -> Added[Number]:
+        """Add `amount`, which may be negative. Creates the znode and its parents if they are missing.
+
+        `fence`: see `Held.fence`.
+        """
         amount = self._number(amount)
+        try_add = self._try_add if self._ttl is None else self._try_add_pinned
         pause = FIRST_PAUSE
         async with self._add_lock:
             while True:
                 try:
-                    return await (self._try_add(amount) if self._ttl is None else self._try_add_pinned(amount))
+                    return await try_add(amount, *fencing(fence))
                 except NoNode:
                     await self._refuse_crdt_subtree()  # a znode that is created in a CRDT subtree cannot be deleted
                     await until_answered(self._create)
@@ -112,14 +116,14 @@ class Counter(Generic[Number]):
         await self._client.receipts.commit(Set(self.path, repr(value).encode(), version), *more, home=self.path)
         return Added(value, previous)
 
-    async def _try_add_pinned(self, amount: Number) -> Added[Number]:
+    async def _try_add_pinned(self, amount: Number, *more: Op) -> Added[Number]:
         """Add `amount` while an ephemeral child keeps the counter's znode from expiring.
 
         Otherwise the znode could expire after the read, and a new znode could reach the same version before the write.
         """
         pin = ContenderNode(self._client, self.path, self._client.session.unique_name(), "", needed=self.path)
         try:
-            added = await self._try_add(amount, Delete(await pin.ensure_created()))
+            added = await self._try_add(amount, Delete(await pin.ensure_created()), *more)
             pin.forget()
             return added
         finally:

@@ -36,9 +36,12 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
 
+import anyio
+
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import create_in_containers
-from coord_client._operations.transaction import Check, Create, Delete, Set
+from coord_client._operations.transaction import Check, Create, Delete, Set, fencing
+from coord_client._runtime.blocks import current_blocks, on_behalf_of
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.misuse import scope_function, streaming
 from coord_client._runtime.retry import repeat_until_closed
@@ -158,6 +161,7 @@ class Registration:
         self._is_registered = False
         self._is_displaced = False
         self._is_withdrawn = False
+        self._update_lock = anyio.Lock(fast_acquire=True)
 
     @property
     def service(self) -> Service:
@@ -173,35 +177,51 @@ class Registration:
         """
         return self._is_registered
 
-    async def update(self, metadata: Any = ..., *, enabled: bool | None = None) -> None:
+    async def update(self, metadata: Any = ..., *, enabled: bool | None = None, fence: Check | None = None) -> None:
         """Change `metadata` or `enabled`; an argument that is not given keeps its value.
 
         If the service is not registered now, its next registration uses the new values. Raises `ConnectionLost` if the
         outcome is unknown; later registrations use the new values in any case. Raises `LocalProtocolError` after the
         end of the scope.
+
+        In the block of a grant, and with a `fence` (see `Held.fence`), later registrations use the new values only if
+        the call has succeeded. The call then raises `NoNode` if the service is not registered now.
         """
         if self._is_withdrawn:
             raise LocalProtocolError(f"{self.path}: updated after the end of its `with` block; register it again")
-        before = self._service
-        if metadata is not ...:
-            self._service = replace(self._service, metadata=metadata)
+        changes = {} if metadata is ... else {"metadata": metadata}
         if enabled is not None:
-            self._service = replace(self._service, enabled=enabled)
+            changes["enabled"] = enabled
+        if fence is not None or current_blocks():  # the grant may end before the next registration
+            async with self._update_lock:
+                if not await self._write(changes, fence):
+                    raise NoNode(self.path, "the service is not registered now; update it when `is_registered` is true")
+                self._service = replace(self._service, **changes)
+            return
+        before, self._service = self._service, replace(self._service, **changes)
+        try:
+            async with self._update_lock:
+                await self._write({})
+        except RequestTooLarge:
+            self._service = before  # otherwise each later registration would fail
+            raise
+
+    async def _write(self, changes: dict[str, Any], fence: Check | None = None) -> bool:
+        """Write the service with `changes` to our znode. Return False if we have no znode."""
         parent = parent_of(self.path)
         while not self._is_displaced:
             try:
                 version = (await self._client.get(parent)).stat.version
                 if (await self._client.get(self.path)).stat.ephemeral_owner != self._client.session_id:
-                    return  # another client has replaced our znode, and its watch event has not arrived yet
-                await self._client.multi([Check(parent, version), Set(self.path, self._service.to_json())])
-                return
-            except RequestTooLarge:
-                self._service = before  # otherwise each later registration would fail
-                raise
+                    break  # another client has replaced our znode, and its watch event has not arrived yet
+                data = replace(self._service, **changes).to_json()
+                await self._client.multi([Check(parent, version), Set(self.path, data), *fencing(fence)])
+                return True
             except BadVersion:
                 continue  # a registration was replaced in the meantime, maybe ours
             except NoNode:
-                return  # our znode is about to be created, with the new values
+                break
+        return False
 
     async def _ensure_registered(self, *, evicts: bool) -> Change:
         """Register, and return the next change of our znode. `evicts`: replace another client's registration."""
@@ -299,7 +319,8 @@ class ServiceRegistry:
         registration = Registration(self._client, join(join(self.base, service.name), service.id), service)
         try:
             (await registration._ensure_registered(evicts=True)).cancel()
-            async with running(self._client, partial(repeat_until_closed, registration._keep_registered)):
+            keep = partial(on_behalf_of, current_blocks(), registration._keep_registered)
+            async with running(self._client, partial(repeat_until_closed, keep)):
                 yield registration
         finally:
             await registration._withdraw()

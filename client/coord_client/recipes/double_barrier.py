@@ -39,7 +39,7 @@ from typing import Final
 import anyio
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Create, Delete, Op
+from coord_client._operations.transaction import Check, Create, Delete, Op
 from coord_client._runtime.blocks import guarded
 from coord_client._runtime.misuse import async_only
 from coord_client._runtime.retry import retry_forever
@@ -86,6 +86,13 @@ class DoubleBarrier:
         self._client = client
         self._ready = join(path, READY)
         self._scope: AbstractAsyncContextManager[None] | None = None
+        self._fence: Check | None = None
+
+    def fence(self) -> Check:
+        """Return a check that fails when this participant has left its latest round; see `Held.fence`."""
+        if self._fence is None:
+            raise LocalProtocolError(f"{self.path}: no round has started; call `fence` in the barrier's `with` block")
+        return self._fence
 
     async def __aenter__(self) -> None:
         """Return when `count` participants have entered.
@@ -115,6 +122,7 @@ class DoubleBarrier:
                 raise LockTimeout(
                     f"{self.path}: fewer than {self.count} participants arrived within {self.timeout:g} s"
                 )
+            self._fence = Check(node.path, node.version)
             validity = ValidityScope(
                 f"{self.path}: the other participants may have left the barrier",
                 self._client.session_deadline,

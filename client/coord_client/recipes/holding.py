@@ -165,6 +165,8 @@ class Held:
         """Return a check to put first in a transaction, which then fails if we no longer hold the lock.
 
         The transaction fails with `NoNode`, or with `BadVersion` if another client has written to our znode.
+
+        The writes of recipes accept the check as their argument `fence`, and raise `LockLost` if it fails.
         """
         return Check(self.znode, self._version)
 

@@ -38,11 +38,12 @@ from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 from urllib.parse import unquote_to_bytes
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Create, Op, Set
+from coord_client._operations.transaction import Check, Create, Delete, Op, Set, fencing
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.misuse import async_only, scope_function
 from coord_client._session.watches import DEFAULT_STREAM_SIZE
 from coord_client._znode import Znode
+from coord_client.recipes._common import fenced
 from coord_client.recipes._common.feed import Feed
 from coord_client.recipes.codec import BYTES, Codec
 from coord_client.recipes.subtree import ChangeKind, TreeChange
@@ -232,34 +233,37 @@ class KeyValueMap(Generic[V]):
 
     # Writes.
 
-    async def set(self, key: str, value: V) -> None:
-        """Write `value` to the entry `key`, and create the entry if it does not exist."""
+    async def set(self, key: str, value: V, *, fence: Check | None = None) -> None:
+        """Write `value` to the entry `key`, and create the entry if it does not exist. `fence`: see `Held.fence`."""
         path, data = self._path(key), self._codec.encode(value)
         is_written = False
         if key not in self._values:
             with suppress(NoAuth):  # the entry may exist already, and the ACL may allow us only to change it
-                is_written = await self._create(path, data)
+                is_written = await self._create(path, data, fence)
         while not is_written:
             try:
-                await self._client.set(path, data)
+                await fenced.write(self._client, Set(path, data), fence)
                 is_written = True
             except NoNode:
-                is_written = await self._create(path, data)
+                is_written = await self._create(path, data, fence)
         await self._wait_until_visible(path)
 
-    async def delete(self, key: str) -> bool:
-        """Delete the entry `key`. Return False if it did not exist."""
+    async def delete(self, key: str, *, fence: Check | None = None) -> bool:
+        """Delete the entry `key`. Return False if it did not exist. `fence`: see `Held.fence`."""
         path = self._path(key)
         is_deleted = True
         try:
-            await self._client.delete(path)
+            await fenced.write(self._client, Delete(path), fence)
         except NoNode:
             is_deleted = False
         await self._wait_until_visible(path)
         return is_deleted
 
-    async def update(self, entries: Mapping[str, V]) -> None:
-        """Create or overwrite all `entries` in one transaction. Their total size must be below 1 MiB."""
+    async def update(self, entries: Mapping[str, V], *, fence: Check | None = None) -> None:
+        """Create or overwrite all `entries` in one transaction. Their total size must be below 1 MiB.
+
+        `fence`: see `Held.fence`.
+        """
         data_of = {self._path(key): self._codec.encode(value) for key, value in entries.items()}
         existing = {self._path(key) for key in entries if key in self._values}
         while data_of:
@@ -267,7 +271,7 @@ class KeyValueMap(Generic[V]):
                 Set(path, data) if path in existing else Create(path, data) for path, data in data_of.items()
             ]
             try:
-                await self._client.multi(operations)
+                await self._client.multi([*operations, *fencing(fence)])
                 break
             except (NoNode, NodeExists) as error:
                 if isinstance(error, NodeExists):
@@ -279,12 +283,19 @@ class KeyValueMap(Generic[V]):
         await self._wait_until_visible(*data_of)
 
     async def compare_and_set(
-        self, key: str, expected: V | Literal[Absent.ABSENT], value: V | Literal[Absent.ABSENT]
+        self,
+        key: str,
+        expected: V | Literal[Absent.ABSENT],
+        value: V | Literal[Absent.ABSENT],
+        *,
+        fence: Check | None = None,
     ) -> bool:
         """Write `value` to `key` if the current value equals `expected` (by `==`). Return False if it differs.
 
         `ABSENT` means no entry, for both arguments. The comparison uses the value on the servers, not the value in the
         map: False means that the value differed from `expected` at some time during this call.
+
+        `fence`: see `Held.fence`.
         """
         path = self._path(key)
         data = ABSENT if value is ABSENT else self._codec.encode(value)
@@ -292,7 +303,7 @@ class KeyValueMap(Generic[V]):
         while True:
             found = await self._find(path)
             if self._matches(found, expected):
-                if await self._replace(path, found, data):
+                if await self._replace(path, found, data, fence):
                     await self._wait_until_visible(path)
                     return True
             elif is_current:
@@ -312,23 +323,25 @@ class KeyValueMap(Generic[V]):
         value = self._decoded(found.data)
         return not isinstance(value, _Undecodable) and value == expected
 
-    async def _replace(self, path: str, found: Znode | None, data: bytes | Literal[Absent.ABSENT]) -> bool:
+    async def _replace(
+        self, path: str, found: Znode | None, data: bytes | Literal[Absent.ABSENT], fence: Check | None
+    ) -> bool:
         """Write or delete the entry if it has not changed since `found` was read. Otherwise return False."""
         try:
             if found is None:
-                return data is ABSENT or await self._create(path, data)
+                return data is ABSENT or await self._create(path, data, fence)
             if data is ABSENT:
-                await self._client.delete(path, found.stat.version)
+                await fenced.write(self._client, Delete(path, found.stat.version), fence)
             else:
-                await self._client.set(path, data, found.stat.version)
+                await fenced.write(self._client, Set(path, data, found.stat.version), fence)
         except (BadVersion, NoNode):
             return False
         return True
 
-    async def _create(self, path: str, data: bytes) -> bool:
+    async def _create(self, path: str, data: bytes, fence: Check | None) -> bool:
         """Create the entry. Return False if it already exists."""
         try:
-            await self._client.create(path, data, make_parents=True)
+            await fenced.create(self._client, path, data, fence)
         except NodeExists:
             return False
         return True

@@ -17,6 +17,9 @@ consumers hold an item at the same time. The body is cancelled, and `LockLost` i
 can have expired, or when another client deletes our znode in `taken`. Writes to znodes happen exactly once if they are
 in the same transaction as the deletion of the item: `await item.consume(Set(…), …)`.
 
+Fences: each consumer of an item uses the same name in `taken`. So our consumers also create a znode with a unique name,
+`taken/<item>.<unique>`, which `item.fence()` checks. kazoo ignores that znode.
+
 Session expiry: the items that the client held are free again.
 Lost replies: a put happens once, because it writes a receipt (`coord_client._operations.receipts`). A take is
 recognized by unique data in its znode. The deletion of an item is repeated until the server replies. If the session
@@ -33,7 +36,7 @@ from functools import partial
 import anyio
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Create, Delete, Op
+from coord_client._operations.transaction import Check, Create, Delete, Op, fencing
 from coord_client._runtime.blocks import ended_block, guarded
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever, until_answered
@@ -88,16 +91,23 @@ class Item:
         if self._validity.ended is not None:
             raise self._loss_error(self._validity.ended)
 
-    async def consume(self, *operations: Op) -> None:
+    def fence(self) -> Check:
+        """Return a check that fails if we no longer hold the item; see `Held.fence`."""
+        assert self._node.fence_path is not None, "a taken item has a fence"
+        return Check(self._node.fence_path)
+
+    async def consume(self, *operations: Op, fence: Check | None = None) -> None:
         """Delete the item now, in one transaction with `operations`. Leave the body after this.
 
         If one of `operations` fails, raises its error, with `op_index` counted within `operations`; we still hold the
-        item then. Raises `LockLost` if we no longer held the item.
+        item then. Raises `LockLost` if we no longer held the item. `fence`: the fence of another grant.
         """
         if self.is_over:
             raise LocalProtocolError(f"{self.path} was already consumed or given back")
         if self._validity.lost is not None:
             raise self._loss_error(self._validity.lost)
+        transaction: list[Op] = [Delete(self.path), Delete(self._node.path), *operations, *fencing(fence)]
+        transaction.append(Delete(self.fence().path))  # last, because `operations` may check it
         while not self.is_over:
             # Send this only in the session that took the item. In a later session, the znode in `taken` may be another
             # client's.
@@ -105,7 +115,7 @@ class Item:
                 raise self._loss_error("the session has expired")
             was_definite, self._is_definite = self._is_definite, False
             try:
-                await self._client.multi([Delete(self.path), Delete(self._node.path), *operations])
+                await self._client.multi(transaction)
                 self.is_over = True
             except (ConnectionLost, RequestTimeout) as error:
                 self._is_definite = was_definite and error.definite
@@ -114,14 +124,14 @@ class Item:
             except SessionExpired as error:
                 self._is_definite = was_definite and error.definite
                 raise self._loss_error(str(error)) from error
-            except ClientClosed as error:
+            except (ClientClosed, LockLost) as error:
                 self._is_definite = error.definite = was_definite and error.definite
                 raise
             except ApiError as error:
                 self._is_definite = was_definite and error.definite
                 if isinstance(error, NoNode) and error.op_index == 0 and not was_definite:
                     self.is_over = True  # an earlier attempt succeeded: only the holder may consume the item
-                elif isinstance(error, NoNode) and error.op_index in (0, 1):
+                elif isinstance(error, NoNode) and error.op_index in (0, 1, len(transaction) - 1):
                     reason = "another client deleted the item or our znode in `taken`"
                     self._validity.end(reason)  # `_on_node_changed` has ignored a deletion during the transaction
                     raise self._loss_error(reason) from error
@@ -150,6 +160,15 @@ class Item:
         return error
 
 
+def _free_among(entries: list[str], taken: list[str]) -> dict[str, list[str]]:
+    """Return the free items in order, each with the fences of consumers from which another client has taken it."""
+    free: dict[str, list[str]] = {name: [] for name in in_order(list(set(entries).difference(taken)))}
+    for name in taken:
+        if (item := name.rpartition(".")[0]) in free:
+            free[item].append(name)
+    return free
+
+
 class _Search:
     """Intermediate results of a consumer that searches for an item."""
 
@@ -174,24 +193,26 @@ class LockingQueue:
 
     # Producers.
 
-    async def put(self, value: bytes, priority: int = DEFAULT_PRIORITY) -> None:
+    async def put(self, value: bytes, priority: int = DEFAULT_PRIORITY, *, fence: Check | None = None) -> None:
         """Add an item with the data `value`. Returns when it is committed. Creates missing parents.
 
-        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number.
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `fence`: see `Held.fence`.
         """
-        await self.put_all([value], priority)
+        await self.put_all([value], priority, fence=fence)
 
-    async def put_all(self, values: Iterable[bytes], priority: int = DEFAULT_PRIORITY) -> None:
+    async def put_all(
+        self, values: Iterable[bytes], priority: int = DEFAULT_PRIORITY, *, fence: Check | None = None
+    ) -> None:
         """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
 
-        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number.
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `fence`: see `Held.fence`.
         """
         prefix = join(self._entries, entry_prefix(priority))
         creates = [Create(prefix, value, sequence=True) for value in values]
         while creates:
             await require_numbers_left(self._client, self._entries)
             try:
-                await self._client.receipts.commit(*creates, home=self.path)
+                await self._client.receipts.commit(*creates, *fencing(fence), home=self.path)
                 return
             except NoNode:
                 await self._make_paths()
@@ -295,15 +316,15 @@ class LockingQueue:
             for change in changes:
                 change.cancel()
 
-    async def _free_items(self) -> list[str]:
+    async def _free_items(self) -> dict[str, list[str]]:
         entries: list[str] = []
         taken: list[str] = []
         with suppress(NoNode):
             entries = await self._client.get_children(self._entries)
             taken = await self._client.get_children(self._taken)
-        return in_order(list(set(entries).difference(taken)))
+        return _free_among(entries, taken)
 
-    async def _free_and_watch(self, woken: anyio.Event) -> tuple[list[str], list[Change]]:
+    async def _free_and_watch(self, woken: anyio.Event) -> tuple[dict[str, list[str]], list[Change]]:
         """List the free items, and watch for changes: `woken` is set when there may be new free items."""
         changes: list[Change] = []
         try:
@@ -317,14 +338,20 @@ class LockingQueue:
             raise
         for change in changes:
             change.add_callback(lambda _: woken.set())
-        return in_order(list(set(entries).difference(taken))), changes
+        return _free_among(entries, taken), changes
 
-    async def _take_one_of(self, names: list[str], search: _Search) -> None:
-        for name in names:
+    async def _take_one_of(self, names: dict[str, list[str]], search: _Search) -> None:
+        for name, stale_fences in names.items():
+            for stale in stale_fences:
+                with suppress(NoNode):
+                    await self._client.delete(join(self._taken, stale))
             # Unique data for each attempt, so that we recognize our znode if the reply to its create is lost.
             unique = self._client.session.unique_name()
             entry = join(self._entries, name)
-            search.node = ContenderNode(self._client, self._taken, name, unique, sequence=False, needed=entry)
+            fence_path = join(self._taken, f"{name}.{unique}")
+            search.node = ContenderNode(
+                self._client, self._taken, name, unique, sequence=False, needed=entry, fence_path=fence_path
+            )
             try:
                 await search.node.ensure_created()
                 value, _ = await self._client.get(entry)

@@ -27,6 +27,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from coord_client._operations.base_client import BaseClient
+from coord_client._runtime.blocks import current_blocks, on_behalf_of
 from coord_client._runtime.misuse import scope_function, streaming
 from coord_client._runtime.retry import repeat_until_closed, retry_forever
 from coord_client.recipes._common.background import running
@@ -76,7 +77,8 @@ class Party:
         node = ContenderNode(self._client, self.path, znode, self.name, sequence=False)
         try:
             member = Member(self.name, await node.ensure_created())
-            async with running(self._client, partial(repeat_until_closed, node.keep_until_changed)):
+            keep = partial(on_behalf_of, current_blocks(), node.keep_until_changed)
+            async with running(self._client, partial(repeat_until_closed, keep)):
                 yield member
         finally:
             await node.leave()

@@ -32,7 +32,7 @@ from typing import Final
 import anyio
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Create, Delete
+from coord_client._operations.transaction import Check, Create, Delete, fencing
 from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
 from coord_client.recipes._common.overflow import require_numbers_left
@@ -85,25 +85,25 @@ class Queue:
         self._client = client
         self._receipts_home = parent_of(path)  # kazoo's consumers would take a receipt below `path` for an item
 
-    async def put(self, value: bytes, priority: int = DEFAULT_PRIORITY) -> None:
+    async def put(self, value: bytes, priority: int = DEFAULT_PRIORITY, *, fence: Check | None = None) -> None:
         """Add an item with the data `value`. Returns when it is committed. Creates missing parents.
 
-        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number.
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `fence`: see `Held.fence`.
         """
         entry = Create(join(self.path, entry_prefix(priority)), value, sequence=True)
         await require_numbers_left(self._client, self.path)
         while True:
             try:
-                await self._client.receipts.commit(entry, home=self._receipts_home)
+                await self._client.receipts.commit(entry, *fencing(fence), home=self._receipts_home)
                 return
             except NoNode:
                 await until_answered(lambda: self._client.ensure_path(self.path))
 
-    async def get(self, timeout: float | None = None) -> bytes | None:
+    async def get(self, timeout: float | None = None, *, fence: Check | None = None) -> bytes | None:
         """Take the first item; wait if the queue is empty. Return None after `timeout` seconds, which may be 0.
 
         If the item's deletion was sent by then, the call waits one more second for the reply. Without a reply it raises
-        `OperationTimeout`, and the item may be lost.
+        `OperationTimeout`, and the item may be lost. `fence`: see `Held.fence`.
         """
         deadline = anyio.current_time() + seconds_of(timeout)
         names: list[str] = []
@@ -119,7 +119,7 @@ class Queue:
                     continue
             if search.cancelled_caught:
                 return None
-            if await self._delete(path, deadline + REPLY_TIMEOUT):
+            if await self._delete(path, deadline + REPLY_TIMEOUT, fence):
                 return value
 
     async def size(self) -> int:
@@ -144,11 +144,11 @@ class Queue:
             finally:
                 change.cancel()
 
-    async def _delete(self, path: str, deadline: float) -> bool:
+    async def _delete(self, path: str, deadline: float, fence: Check | None) -> bool:
         """Delete an item. Return False if another consumer took it first."""
         with anyio.CancelScope(deadline=deadline):
             try:
-                await self._client.receipts.commit(Delete(path), home=self._receipts_home)
+                await self._client.receipts.commit(Delete(path), *fencing(fence), home=self._receipts_home)
             except NoNode:
                 return False
             return True

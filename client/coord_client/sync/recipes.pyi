@@ -57,11 +57,11 @@ class Barrier:
     path: str
 
     def __init__(self, client: _BaseClient, path: str) -> None: ...
-    def create(self) -> None:
-        """Create the barrier if it does not exist. Missing parents become containers."""
+    def create(self, *, fence: Check | None = None) -> None:
+        """Create the barrier if it does not exist. Missing parents become containers. `fence`: see `Held.fence`."""
 
-    def remove(self) -> bool:
-        """Remove the barrier. Return False if the barrier did not exist.
+    def remove(self, *, fence: Check | None = None) -> bool:
+        """Remove the barrier. Return False if the barrier did not exist. `fence`: see `Held.fence`.
 
         If a reply was lost and the barrier does not exist at the next attempt, the result is True: we assume that our
         first attempt deleted it."""
@@ -148,8 +148,10 @@ class Counter(Generic[Number]):
 
         Raises `MarshallingError` if the znode's data is not a number."""
 
-    def add(self, amount: Number) -> Added[Number]:
-        """Add `amount`, which may be negative. Creates the znode and its parents if they are missing."""
+    def add(self, amount: Number, *, fence: Check | None = None) -> Added[Number]:
+        """Add `amount`, which may be negative. Creates the znode and its parents if they are missing.
+
+        `fence`: see `Held.fence`."""
 
 class DoubleBarrier:
     """One participant of a computation that starts and ends together; see the module docstring.
@@ -168,6 +170,9 @@ class DoubleBarrier:
     def __init__(
         self, client: _BaseClient, path: str, count: int, *, name: str | None = None, timeout: float | None = None
     ) -> None: ...
+    def fence(self) -> Check:
+        """Return a check that fails when this participant has left its latest round; see `Held.fence`."""
+
     def __enter__(self) -> None:
         """Return when `count` participants have entered.
 
@@ -218,7 +223,9 @@ class Held:
     def fence(self) -> Check:
         """Return a check to put first in a transaction, which then fails if we no longer hold the lock.
 
-        The transaction fails with `NoNode`, or with `BadVersion` if another client has written to our znode."""
+        The transaction fails with `NoNode`, or with `BadVersion` if another client has written to our znode.
+
+        The writes of recipes accept the check as their argument `fence`, and raise `LockLost` if it fails."""
 
     def release(self) -> None:
         """Release the lock without waiting.
@@ -258,11 +265,14 @@ class Item:
     def check(self) -> None:
         """Raise `LockLost` if work on the item must stop. Use it in code that cancellation does not reach."""
 
-    def consume(self, *operations: Op) -> None:
+    def fence(self) -> Check:
+        """Return a check that fails if we no longer hold the item; see `Held.fence`."""
+
+    def consume(self, *operations: Op, fence: Check | None = None) -> None:
         """Delete the item now, in one transaction with `operations`. Leave the body after this.
 
         If one of `operations` fails, raises its error, with `op_index` counted within `operations`; we still hold the
-        item then. Raises `LockLost` if we no longer held the item."""
+        item then. Raises `LockLost` if we no longer held the item. `fence`: the fence of another grant."""
 
     def give_back(self) -> None:
         """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`."""
@@ -320,22 +330,31 @@ class KeyValueMap(Generic[V]):
         Yields one ADDED for each key, in order, then LIVE or STALE, then the changes. A reader that is more than `size`
         changes behind gets `WatchOverflow`; it can then call `changes` again."""
 
-    def set(self, key: str, value: V) -> None:
-        """Write `value` to the entry `key`, and create the entry if it does not exist."""
+    def set(self, key: str, value: V, *, fence: Check | None = None) -> None:
+        """Write `value` to the entry `key`, and create the entry if it does not exist. `fence`: see `Held.fence`."""
 
-    def delete(self, key: str) -> bool:
-        """Delete the entry `key`. Return False if it did not exist."""
+    def delete(self, key: str, *, fence: Check | None = None) -> bool:
+        """Delete the entry `key`. Return False if it did not exist. `fence`: see `Held.fence`."""
 
-    def update(self, entries: Mapping[str, V]) -> None:
-        """Create or overwrite all `entries` in one transaction. Their total size must be below 1 MiB."""
+    def update(self, entries: Mapping[str, V], *, fence: Check | None = None) -> None:
+        """Create or overwrite all `entries` in one transaction. Their total size must be below 1 MiB.
+
+        `fence`: see `Held.fence`."""
 
     def compare_and_set(
-        self, key: str, expected: V | Literal[Absent.ABSENT], value: V | Literal[Absent.ABSENT]
+        self,
+        key: str,
+        expected: V | Literal[Absent.ABSENT],
+        value: V | Literal[Absent.ABSENT],
+        *,
+        fence: Check | None = None,
     ) -> bool:
         """Write `value` to `key` if the current value equals `expected` (by `==`). Return False if it differs.
 
         `ABSENT` means no entry, for both arguments. The comparison uses the value on the servers, not the value in the
-        map: False means that the value differed from `expected` at some time during this call."""
+        map: False means that the value differed from `expected` at some time during this call.
+
+        `fence`: see `Held.fence`."""
 
     def __enter__(self) -> KeyValueMap[V]:
         """Return when all entries are read. Raises `ConnectionLost`."""
@@ -366,6 +385,7 @@ class Lock(_Lockable[Held]):
     - `name`: shown to other clients; by default the client's name.
     - `timeout`: seconds to wait before `LockTimeout` is raised; 0: take the lock only if it is free; None: no limit.
     - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
+      The client reserves at least 5 % of the session timeout, or one second if that is less.
     - `layout`: "kazoo" or "curator", the library whose locks can use the same path.
     - `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
       `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders."""
@@ -395,15 +415,15 @@ class LockingQueue:
     path: str
 
     def __init__(self, client: _BaseClient, path: str) -> None: ...
-    def put(self, value: bytes, priority: int = ...) -> None:
+    def put(self, value: bytes, priority: int = ..., *, fence: Check | None = None) -> None:
         """Add an item with the data `value`. Returns when it is committed. Creates missing parents.
 
-        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number."""
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `fence`: see `Held.fence`."""
 
-    def put_all(self, values: Iterable[bytes], priority: int = ...) -> None:
+    def put_all(self, values: Iterable[bytes], priority: int = ..., *, fence: Check | None = None) -> None:
         """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
 
-        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number."""
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `fence`: see `Held.fence`."""
 
     def size(self) -> int:
         """Number of items, including those that consumers hold."""
@@ -449,8 +469,8 @@ class Log:
 
         The result is 0 before the first append. A truncation does not change it."""
 
-    def truncate(self, before: int) -> None:
-        """Delete the entries before a position. The other entries keep their positions.
+    def truncate(self, before: int, *, fence: Check | None = None) -> None:
+        """Delete the entries before a position. The other entries keep their positions. `fence`: see `Held.fence`.
 
         Raises `LocalProtocolError` if `before` is higher than `last() + 1`. If the call fails or is cancelled, it may
         have deleted some of the oldest entries, and can be repeated."""
@@ -507,16 +527,16 @@ class Queue:
     path: str
 
     def __init__(self, client: _BaseClient, path: str) -> None: ...
-    def put(self, value: bytes, priority: int = ...) -> None:
+    def put(self, value: bytes, priority: int = ..., *, fence: Check | None = None) -> None:
         """Add an item with the data `value`. Returns when it is committed. Creates missing parents.
 
-        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number."""
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `fence`: see `Held.fence`."""
 
-    def get(self, timeout: float | None = None) -> bytes | None:
+    def get(self, timeout: float | None = None, *, fence: Check | None = None) -> bytes | None:
         """Take the first item; wait if the queue is empty. Return None after `timeout` seconds, which may be 0.
 
         If the item's deletion was sent by then, the call waits one more second for the reply. Without a reply it raises
-        `OperationTimeout`, and the item may be lost."""
+        `OperationTimeout`, and the item may be lost. `fence`: see `Held.fence`."""
 
     def size(self) -> int:
         """Number of items in the queue."""
@@ -574,12 +594,17 @@ class Replicated(Generic[S_co]):
     def query(self, read: Callable[[S_co], R]) -> R:
         """Return `read(state)`. No command is applied meanwhile, so `read` should return a copy of what it needs."""
 
-    def submit(self: Replicated[StateMachine[C, R]], command: C, *, timeout: float | None = None) -> R:
+    def submit(
+        self: Replicated[StateMachine[C, R]], command: C, *, fence: Check | None = None, timeout: float | None = None
+    ) -> R:
         """Let all replicas apply `command` exactly once. Return the result of `apply`, or raise its exception.
 
         The call returns when this replica has applied the command. It continues through lost connections and expired
         sessions. After `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may
         still be applied, once. The same holds after a cancellation.
+
+        A command from the block of a lock is not sent after the loss of that lock. With `fence=held.fence()`, the
+        servers also refuse a command that is already on its way. The call then raises `LockLost`.
 
         Raises `TypeError` if the codec cannot encode the command without a change, and `RequestTooLarge` if the command
         does not fit into a request. Raises `ResultLost` if the command was applied, but this replica was so far behind
@@ -774,9 +799,12 @@ class _Registration:
         False after session expiry or a deletion until we have registered again, and while another client has registered
         the same id."""
 
-    def update(self, metadata: Any = ..., *, enabled: bool | None = None) -> None:
+    def update(self, metadata: Any = ..., *, enabled: bool | None = None, fence: Check | None = None) -> None:
         """Change `metadata` or `enabled`; an argument that is not given keeps its value.
 
         If the service is not registered now, its next registration uses the new values. Raises `ConnectionLost` if the
         outcome is unknown; later registrations use the new values in any case. Raises `LocalProtocolError` after the
-        end of the scope."""
+        end of the scope.
+
+        In the block of a grant, and with a `fence` (see `Held.fence`), later registrations use the new values only if
+        the call has succeeded. The call then raises `NoNode` if the service is not registered now."""

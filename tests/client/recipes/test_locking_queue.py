@@ -370,7 +370,7 @@ async def test_consumer_cancelled_before_reply_returns_the_item() -> None:
         server.on_request = Once(Action.HOLD, OpCode.MULTI)
         with anyio.move_on_after(2.0):
             await queue.take().__aenter__()
-        assert len(server.children(TAKEN)) == 1
+        assert len(server.children(TAKEN)) == 2  # with the fence
 
         server.links[-1].release()
         await anyio.sleep(5.0)

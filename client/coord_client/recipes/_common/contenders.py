@@ -34,6 +34,9 @@ class ContenderNode:
 
     With `needed`, the znode is created only while that path exists; otherwise `ensure_created` raises `NoNode`.
 
+    `fence_path`: a second ephemeral znode below `parent`, with a unique name. It is created together with our znode,
+    and deleted before it. A fence needs it if other clients may use the name of our znode later.
+
     `leave_to` is called with the paths of our znode and of `successor` to delete our znode, if there is a successor.
     """
 
@@ -46,6 +49,7 @@ class ContenderNode:
         *,
         sequence: bool = True,
         needed: str | None = None,
+        fence_path: str | None = None,
         leave_to: Callable[[str, str], Awaitable[None]] | None = None,
     ) -> None:
         self.path = join(parent, prefix)
@@ -62,6 +66,7 @@ class ContenderNode:
         """Version of the znode when `watch` read it."""
         self.successor: str | None = None
         """Znode of the contender that is to be first when this contender leaves; None for the next in the queue."""
+        self.fence_path = fence_path
         self._leave_to = leave_to
         self._client = client
         self._parent = parent
@@ -126,8 +131,9 @@ class ContenderNode:
     async def _request(self) -> str:
         data = self.name.encode()
         create = Create(self.path, data, ephemeral=True, sequence=self._sequence)
-        if self._checks:
-            return await create_in_containers(self._client, create, *self._checks)
+        more = [] if self.fence_path is None else [Create(self.fence_path, ephemeral=True)]
+        if self._checks or more:
+            return await create_in_containers(self._client, create, *self._checks, *more)
         with suppress(NoNode):
             return await self._client.create(self.path, data, ephemeral=True, sequence=self._sequence)
         return await create_in_containers(self._client, create, is_parent_missing=True)
@@ -215,6 +221,9 @@ class ContenderNode:
                 self.znode = None  # another client may have taken the name since: `find` checks it
             if self.znode is None:
                 await self.find()
+            if self.fence_path is not None and (self.znode or self._changed_by_other):
+                with suppress(NoNode):
+                    await self._client.delete(self.fence_path)
             if self.znode is not None:
                 with suppress(NoNode):
                     await self._delete()

@@ -4,7 +4,7 @@ from contextlib import suppress
 from functools import partial
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Check, Delete, Set
+from coord_client._operations.transaction import Check, Delete, Op, Set, fencing
 from coord_client._runtime.retry import until_answered
 from coord_client._runtime.timeouts import within
 from coord_client.recipes._common.recovery import read_current
@@ -70,8 +70,8 @@ class Log:
         """
         return await read_current(self._client, self.path, self._appender.read_last)
 
-    async def truncate(self, before: int) -> None:
-        """Delete the entries before a position. The other entries keep their positions.
+    async def truncate(self, before: int, *, fence: Check | None = None) -> None:
+        """Delete the entries before a position. The other entries keep their positions. `fence`: see `Held.fence`.
 
         Raises `LocalProtocolError` if `before` is higher than `last() + 1`. If the call fails or is cancelled, it may
         have deleted some of the oldest entries, and can be repeated.
@@ -85,8 +85,9 @@ class Log:
                 return
             kept = min(before, first + DELETED_ENTRIES)
             deletions = [Delete(self._layout.entry_at(position)) for position in range(first, kept)]
+            operations: list[Op] = [Set(self.path, b"%d" % kept, version), *deletions, *fencing(fence)]
             with suppress(BadVersion):  # another client, or an attempt whose reply was lost, has truncated the log
-                await until_answered(partial(self._client.multi, [Set(self.path, b"%d" % kept, version), *deletions]))
+                await until_answered(partial(self._client.multi, operations))
 
     def _require_position(self, name: str, position: int, *, lowest: int) -> None:
         require_type(name, position, int)

@@ -20,8 +20,11 @@ from functools import partial
 from inspect import iscoroutinefunction
 from typing import Any, Final, Generic, Protocol, TypeVar
 
+import anyio
+
 from coord_client._operations.base_client import BaseClient
-from coord_client._runtime.blocks import ended_block, refuse_write
+from coord_client._operations.transaction import Check
+from coord_client._runtime.blocks import Block, current_blocks, ended_block, on_behalf_of, refuse_write
 from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever
@@ -80,19 +83,29 @@ class _Submission:
     data: bytes
     command: Any
     """The command as decoded from `data`, as all other replicas get it."""
+    fence: Check | None
     outcome: Any = None
 
 
 @dataclass(slots=True, eq=False)
 class _Batch:
-    """Commands of this replica that share an entry of the log."""
+    """Commands of this replica that share an entry of the log. They come from the same blocks, with the same fence."""
 
     id: bytes
+    blocks: tuple[Block, ...]
+    fence: Check | None
+    appending: anyio.CancelScope = field(default_factory=anyio.CancelScope)
+    abandoned: int = 0
+    """Number of commands whose callers have stopped waiting after the batch was sent."""
     submissions: dict[_Submission, None] = field(default_factory=dict)
     size: int = 0
     is_sent: bool = False
     is_done: bool = False
     done: Event = field(default_factory=new_event)
+
+    def accepts(self, size: int, blocks: tuple[Block, ...], fence: Check | None) -> bool:
+        has_room = not self.is_sent and self.size + size <= MAX_SUBMISSION_BYTES
+        return has_room and self.blocks == blocks and self.fence == fence
 
     def finish(self, outcomes: list[Any]) -> None:
         for submission, outcome in zip(self.submissions, outcomes, strict=True):
@@ -135,18 +148,24 @@ class Replicated(Generic[S_co]):
         """Return `read(state)`. No command is applied meanwhile, so `read` should return a copy of what it needs."""
         return read(self.state)
 
-    async def submit(self: Replicated[StateMachine[C, R]], command: C, *, timeout: float | None = None) -> R:
+    async def submit(
+        self: Replicated[StateMachine[C, R]], command: C, *, fence: Check | None = None, timeout: float | None = None
+    ) -> R:
         """Let all replicas apply `command` exactly once. Return the result of `apply`, or raise its exception.
 
         The call returns when this replica has applied the command. It continues through lost connections and expired
         sessions. After `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may
         still be applied, once. The same holds after a cancellation.
 
+        A command from the block of a lock is not sent after the loss of that lock. With `fence=held.fence()`, the
+        servers also refuse a command that is already on its way. The call then raises `LockLost`.
+
         Raises `TypeError` if the codec cannot encode the command without a change, and `RequestTooLarge` if the command
         does not fit into a request. Raises `ResultLost` if the command was applied, but this replica was so far behind
         that it has loaded a snapshot instead. For the rare `ConnectionLost`, see `coord_client.recipes.log`.
         """
-        submission = self._encode(command)
+        require_type("fence", fence, Check, optional=True)
+        submission = self._encode(command, fence)
         if timeout is None:
             await self._tasks.submit(submission)
         else:
@@ -185,7 +204,7 @@ class Replicated(Generic[S_co]):
             f"{self.path}: no result of a command in {timeout:g} s; {outcome}", definite=is_withdrawn
         )
 
-    def _encode(self, command: object) -> _Submission:
+    def _encode(self, command: object, fence: Check | None) -> _Submission:
         """Encode a command. It is decoded at once, because a command that cannot be decoded would stop all replicas."""
         encode, decode = self._commands
         try:
@@ -203,7 +222,7 @@ class Replicated(Generic[S_co]):
             raise TypeError(
                 f"{self.path}: encoding would change the command: {name}{difference}; check its annotations"
             )
-        return _Submission(data, decoded)
+        return _Submission(data, decoded, fence)
 
 
 _WITHDRAWN: Final = object()
@@ -269,13 +288,13 @@ class _Tasks:
     async def submit(self, submission: _Submission) -> None:
         """Add a command to the last batch, and wait until the command has an outcome."""
         self.raise_if_stopped()
-        if (block := ended_block()) is not None:  # a background task sends the command, outside of the caller's blocks
+        if (block := ended_block()) is not None:
             submission.outcome = _WITHDRAWN
             await refuse_write(block)
         size = COMMAND_OVERHEAD_BYTES + len(submission.data)
-        batches = self._batches
-        if not batches or batches[-1].is_sent or batches[-1].size + size > MAX_SUBMISSION_BYTES:
-            batches.append(_Batch(self._client.session.rng.randbytes(ID_BYTES)))
+        batches, blocks = self._batches, current_blocks()
+        if not batches or not batches[-1].accepts(size, blocks, submission.fence):
+            batches.append(_Batch(self._client.session.rng.randbytes(ID_BYTES), blocks, submission.fence))
             self._notify()
         batch = batches[-1]
         batch.submissions[submission] = None
@@ -287,6 +306,10 @@ class _Tasks:
                 del batch.submissions[submission]
                 batch.size -= size
                 submission.outcome = _WITHDRAWN
+            elif batch.blocks and not batch.is_done:
+                batch.abandoned += 1
+                if batch.abandoned == len(batch.submissions):
+                    batch.appending.cancel()  # the callers may release their lock next, so no attempt may follow
         if type(submission.outcome) is Raised and submission.outcome.error is self._failure:
             self._is_failure_reported = True
 
@@ -338,9 +361,12 @@ class _Tasks:
         data = encode_batch(batch.id, machine.newest_digest, [one.data for one in batch.submissions])
         applied = machine.position
         try:
-            position = await self._log.append(data)
+            with batch.appending:
+                position = await on_behalf_of(batch.blocks, partial(self._log.append, data, fence=batch.fence))
         except CoordError as error:
             batch.fail(error)
+            return
+        if batch.appending.cancelled_caught:
             return
         if position <= applied:
             raise log_deleted(self._log.path)

@@ -1,0 +1,247 @@
+"""Tests of writes that outlive their grant: the client does not send them, and fences refuse them."""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+
+import anyio
+import pytest
+
+from coord_client import Client, LockLost, NoNode, OperationTimeout
+from coord_client.recipes import (
+    Barrier,
+    Counter,
+    DoubleBarrier,
+    KeyValueMap,
+    LockingQueue,
+    Log,
+    Party,
+    Queue,
+    Service,
+    ServiceRegistry,
+)
+from coord_client.recipes.key_value_map import ABSENT
+from coord_protocol.requests import OpCode
+from tests.client.backends import block, on_asyncio, on_both_backends
+from tests.client.inline_server import Action, InlineServer
+from tests.client.opening import client_of
+
+
+@dataclass
+class Total:
+    value: int = 0
+
+    def apply(self, command: int) -> None:
+        self.value += command
+
+
+async def disconnect(server: InlineServer) -> None:
+    server.is_reachable = False
+    server.cut_all()
+    await anyio.sleep(0.1)
+
+
+async def replace_session(server: InlineServer, client: Client) -> None:
+    """Expire the session, and wait for the work of the next session. Like a thread, this ignores cancellations."""
+    server.expire(client.session_id)
+    server.is_reachable = True
+    end = anyio.current_time() + 10.0
+    while anyio.current_time() < end:
+        with anyio.CancelScope(shield=True), suppress(anyio.get_cancelled_exc_class()):
+            await anyio.sleep(1.0)
+
+
+@on_both_backends
+async def test_only_the_commands_of_a_lost_block_are_dropped() -> None:
+    """The tasks are not cancelled with the block. One batch is being sent, and the later commands wait behind it."""
+
+    async def submit(number: int, delay: float) -> None:
+        await anyio.sleep(delay)
+        with suppress(LockLost):
+            await total.submit(number)
+
+    server = InlineServer()
+    async with client_of(server) as client, client.replicated("/total", Total) as total:
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(submit, 1, 2.0)
+            with suppress(LockLost):
+                async with client.lock("/lock"):
+                    await disconnect(server)
+                    for delay in (0.0, 1.0, 3.0):
+                        tasks.start_soon(submit, 10, delay)
+                    await anyio.sleep_forever()
+            await replace_session(server, client)
+
+        assert total.state.value == 1
+
+
+@on_both_backends
+async def test_command_that_has_timed_out_is_not_sent_after_the_release() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, client.replicated("/total", Total) as total:
+        async with client.lock("/lock"):
+            await disconnect(server)
+            with pytest.raises(OperationTimeout):
+                await total.submit(10, timeout=1.0)
+        await replace_session(server, client)
+        await total.submit(1)
+
+        assert total.state.value == 1
+
+
+@on_asyncio
+async def test_write_in_the_queue_of_the_connection_is_not_sent_after_a_pause() -> None:
+    async def write() -> None:
+        with suppress(LockLost):
+            await client.create("/late")
+
+    server = InlineServer()
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
+        with suppress(LockLost):
+            async with client.lock("/lock"):
+                assert client.session.transport is not None
+                tasks.start_soon(write)
+                while not client.session.transport.connection._unsent:
+                    await anyio.lowlevel.checkpoint()
+                block(10.0)
+
+    assert "/late" not in server.znodes
+
+
+@on_both_backends
+async def test_lost_block_does_not_join_or_register_again() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        registry = ServiceRegistry(client, "/services")
+        with suppress(LockLost):
+            async with client.lock("/lock"), Party(client, "/party").join(), registry.register(Service("primary")):
+                await replace_session(server, client)
+                znodes = server.children("/party") + server.children("/services/primary")
+
+    assert znodes == []
+
+
+@on_both_backends
+async def test_next_registration_lacks_the_unsent_update_of_a_lost_block() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        registry = ServiceRegistry(client, "/services")
+        async with registry.register(Service("db")) as registration:
+            with suppress(LockLost):
+                async with client.lock("/lock"):
+                    await registration.update("sent")
+                    await disconnect(server)
+                    await registration.update("late")
+            await replace_session(server, client)
+
+            assert [each.metadata for each in await registry.instances("db")] == ["sent"]
+
+
+@on_both_backends
+async def test_each_write_of_a_recipe_accepts_a_fence() -> None:
+    def data() -> dict[str, bytes]:
+        return {path: znode.data for path, znode in server.znodes.items() if znode.data}
+
+    server = InlineServer()
+    async with (
+        client_of(server) as client,
+        client.replicated("/total", Total) as total,
+        KeyValueMap(client, "/map") as entries,
+        ServiceRegistry(client, "/services").register(Service("db")) as registration,
+    ):
+        async with client.lock("/lock") as former:
+            await LockingQueue(client, "/jobs").put(b"x")
+        async with client.lock("/lock") as held, LockingQueue(client, "/jobs").take() as item:
+            writes: list[Callable[..., Awaitable[object]]] = [
+                partial(total.submit, 1),
+                partial(Counter(client, "/counter").add, 1),
+                partial(Counter(client, "/expiring", ttl=60).add, 1),
+                partial(Log(client, "/log").append, b"x"),
+                partial(Log(client, "/log").truncate, 2),
+                partial(Queue(client, "/queue").put, b"x"),
+                Queue(client, "/queue").get,
+                partial(LockingQueue(client, "/jobs").put, b"x"),
+                Barrier(client, "/barriers/a").create,
+                Barrier(client, "/barriers/a").remove,
+                partial(entries.set, "a", b"1"),
+                partial(entries.set, "a", b"2"),
+                partial(entries.update, {"a": b"3", "b": b"3"}),
+                partial(entries.delete, "a"),
+                partial(entries.compare_and_set, "a", ABSENT, b"4"),
+                partial(entries.compare_and_set, "a", b"4", b"5"),
+                partial(entries.compare_and_set, "a", b"5", ABSENT),
+                partial(registration.update, "primary"),
+                item.consume,
+            ]
+            for write in writes:
+                before = data()
+                with pytest.raises(LockLost) as refusal:
+                    await write(fence=former.fence())
+                assert refusal.value.definite
+                assert data() == before
+
+                await write(fence=held.fence())
+
+
+@on_both_backends
+async def test_fenced_write_succeeds_if_only_its_reply_is_lost_with_the_lock() -> None:
+    def lose_reply(opcode: OpCode, _: object) -> Action:
+        if opcode == OpCode.MULTI and server.znodes["/counter"].data == b"1":
+            return Action.CUT_AFTER
+        if server.znodes["/counter"].data == b"2" and held.znode in server.znodes:
+            server.remove(held.znode)
+        return Action.SERVE
+
+    server = InlineServer()
+    async with client_of(server) as client:
+        counter, held = Counter(client, "/counter"), await client.lock("/lock").acquire()
+        await counter.add(1)
+        server.on_request = lose_reply
+
+        assert (await counter.add(1, fence=held.fence())).value == 2
+        assert held.znode not in server.znodes
+
+
+@on_both_backends
+async def test_fence_of_an_item_fails_under_its_next_consumer() -> None:
+    """The first consumer is cut off, so it does not notice that its znode was deleted."""
+
+    async def hold() -> None:
+        with suppress(LockLost):
+            async with LockingQueue(old, "/jobs").take() as item:
+                items.append(item)
+                await anyio.sleep_forever()
+
+    server = InlineServer()
+    async with client_of(server, name="old") as old, client_of(server) as new, anyio.create_task_group() as tasks:
+        queue = LockingQueue(new, "/jobs")
+        await queue.put(b"")
+        async with queue.take() as returned:
+            returned.give_back()
+        with pytest.raises(NoNode):
+            await new.multi([returned.fence()])
+        items = [returned]
+        tasks.start_soon(hold)
+        await anyio.sleep(1.0)
+        server.cut_off.add("old")
+        server.remove(f"/jobs/taken/{returned.name}")
+
+        async with queue.take() as current:
+            for former in items:
+                with pytest.raises(NoNode):
+                    await new.multi([former.fence()])
+            await current.consume(current.fence())
+        server.heal()
+
+
+@on_both_backends
+async def test_fence_of_a_double_barrier_ends_with_its_round() -> None:
+    async with client_of(InlineServer()) as client:
+        barrier = DoubleBarrier(client, "/round", 1)
+        async with barrier:
+            first = barrier.fence()
+        async with barrier:
+            await client.multi([barrier.fence()])
+            with pytest.raises(NoNode):
+                await client.multi([first])
