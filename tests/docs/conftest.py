@@ -25,15 +25,14 @@ def install(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Environ
     uv("export", "--frozen", "--no-hashes", "--no-emit-workspace", "--output-file", versions)
 
     @cache
-    def installed(command: str) -> Environment:
-        _, _, *packages = shlex.split(command, comments=True)
-        scripts = directory / "-".join(packages).replace("/", "") / "bin"
+    def installed(*packages: str) -> Environment:
+        scripts = tmp_path_factory.mktemp("environment") / "bin"
         uv("venv", "--python", sys.executable, scripts.parent)
         uv("pip", "install", "--python", scripts / "python", "--constraints", versions,
            *(wheels.get(package, package) for package in packages))  # fmt: skip
         return {"PATH": f"{scripts}:/usr/bin:/bin", "HOME": str(directory)}
 
-    return installed
+    return lambda command: installed(*shlex.split(command, comments=True)[2:])
 
 
 @pytest.fixture(scope="session")

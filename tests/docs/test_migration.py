@@ -5,6 +5,7 @@ Each machine is a loopback address and a directory. Two small scripts stand in f
 """
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -192,7 +193,7 @@ def test_standalone_server_keeps_its_sessions(tmp_path: Path) -> None:
 def test_server_starts_from_debians_zoo_cfg(network: str, tmp_path: Path) -> None:
     (start,) = shell_blocks("coord/docs/guides/zookeeper-settings.md")
     host = f"{network}.9"
-    debian = Path("/etc/zookeeper/conf/zoo.cfg").read_text().replace("/var/lib/zookeeper", str(tmp_path))
+    debian = re.sub("(?m)^dataDir=.*", f"dataDir={tmp_path}", Path("/etc/zookeeper/conf/zoo.cfg").read_text())
     (tmp_path / "zoo.cfg").write_text(f"{debian}\nclientPortAddress={host}\nadmin.serverAddress={host}\n")
     script = f"{in_background(start)} coord ls / --servers {host}:2181 --timeout 30"
 
