@@ -11,7 +11,8 @@ goes backwards. The driver reads it after the inputs of the turn have arrived.
                                           messages that arrived meanwhile
     step(sender, message, now)            message from a peer. It may be lost, late, repeated or out of order, but not
                                           corrupted (`coord.server.peers.codec` checks that), and never from a process
-                                          that is not a member
+                                          that is not a member. After a message from a peer's new process, no message
+                                          from its earlier processes may arrive: a new link closes the old link
     persisted(token, now)                 the disk has completed everything up to the Persist with this token
     propose(data, count, now)             on a leader; see can_propose
     read_index(request, now)              on any member

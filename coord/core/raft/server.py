@@ -228,7 +228,9 @@ class Raft:
                 if isinstance(role, Candidate):
                     role.on_vote_reply(self, sender, message, now)
             case TimeoutNow():
-                if isinstance(role, Follower) and sender == self.leader and self.configuration.has_vote(self.member):
+                # A member that has lost data may have voted in the next term. Only a pre-vote can rule that out.
+                can_lead = self.configuration.has_vote(self.member) and self.integrity is Integrity.INTACT
+                if isinstance(role, Follower) and sender == self.leader and can_lead:
                     self.become_candidate(now, pre=False, transfer=True)
             case OfferSnapshot():
                 follower = self._follow(sender, now)

@@ -14,6 +14,7 @@ from coord.core.raft.messages import (
     Reply,
     RequestPreVote,
     SetIntegrity,
+    TimeoutNow,
     VoteReply,
 )
 from coord.core.raft.ready import IntegrityChanged
@@ -331,6 +332,16 @@ def test_recovering_follower_does_not_confirm_its_read_when_its_replies_are_lost
     assert not any(isinstance(message, ReadIndexReply) for _, message in raft.take_ready().messages)
     beat(raft, raft.next_deadline())
     assert any(isinstance(message, ReadIndexReply) for _, message in raft.take_ready().messages)
+
+
+def test_member_that_lost_data_ignores_a_transfer_of_leadership() -> None:
+    raft = forgetful()
+    raft.step(TWO, append(), 0.0)
+    term = raft.term
+
+    raft.step(TWO, TimeoutNow(term), 0.0)
+
+    assert (raft.term, raft.leader) == (term, TWO)
 
 
 def test_leader_that_lost_data_steps_down() -> None:
