@@ -42,10 +42,11 @@ from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 RECEIPTS: Final = "/_receipts"
 PROTECTED_RECEIPTS: Final = "/_protected_receipts"
 _ALL_MAY_CREATE: Final = ACL(Permission.CREATE, "world", "anyone")
+_LAST_VERSION: Final = 2**31 - 1  # later versions are negative, and -1 would match any version
 
 
-class _ReceiptDeleted(Exception):
-    """Another client has deleted the receipt, and the transaction was certainly not applied."""
+class _ReceiptUnusable(Exception):
+    """The receipt was deleted by another client or has its last version. The transaction was certainly not applied."""
 
 
 class _Receipt:
@@ -54,7 +55,7 @@ class _Receipt:
     def __init__(self, path: str, session_id: int) -> None:
         self.path = path
         self.session_id = session_id
-        self.is_deleted = False
+        self.is_unusable = False
         self.version: int | None = 0
         """Version of the znode; None if the outcome of its last write is unknown."""
 
@@ -85,14 +86,16 @@ class IdempotentCommits:
             try:
                 await self._commit(receipt, operations)
                 return
-            except _ReceiptDeleted:
-                receipt.is_deleted = True
+            except _ReceiptUnusable:
+                receipt.is_unusable = True
             finally:
-                if not receipt.is_deleted:
+                if not receipt.is_unusable:
                     self._idle.append(receipt)
 
     async def _commit(self, receipt: _Receipt, operations: tuple[Op, ...]) -> None:
         version = await self._version_of(receipt)
+        if version == _LAST_VERSION:
+            raise _ReceiptUnusable
         receipt.version = None  # until the outcome is known
         is_definite = True
         while True:
@@ -110,7 +113,7 @@ class IdempotentCommits:
                 raise type(error)(str(error), definite=is_definite and error.definite) from None
             except ApiError as error:
                 if error.op_index == 0 and is_definite and isinstance(error, NoNode):
-                    raise _ReceiptDeleted from None
+                    raise _ReceiptUnusable from None
                 if error.op_index == 0 and (is_definite or not isinstance(error, BadVersion)):
                     raise CoordError(f"{receipt.path}: another client wrote or deleted our receipt") from error
                 if error.op_index == 0:
@@ -167,7 +170,7 @@ class IdempotentCommits:
         stat = await self._client.exists(receipt.path)
         if stat is None:
             raise (
-                _ReceiptDeleted
+                _ReceiptUnusable
                 if self._client.session.session_id == receipt.session_id
                 else SessionExpired(definite=True)
             )

@@ -2,6 +2,7 @@
 
 import anyio
 import pytest
+from msgspec.structs import replace
 
 from coord_client import READ_ACL_UNSAFE, Check, Client, Create, NoAuth, Set
 from coord_client._operations.receipts import RECEIPTS
@@ -46,6 +47,21 @@ async def test_receipts_are_reused_and_one_exists_per_concurrent_caller() -> Non
 
     assert len(items(server)) == 10
     assert server.children(RECEIPTS) == []
+
+
+@on_both_backends
+async def test_receipt_is_replaced_before_its_version_overflows() -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        await client.receipts.commit(ITEM)
+        (receipt,) = client.receipts._idle
+        receipt.version = 2**31 - 2
+        server.replace(receipt.path, replace(server.znodes[receipt.path], version=receipt.version, body=None))
+
+        for _ in range(3):
+            await client.receipts.commit(ITEM)
+
+    assert len(items(server)) == 4
 
 
 @on_both_backends
