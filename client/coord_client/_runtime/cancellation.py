@@ -8,6 +8,9 @@ arrives together with a result. So a block is stopped in up to three steps:
 3. If the block still runs, it is *overdue*, and the tasks that it has started are cancelled too. This is necessary
    because an `asyncio.TaskGroup` passes only one cancellation on to its tasks.
 
+A *survivor* is a task of the block that was cancelled, but still runs after the end of the block. `asyncio.gather` and
+`wait_for` can leave such tasks behind. The steps continue for the survivors, and for no other task.
+
 anyio's cancel scope lacks the first step, and only the task that has entered it can leave it.
 """
 
@@ -50,7 +53,10 @@ class AsyncioScope:
         self._deadline = 0.0
         self._timer: asyncio.Handle | None = None
         self._is_cancel_called = False
-        self._at_exit = ExitStack()
+        self._survivors: set[asyncio.Task[Any]] | None = None
+        """None until the block has ended."""
+        self._factory: _TaskFactory | None = None
+        self._at_end = ExitStack()
 
     @property
     def deadline(self) -> float:
@@ -81,25 +87,44 @@ class AsyncioScope:
         self._replace_timer(self._loop.call_at(self._grant.end_of_clean_up(), self._cancel_again, repeats))
 
     def _cancel_again(self, repeats: int) -> None:
-        if repeats:
-            self._own_cancellations += self._task.cancel()
+        if not self._cancel_remaining():
+            if self._survivors is None:  # the block is still open, and another task may run its code
+                self._grant.report_overdue()
+            self._at_end.close()
+        elif repeats:
             self._replace_timer(self._loop.call_later(REPEAT_PAUSE, self._cancel_again, repeats - 1))
-            return
-        self._grant.report_overdue()
-        if sys.version_info < (3, 12):
-            self._at_exit.enter_context(_cancelling_new_tasks(self._loop, self._is_inside))
-        self._cancel_all()
-
-    def _cancel_all(self) -> None:
-        if self._task.done():  # as after a cell of a notebook; a later task must be able to leave the block
-            self._at_exit.close()
-            return
-        self._own_cancellations += self._task.cancel()
-        if sys.version_info >= (3, 12):
-            for task in asyncio.all_tasks() - {self._task}:
-                if self._is_inside(task.get_context()):
+        else:
+            self._grant.report_overdue()
+            if self._factory is not None:
+                self._factory.overdue.add(self)
+            if self._survivors is None:
+                for task in self._started_tasks():
                     task.cancel()
-        self._replace_timer(self._loop.call_later(OVERDUE_AFTER, self._cancel_all))
+            self._replace_timer(self._loop.call_later(OVERDUE_AFTER, self._cancel_again, 0))
+
+    def _cancel_remaining(self) -> bool:
+        """Cancel the block's task, or the survivors if the block has ended. Return False if no such task runs."""
+        if self._survivors is None:
+            self._own_cancellations += self._task.cancel()
+            return not self._task.done()  # as after a cell of a notebook; a later task must be able to leave the block
+        earlier, self._survivors = self._survivors, self._cancelled_tasks()
+        for task in earlier & self._survivors:  # a task that is seen only once may be handling its own timeout
+            task.cancel()
+        return bool(self._survivors)
+
+    def _started_tasks(self) -> set[asyncio.Task[Any]]:
+        if sys.version_info >= (3, 12):
+            contexts = {task: task.get_context() for task in asyncio.all_tasks(self._loop)}
+        else:
+            contexts = self._factory.contexts if self._factory else {}
+        return {task for task, context in contexts.items() if self._is_inside(context)} - {self._task}
+
+    def _cancelled_tasks(self) -> set[asyncio.Task[Any]]:
+        return {task for task in self._started_tasks() if task.cancelling() and not task.done()}
+
+    def owns_new_task(self, context: Context) -> bool:
+        """Return whether the block or one of its survivors is starting the task with these context variables."""
+        return self._is_inside(context) and (self._survivors is None or asyncio.current_task() in self._survivors)
 
     def _replace_timer(self, timer: asyncio.Handle | None) -> None:
         if self._timer is not None:
@@ -107,47 +132,59 @@ class AsyncioScope:
         self._timer = timer
 
     def __enter__(self) -> None:
-        pass
+        if sys.version_info < (3, 12):
+            self._factory = self._at_end.enter_context(_task_factory(self._loop, self))
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
-        self._replace_timer(None)
-        self._at_exit.close()
+        self._survivors = self._cancelled_tasks() if self._own_cancellations else set()
+        if not self._survivors:
+            self._replace_timer(None)
+            self._at_end.close()
         for _ in range(self._own_cancellations):
             self._task.uncancel()
         is_only_ours = self._own_cancellations > 0 and self._task.cancelling() <= self._earlier_cancellations
         return is_only_ours and isinstance(error, asyncio.CancelledError) and asyncio.current_task() is self._task
 
 
-class _CancellingFactory:
-    """Task factory that calls the loop's previous factory, and cancels the new tasks of overdue blocks."""
+class _TaskFactory:
+    """Task factory for Python 3.11, which lacks `Task.get_context`. It calls the loop's previous factory.
+
+    It also cancels the new tasks of overdue blocks. Nothing else stops a loop around `wait_for(queue.get(), …)` while
+    the queue has items. The task of `get` always ends before its caller continues, so `wait_for` drops every
+    cancellation of the caller.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.previous = loop.get_task_factory()
-        self.blocks: list[IsInside] = []
+        self.scopes: set[AsyncioScope] = set()
+        self.overdue: set[AsyncioScope] = set()
+        self.contexts: dict[asyncio.Task[Any], Context] = {}
+        """Context variables of the running tasks. If the previous factory made a task, their values at its start."""
 
-    def __call__(self, loop: asyncio.AbstractEventLoop, coroutine: Any, /, **options: Any) -> asyncio.Future[Any]:
-        create = self.previous
-        task = create(loop, coroutine, **options) if create else asyncio.Task(coroutine, loop=loop, **options)
-        context = options.get("context")
-        if any(is_inside(copy_context() if context is None else context) for is_inside in self.blocks):
+    def __call__(self, loop: asyncio.AbstractEventLoop, coroutine: Any, /, **options: Any) -> asyncio.Task[Any]:
+        context = copy_context() if options.get("context") is None else options["context"]
+        if self.previous is None:
+            task = asyncio.Task(coroutine, loop=loop, context=context)
+        else:
+            task = cast("asyncio.Task[Any]", self.previous(loop, coroutine, **options))
+        self.contexts[task] = context
+        task.add_done_callback(self.contexts.pop)
+        if any(scope.owns_new_task(context) for scope in self.overdue):
             task.cancel()
         return task
 
 
 @contextmanager
-def _cancelling_new_tasks(loop: asyncio.AbstractEventLoop, is_inside: IsInside) -> Iterator[None]:
-    """Cancel each task that a block starts. Python 3.11 does not show the context of an existing task.
-
-    Nothing else stops a loop around `wait_for(queue.get(), …)` while the queue has items. The task of `get` always
-    ends before its caller continues, so `wait_for` drops every cancellation of the caller.
-    """
+def _task_factory(loop: asyncio.AbstractEventLoop, scope: AsyncioScope) -> Iterator[_TaskFactory]:
+    """Set a task factory that all scopes of the loop share. The last scope restores the previous factory."""
     current = loop.get_task_factory()
-    factory = current if isinstance(current, _CancellingFactory) else _CancellingFactory(loop)
-    factory.blocks.append(is_inside)
+    factory = current if isinstance(current, _TaskFactory) else _TaskFactory(loop)
+    factory.scopes.add(scope)
     loop.set_task_factory(factory)
     try:
-        yield
+        yield factory
     finally:
-        factory.blocks.remove(is_inside)
-        if not factory.blocks and loop.get_task_factory() is factory:
+        factory.scopes.remove(scope)
+        factory.overdue.discard(scope)
+        if not factory.scopes and loop.get_task_factory() is factory:
             loop.set_task_factory(factory.previous)

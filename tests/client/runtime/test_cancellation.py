@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import sys
 from contextlib import suppress
 from typing import Any
 
@@ -92,8 +91,6 @@ async def test_clean_up_gets_its_time_after_an_unforeseen_end(end: str, margin: 
 @pytest.mark.parametrize("is_in_group", [False, True])
 @on_asyncio
 async def test_block_that_swallows_cancellations_ends_before_its_session(work: Any, is_in_group: bool) -> None:
-    if is_in_group and work is fail_in_clean_up and sys.version_info < (3, 12):
-        pytest.skip("Python 3.11 does not show which tasks a block has started")
     server = InlineServer()
     async with client_of(server) as client:
         expiry = anyio.current_time() + 10.0
@@ -108,6 +105,27 @@ async def test_block_that_swallows_cancellations_ends_before_its_session(work: A
         assert anyio.current_time() < expiry
         assert asyncio.get_running_loop().get_task_factory() is None
         server.heal()
+
+
+@pytest.mark.parametrize("work", [work_through_backlog, fail_in_clean_up])
+@pytest.mark.parametrize("waiter", ["gather", "wait_for"])
+@on_asyncio
+async def test_cancelled_task_that_outlives_its_block_is_stopped(work: Any, waiter: str) -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        with suppress(LockLost):
+            async with client.lock("/lock") as held:
+                worker, unrelated = asyncio.create_task(work()), asyncio.create_task(asyncio.sleep(5.0))
+                await asyncio.sleep(0.1)
+                server.remove(held.znode)
+                if waiter == "gather":
+                    await asyncio.gather(worker, asyncio.sleep(600))
+                else:
+                    await asyncio.wait_for(worker, 600)
+        await unrelated
+
+        assert worker.cancelled()
+        assert asyncio.get_running_loop().get_task_factory() is None
 
 
 @on_asyncio
