@@ -35,8 +35,10 @@
     ├── ResultLost                      a command of a state machine was applied, but its result is unknown
     ├── ReplicaStopped                  a replica of a state machine applies no more commands
     │   ├── UnknownCommand              it cannot decode a command
-    │   ├── UnsupportedState            a snapshot would not restore its state
-    │   └── StateDiverged               its state differs from the state of another replica
+    │   ├── UnknownState                it cannot decode a snapshot
+    │   ├── CommandAborted              `apply` has raised an exception such as SystemExit
+    │   └── StateDiverged               its state is wrong
+    ├── UnsupportedState                a snapshot cannot store a value of a replicated state
     └── ProtocolError                   a bug on one side
         ├── LocalProtocolError          on this side: the call was invalid
         └── RemoteProtocolError         on the other side: invalid bytes
@@ -590,39 +592,61 @@ class ReplicaStopped(CoordError):
 class UnknownCommand(ReplicaStopped):
     """A replica cannot decode a command. It has applied all entries before `position`, and nothing of that entry."""
 
-    def __init__(self, path: str, position: int, reason: str) -> None:
+    def __init__(self, path: str, position: int, offset: int, reason: str) -> None:
         super().__init__(
             f"{path}: this replica has stopped, because it cannot decode a command at position {position} ({reason});"
-            " if a newer version of the program has submitted the command, upgrade this process",
+            f" run a release that knows the command, or see `coord replicated skip {path} {position} {offset}`",
             position,
         )
 
 
-class UnsupportedState(ReplicaStopped):
-    """A snapshot would not restore a replica's state after the entry at `position`. The log keeps all commands."""
+class UnknownState(ReplicaStopped):
+    """A replica cannot decode the snapshot at `position`, usually because a newer release has used a new field."""
 
     def __init__(self, path: str, position: int, reason: str) -> None:
         super().__init__(
-            f"{path}: this replica has stopped, because a snapshot would not restore its state at position {position}"
-            f" ({reason}); keep all state in the fields of a dataclass with exact annotations, or pass"
-            " `snapshots=Codec(encode, decode)`",
+            f"{path}: this replica has stopped, because it cannot decode the state at position {position} ({reason});"
+            " run a release that knows all data in the state",
+            position,
+        )
+        self.reason = reason
+        """The codec's message."""
+
+
+class CommandAborted(ReplicaStopped):
+    """`apply` has raised `SystemExit`, `MemoryError` or a similar exception, which does not refuse a command."""
+
+    def __init__(self, path: str, position: int, offset: int, reason: str) -> None:
+        super().__init__(
+            f"{path}: this replica has stopped, because `apply` has raised {reason} at position {position}; let `apply`"
+            f" raise an ordinary exception, or see `coord replicated skip {path} {position} {offset}`",
             position,
         )
 
 
 class StateDiverged(ReplicaStopped):
-    """Two replicas had different states after the entry at `position`. Either of them may be wrong."""
+    """This replica had a wrong state after the entry at `position`."""
 
-    def __init__(self, path: str, position: int, equal_at: int | None) -> None:
-        before = "" if equal_at is None else f", and was equal at position {equal_at}"
+    def __init__(self, path: str, position: int, field: str, reference: str) -> None:
         super().__init__(
-            f"{path}: this replica has stopped, because its state differs from another replica's state at position"
-            f" {position}{before}; make `apply` depend only on the state and the command, change the state nowhere"
-            " else, and restart all processes with a higher `version`",
+            f"{path}: this replica has stopped, because its state at position {position} differs in {field} from"
+            f" {reference}",
             position,
         )
-        self.equal_at = equal_at
-        """Highest position at which a comparison had found equal states; None without such a comparison."""
+        self.field = field
+        """The first field of the state that differs."""
+
+
+class UnsupportedState(CoordError):
+    """A replicated state has a value that a snapshot cannot store. The replicas continue without new snapshots."""
+
+    definite = True
+
+    def __init__(self, path: str, position: int, reason: str) -> None:
+        super().__init__(
+            f"{path}: the state at position {position} cannot be stored ({reason}); submit a command that replaces"
+            " the value, or correct the program"
+        )
 
 
 class ProtocolError(CoordError):

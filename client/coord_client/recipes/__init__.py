@@ -25,13 +25,16 @@ if TYPE_CHECKING:
     from coord_client.recipes.queue import Queue
     from coord_client.recipes.read_write_lock import ReadWriteLock
     from coord_client.recipes.replicated._replica import Replicated
+    from coord_client.recipes.replicated._stream import Applied, CommandStream
     from coord_client.recipes.semaphore import Semaphore
     from coord_client.recipes.tree_cache import TreeCache
 
 __all__ = [
     "Added",
+    "Applied",
     "Barrier",
     "Codec",
+    "CommandStream",
     "ConfigCache",
     "Contender",
     "Counter",
@@ -81,6 +84,8 @@ _MODULES: Final = {
     "Queue": "queue",
     "ReadWriteLock": "read_write_lock",
     "Replicated": "replicated._replica",
+    "Applied": "replicated._stream",
+    "CommandStream": "replicated._stream",
     "Semaphore": "semaphore",
     "Service": "discovery",
     "ServiceRegistry": "discovery",

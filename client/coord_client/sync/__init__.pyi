@@ -24,6 +24,7 @@ from coord_client import (
     ChangeSet,
     Check,
     ClientClosed,
+    CommandAborted,
     ConnectionLost,
     CoordError,
     Create,
@@ -89,6 +90,7 @@ from coord_client import (
     Unimplemented,
     UnknownCommand,
     UnknownSession,
+    UnknownState,
     UnsupportedState,
     WatchEvent,
     WatchOverflow,
@@ -131,6 +133,7 @@ __all__ = [
     "ChildPages",
     "Client",
     "ClientClosed",
+    "CommandAborted",
     "ConnectionLost",
     "CoordError",
     "Create",
@@ -199,6 +202,7 @@ __all__ = [
     "Unimplemented",
     "UnknownCommand",
     "UnknownSession",
+    "UnknownState",
     "UnsupportedState",
     "WatchEvent",
     "WatchOverflow",
@@ -477,15 +481,15 @@ class Client(_BaseClient):
         `coord_client.recipes.replicated` has the rules for `apply`. The scope begins when the state has all commands
         that were submitted before.
 
-        `commands` and `snapshots` convert commands and states to bytes. By default, cattrs converts them to JSON, by
-        the annotations of `apply` and of the state's fields. `snapshots` must give equal states the same bytes.
+        `commands` and `snapshots` convert commands and states to bytes. By default, the annotations of `apply` and of
+        the state's fields describe them. `snapshots` must give equal states the same bytes, in all running releases.
 
         `snapshot_bytes`: growth of the log after which a snapshot is due. Each entry counts as at least 1 KiB.
 
-        `version`: only replicas of the same version compare their states. Raise it when you add a field to the state,
-        and to continue after `StateDiverged`.
+        `version`: raise it only to change the effect of commands that are already in the log. A process that starts
+        does not compare its state with the state that processes of a lower version have agreed on.
 
-        Raises `TypeError` if `apply` is unsuitable, `ConnectionLost` if no server is reached, and `ReplicaStopped`. The
+        Raises `TypeError` for an unsupported type, `ConnectionLost` if no server is reached, and `ReplicaStopped`. The
         end of the scope waits for a snapshot that this replica is saving. It raises the error that has stopped the
         replica, unless a method has raised that error already."""
 

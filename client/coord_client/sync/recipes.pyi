@@ -9,20 +9,23 @@ from typing import Any, Generic, Literal, Self, overload
 
 from coord_client._operations.transaction import Check, Op
 from coord_client._znode import Znode
-from coord_client.recipes import Added, Codec, Contender, LogEntry, Member, Service
+from coord_client.recipes import Added, Applied, Codec, Contender, LogEntry, Member, Service
 from coord_client.recipes._common.queueing import Layout
 from coord_client.recipes.config_cache import ConfigState, RejectedData, T
 from coord_client.recipes.counter import Number
 from coord_client.recipes.key_value_map import Absent, MapChange, RejectedEntry, V
-from coord_client.recipes.replicated._replica import C, R, S_co, StateMachine
+from coord_client.recipes.replicated._replica import S_co, StateMachine
+from coord_client.recipes.replicated._stream import C, R
 from coord_client.recipes.subtree import TreeChange
 from coord_client.sync import _BaseClient, _Mailbox
 from coord_protocol.records import Stat
 
 __all__ = [
     "Added",
+    "Applied",
     "Barrier",
     "Codec",
+    "CommandStream",
     "ConfigCache",
     "Contender",
     "Counter",
@@ -68,6 +71,14 @@ class Barrier:
 
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until the barrier is removed. Return False after `timeout` seconds; with 0, after one read."""
+
+class CommandStream(Generic[C, R]):
+    """An endless iterator over the applied commands, for one task. `Replicated.follow` returns it.
+
+    A cancelled step loses no command."""
+
+    def __iter__(self) -> Self: ...
+    def __next__(self) -> Applied[C, R]: ...
 
 class ConfigCache(Generic[T]):
     """The parsed data of one znode, kept up to date; see the module docstring.
@@ -578,7 +589,7 @@ class ReadWriteLock:
 class Replicated(Generic[S_co]):
     """This process's replica of a state machine. `Client.replicated` opens it, and any number of tasks may use it."""
 
-    path: str
+    path: Any
 
     @property
     def state(self) -> S_co:
@@ -606,7 +617,7 @@ class Replicated(Generic[S_co]):
         A command from the block of a lock is not sent after the loss of that lock. With `fence=held.fence()`, the
         servers also refuse a command that is already on its way. The call then raises `LockLost`.
 
-        Raises `TypeError` if the codec cannot encode the command without a change, and `RequestTooLarge` if the command
+        Raises `TypeError` if the command does not fit the annotations of `apply`, and `RequestTooLarge` if the command
         does not fit into a request. Raises `ResultLost` if the command was applied, but this replica was so far behind
         that it has loaded a snapshot instead. For the rare `ConnectionLost`, see `coord_client.recipes.log`."""
 
@@ -620,6 +631,30 @@ class Replicated(Generic[S_co]):
 
         `bank.wait(bank.position + 1)` waits for the next commands of any process. After `timeout` seconds the
         call raises `OperationTimeout`."""
+
+    def follow(
+        self: Replicated[StateMachine[C, R]],
+        name: str | None = None,
+        *,
+        after: int | None = None,
+        fence: Check | None = None,
+    ) -> CommandStream[C, R]:
+        """Iterate over the applied commands with their results: `for applied in bank.follow("mailer"): …`.
+
+        With a `name`, the stream continues where the last stream of that name has ended, in any process. A command
+        counts as handled when the loop asks for the next command. So a crash repeats at most one command. The log keeps
+        all commands that are not handled. `fence` protects the stored progress; see `Held.fence`.
+
+        A stream without stored progress begins after the position `after`, by default after `self.position`. The
+        iteration raises `LogTruncated` if the log no longer has the next command.
+
+        The stream keeps a second copy of the state in memory."""
+
+    def snapshot(self, *, timeout: float | None = None) -> None:
+        """Save a snapshot now. A process that starts later then needs none of the earlier commands.
+
+        Raises `UnsupportedState`, and the errors of writes, such as `QuotaExceeded`. After `timeout` seconds it raises
+        `OperationTimeout`."""
 
 class Semaphore(_Lockable[Held]):
     """A limited number of permits; see the module docstring.

@@ -61,7 +61,7 @@ INTERNAL: Final = {
 CREATED_BY_COORD: Final = {
     *("Client", "Change", "ChangeStream", "ChildPages", "Lease", "Reads", "Transaction", "WatchStream"),
     *("CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
-    *("Held", "Item", "Leadership", "Lockable", "LogReader", "Registration", "Replicated"),
+    *("CommandStream", "Held", "Item", "Leadership", "Lockable", "LogReader", "Registration", "Replicated"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
     *("JoiningMember", "LeaseInfo", "SnapshotResponse"),  # the constructor of a record is compiled at its first use
     "ServerStatus",

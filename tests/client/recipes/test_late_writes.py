@@ -175,6 +175,7 @@ async def test_each_write_of_a_recipe_accepts_a_fence() -> None:
                 item.consume,
             ]
             for write in writes:
+                await anyio.sleep(0.1)  # the replica votes in the background
                 before = data()
                 with pytest.raises(LockLost) as refusal:
                     await write(fence=former.fence())

@@ -30,19 +30,21 @@ themselves and no disk, and all of them may crash at any time. The recipe also w
 Rules for `apply`:
 
 * It depends only on the state and on the command. Put times and random numbers into the command.
-* It is the only code that changes the state.
+* It is the only code that changes the state, and it changes nothing else. A process applies each command to a second
+  copy of the state too, to check these rules. Use `Replicated.follow` for side effects.
 * It may raise an exception to refuse a command. `submit` raises that exception, and other replicas ignore it. Changes
   that `apply` has made before remain, on all replicas.
 * It runs in the client's event loop, and must not block.
 
-A replica *stops* if it cannot be sure to have the right state: with `UnknownCommand` if it cannot decode a command,
-with `UnsupportedState` if a snapshot would not restore its state, and with `StateDiverged` if its state differs from
-another replica's state. All its methods then raise that error.
+A replica *stops* with a subclass of `ReplicaStopped` if it cannot be sure to have the right state. All its methods then
+raise that error. The other replicas continue.
 
-    _replica     the class `Replicated`, and its tasks
-    _machine     applies the entries of the log, and compares digests
-    _batches     the format of an entry
-    _snapshots   stores snapshots, and truncates the log
-    _comparison  finds what a value loses by being encoded
-    _typed       the default codecs, which use cattrs
+    _replica      the class `Replicated`
+    _tasks        writes and applies the entries of the log
+    _machine      calls the application's `apply` and codecs
+    _batches      the format of an entry
+    _checkpoints  finds wrong states, with `_replay` and `_votes`
+    _snapshots    stores snapshots, and truncates the log
+    _stream       the stream of applied commands; `_consumers` stores its progress
+    _formats      converts states and commands to bytes, with `_schema`, `_values`, `_encoder` and `_decoder`
 """

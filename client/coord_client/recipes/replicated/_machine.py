@@ -1,42 +1,21 @@
-"""One replica's state, without I/O: applies commands, and compares the state with the states of other replicas.
+"""A state and the program that changes it, without I/O. Only this module calls the application's code."""
 
-A replica computes digests of its encoded state, and writes its newest digest into each of its batches. The other
-replicas compare that digest with their own digest for the same position.
-
-A digest takes time in proportion to the state. So a small state gets a digest after each entry, and a larger state only
-at each multiple of a power of two. If one replica uses multiples of 4 and another replica multiples of 8, they can
-still compare their states at the multiples of 8.
-
-Digests cannot show what the encoding leaves out. So a replica also checks that its state survives being encoded and
-decoded: before each snapshot, and after some of the first entries, so that even a short test finds such a mistake.
-"""
-
-from collections.abc import Sequence
-from hashlib import blake2b
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable, Iterable
+from inspect import iscoroutinefunction
+from typing import Any, NamedTuple, Self
 
 from coord_client.recipes.codec import Codec
-from coord_client.recipes.replicated._batches import DIGEST_BYTES, Digest
-from coord_client.recipes.replicated._comparison import find_difference
-from coord_protocol.errors import StateDiverged, UnsupportedState
-
-DIGESTED_BYTES_PER_ENTRY: Final = 2048
-"""Limit for the bytes of state that a replica encodes for digests, on average for each entry."""
-
-KEPT_DIGESTS: Final = 1024
-"""Digests that a replica keeps. A batch from a replica that was further behind is not compared."""
-
-CHECKED_POSITIONS: Final = frozenset({0, 1, 2, 3, 4, 8, 16, 32, 64, 128, 256, 512})
-"""Positions at which a replica checks that a snapshot would restore its state."""
+from coord_client.recipes.replicated._batches import Batch
+from coord_client.recipes.replicated._formats import CustomStates, Encoded, StateFormat, TypedStates, typed_commands
+from coord_protocol.arguments import require_type
+from coord_protocol.errors import CommandAborted, UnknownCommand, UnknownState, UnsupportedState
 
 
-class MachineSpec(NamedTuple):
-    """The arguments of `Client.replicated` that describe the state."""
+class Snapshot(NamedTuple):
+    """The encoded state after the entry at `position`."""
 
-    codec: Codec[Any]
-    is_plain_data: bool
-    """Whether a decoded state must have the same attributes. A codec of the user may leave out what it can rebuild."""
-    version: int
+    position: int
+    data: bytes
 
 
 class Raised(NamedTuple):
@@ -45,99 +24,97 @@ class Raised(NamedTuple):
     error: Exception
 
 
+class Program(NamedTuple):
+    """This release's definition of the state machine at `path`."""
+
+    path: str
+    states: StateFormat
+    commands: Codec[Any]
+    initial: Snapshot
+
+    @classmethod
+    async def read(
+        cls, path: str, initial: Callable[[], Any], commands: Codec[Any] | None, snapshots: Codec[Any] | None
+    ) -> Self:
+        """Check the arguments of `Client.replicated`. Raises `TypeError`."""
+        if not callable(initial):
+            raise TypeError(f"{path}: pass the class {type(initial).__name__} or a function, not an object")
+        state = initial()
+        kind, apply = type(state), getattr(state, "apply", None)
+        if not callable(apply) or iscoroutinefunction(apply):
+            raise TypeError(f"{path}: {kind.__name__} needs a method `def apply(self, command)`, without `async`")
+        try:
+            commands = commands or typed_commands(kind)
+            states = TypedStates(kind) if snapshots is None else CustomStates(snapshots)
+            encoded = await states.encode(state, is_strict=True)
+        except TypeError as error:
+            raise TypeError(f"{path}: {error}") from error
+        return cls(path, states, commands, Snapshot(0, encoded.data))
+
+    def encode_command(self, command: object) -> tuple[bytes, Any]:
+        """Return a command's bytes, and the command as all replicas will decode it. Raises `TypeError`."""
+        try:
+            data = self.commands.encode(command)
+            require_type("the encoded command", data, bytes)
+            return data, self.commands.decode(data)
+        except Exception as error:  # a codec may raise anything
+            raise TypeError(f"{self.path}: the command was not submitted: {describe(error)}") from error
+
+    def decode_commands(self, position: int, batch: Batch) -> dict[int, Any]:
+        """Return the commands of an entry that are not skipped, by their offsets. Raises `UnknownCommand`."""
+        commands, decode, offset = {}, self.commands.decode, 0
+        try:
+            for offset, data in enumerate(batch.commands):
+                if offset not in batch.skipped:
+                    commands[offset] = decode(data)
+        except Exception as error:  # a codec may raise anything
+            raise UnknownCommand(self.path, position, offset, describe(error)) from error
+        return commands
+
+    async def restore(self, snapshot: Snapshot) -> "Machine":
+        """Return a new copy of the state in a snapshot. Raises `UnknownState`."""
+        try:
+            return Machine(self, await self.states.decode(snapshot.data), snapshot.position)
+        except Exception as error:  # a codec may raise anything
+            raise UnknownState(self.path, snapshot.position, describe(error)) from error
+
+
 class Machine:
     """The state after the entries up to `position`."""
 
-    def __init__(self, path: str, state: Any, spec: MachineSpec) -> None:
-        self._path = path
-        self._spec = spec
+    def __init__(self, program: Program, state: Any, position: int) -> None:
+        self._program = program
         self.state = state
-        self.position = 0
-        self.digests: dict[int, Digest] = {}
-        """Recent digests by position, the oldest first."""
-        self._digest_interval = 1
-        """Number of entries between two digests; a power of two."""
-        self._equal_at: int | None = None
-        """Highest position at which a comparison has found equal states."""
-        self._after_entry()
+        self.position = position
 
-    @property
-    def newest_digest(self) -> Digest:
-        return next(reversed(self.digests.values()))
+    def apply(self, batch: Batch) -> list[Any]:
+        """Apply the next entry, like `apply_decoded`. Raises `UnknownCommand` before it changes the state."""
+        return self.apply_decoded(self._program.decode_commands(self.position + 1, batch).items())
 
-    def apply(self, commands: Sequence[Any]) -> list[Any]:
-        """Apply the commands of the next entry. Return the result of each command, or a `Raised`.
-
-        Raises `UnsupportedState`.
-        """
+    def apply_decoded(self, commands: Iterable[tuple[int, Any]]) -> list[Any]:
+        """Apply the commands of the next entry. Return each result, or a `Raised`. Raises `CommandAborted`."""
         outcomes = []
-        for command in commands:
+        for offset, command in commands:
             try:
                 outcomes.append(self.state.apply(command))
-            except MemoryError:
-                raise  # the other replicas may have applied the command
-            except Exception as error:
+            except KeyboardInterrupt:
+                raise
+            except BaseException as error:
+                # Another process may have more memory or a shorter stack, and may complete the command.
+                if not isinstance(error, Exception) or isinstance(error, MemoryError | RecursionError):
+                    raise CommandAborted(self._program.path, self.position + 1, offset, repr(error)) from error
                 outcomes.append(Raised(error))
         self.position += 1
-        self._after_entry()
         return outcomes
 
-    def compare(self, theirs: Digest) -> None:
-        """Raise `StateDiverged` if this replica had another state at the position of a digest."""
-        ours = self.digests.get(theirs.position)
-        if ours == theirs:
-            self._equal_at = max(self._equal_at or 0, theirs.position)
-        elif ours is not None and ours.version == theirs.version:
-            raise StateDiverged(self._path, theirs.position, self._equal_at)
-
-    def snapshot(self) -> tuple[int, bytes]:
-        """Return the position and the encoded state. Raises `UnsupportedState` if they would not restore the state."""
-        return self.position, self._encode(is_checked=True)
-
-    def restore(self, position: int, data: bytes) -> None:
-        """Replace the state by a snapshot. Raises the errors of the codec."""
-        assert position > self.position, "a replica never returns to an older state"
-        self.state = self._spec.codec.decode(data)
-        self.position = position
-        self._adapt_interval(len(data))
-
-    def _after_entry(self) -> None:
-        """Take a digest and check the encoding, if this position is due for that."""
-        is_checked = self.position in CHECKED_POSITIONS
-        if self.position % self._digest_interval and not is_checked:
-            return
-        data = self._encode(is_checked=is_checked)
-        value = blake2b(data, digest_size=DIGEST_BYTES).digest()
-        self.digests[self.position] = Digest(self._spec.version, self.position, value)
-        if len(self.digests) > KEPT_DIGESTS:
-            del self.digests[next(iter(self.digests))]
-        self._adapt_interval(len(data))
-
-    def _encode(self, *, is_checked: bool) -> bytes:
+    async def encode(self, *, is_strict: bool) -> Encoded:
+        """Encode the state. Apply no entry meanwhile. Raises `UnsupportedState`."""
         try:
-            data = self._spec.codec.encode(self.state)
-            problem = self._find_loss(data) if is_checked else None
+            return await self._program.states.encode(self.state, is_strict=is_strict)
         except Exception as error:  # a codec may raise anything
-            raise UnsupportedState(self._path, self.position, describe(error)) from error
-        if problem is not None:
-            raise UnsupportedState(self._path, self.position, problem)
-        return data
-
-    def _find_loss(self, data: bytes) -> str | None:
-        """Describe what the state would lose in a snapshot with this data; None if it would lose nothing."""
-        encode, decode = self._spec.codec
-        copy = decode(data)
-        if not self._spec.is_plain_data:
-            return None if encode(copy) == data else "decoding the state and encoding it again gives different bytes"
-        difference = find_difference(self.state, copy)
-        return difference and f"{type(self.state).__name__}{difference}"
-
-    def _adapt_interval(self, state_bytes: int) -> None:
-        self._digest_interval = 1 << (state_bytes // DIGESTED_BYTES_PER_ENTRY).bit_length()
+            raise UnsupportedState(self._program.path, self.position, describe(error)) from error
 
 
-def describe(error: BaseException) -> str:
-    """Return the text of a codec's error. cattrs raises groups, whose own text does not name the cause."""
-    if isinstance(error, BaseExceptionGroup):
-        return f"{error.message}: {'; '.join(map(describe, error.exceptions))}"
-    return f"{type(error).__name__}: {error}"
+def describe(error: Exception) -> str:
+    """Return the text of a codec's error."""
+    return str(error) if type(error) in (TypeError, ValueError) else repr(error)

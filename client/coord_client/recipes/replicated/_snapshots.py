@@ -1,20 +1,22 @@
 """Stores the snapshots of a state machine in znodes, and truncates its log.
 
-    /bank/snapshots           data: position, name, size and hash of the current snapshot; empty without a snapshot
-    /bank/snapshots/NAME/7    data: the eighth chunk of the snapshot NAME
+    /bank/snapshots           data: a line for each snapshot, with its position, name, size and hash; the newest is last
+    /bank/snapshots/NAME/7    data: the eighth chunk of the snapshot NAME, compressed with zlib
     /bank/snapshot-lock       held by the replica that writes a snapshot
 
-A replica first writes all chunks, and then makes the snapshot current with one write. So a crash leaves at most unused
-chunks, which the next writer deletes. That write and all deletions are fenced, so a replica that has lost the lock
-cannot harm the current snapshot.
+A replica first writes all chunks, and then lists the snapshot with one write. So a crash leaves at most unused chunks,
+which the next writer deletes. That write and all deletions are fenced, so a replica that has lost the lock cannot harm
+the listed snapshots.
 
-The log is truncated only up to the previous snapshot. So a replica that is a little behind needs no snapshot.
+The previous snapshot and the log after it are kept. So a replica that is a little behind needs no snapshot. An older
+snapshot is kept while a consumer needs it (`_consumers`).
 
-A snapshot is due when the log has grown by `snapshot_bytes`, or by the size of the current snapshot if that is larger.
+A snapshot is due when the log has grown by `snapshot_bytes`, or by the size of the newest snapshot if that is larger.
 So snapshots cost about as much as the log itself.
 """
 
-from collections.abc import Callable
+import math
+import zlib
 from contextlib import suppress
 from functools import partial
 from hashlib import sha256
@@ -22,19 +24,23 @@ from typing import Final, NamedTuple
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, Delete, Set
-from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client.recipes._common.recovery import read_current
 from coord_client.recipes.lock import Lock
+from coord_client.recipes.log._layout import Layout
 from coord_client.recipes.log._log import Log
-from coord_protocol.errors import CoordError, LockTimeout, MarshallingError, NodeExists, NoNode, ReplicaStopped
+from coord_client.recipes.log._reader import log_deleted
+from coord_client.recipes.replicated._batches import decode_batch
+from coord_client.recipes.replicated._consumers import read_cursors
+from coord_client.recipes.replicated._machine import Snapshot
+from coord_protocol.errors import MarshallingError, NodeExists, NoNode, QuotaExceeded
 from coord_protocol.paths import join
 
 ENTRY_OVERHEAD_BYTES: Final = 1024
 """Bytes that each entry counts as in addition to its data, because a new replica needs a read for each entry."""
 
-CHUNK_BYTES = 256 * 1024
-"""Size of a chunk: a quarter of the default limit for a request. A server with a low limit gets smaller chunks."""
+CHUNK_BYTES = 512 * 1024
+"""Size of a chunk before its compression. A server with a low limit for requests gets smaller chunks."""
 
 DELETED_CHUNKS: Final = 100
 """Chunks that one transaction deletes."""
@@ -44,124 +50,140 @@ class _Head(NamedTuple):
     """Description of a snapshot. The default values stand for the initial state, which needs no chunks."""
 
     position: int = 0
-    name: str = ""
+    name: str = "-"
     size: int = 0
-    sha256: str = ""
-
-    def encode(self) -> bytes:
-        return " ".join(map(str, self)).encode()
+    sha256: str = "-"
 
 
 class Snapshots:
     """The snapshots of one state machine, and one replica's count towards the next snapshot."""
 
-    def __init__(self, client: BaseClient, path: str, command_log: Log, snapshot_bytes: int) -> None:
+    def __init__(self, client: BaseClient, path: str, snapshot_bytes: int = 0) -> None:
         self._client = client
+        self._root = path
         self._path = join(path, "snapshots")
-        self._lock = Lock(client, join(path, "snapshot-lock"), timeout=0)
-        self._log = command_log
+        self._log = Log(client, join(path, "log"))
         self._snapshot_bytes = snapshot_bytes
         self._known = _Head()
         """The newest snapshot that this replica has heard of."""
         self._log_bytes = 0
         """Bytes of the entries that this replica has applied since it last loaded or tried to save a snapshot."""
 
-    @property
-    def is_due(self) -> bool:
-        return self._log_bytes >= max(self._snapshot_bytes, self._known.size)
+    def is_due(self, next_entry_bytes: int | None = None) -> bool:
+        """Return whether a snapshot is due now, or after one more entry."""
+        more = 0 if next_entry_bytes is None else ENTRY_OVERHEAD_BYTES + next_entry_bytes
+        return self._log_bytes + more >= max(self._snapshot_bytes, self._known.size)
 
     def count(self, entry_bytes: int) -> None:
         """Count an applied entry."""
         self._log_bytes += ENTRY_OVERHEAD_BYTES + entry_bytes
 
-    async def load(self) -> tuple[int, bytes]:
-        """Return the position and the data of the current snapshot; position 0 if there is no snapshot.
+    def postpone(self) -> None:
+        """Begin a new count if a snapshot is due."""
+        if self.is_due():
+            self._log_bytes = 0
 
-        The call continues through lost connections. Raises `MarshallingError` if the snapshot is damaged.
+    async def load(self, before: float = math.inf) -> Snapshot | None:
+        """Return the newest snapshot before a position; None stands for the initial state.
+
+        The call continues through lost connections. It passes over a damaged snapshot, because the log reaches back to
+        the oldest snapshot. Raises `MarshallingError` if all snapshots are damaged.
         """
-        failed = None
-        while (head := await retry_forever(self._read_head)).position:
-            if head == failed:
-                raise MarshallingError(f"{self._path}/{head.name}", "the snapshot is damaged; restore a backup")
-            with suppress(NoNode):  # usually, a newer snapshot has replaced this snapshot
-                data = await retry_forever(
-                    partial(read_current, self._client, self._path, partial(self._download, head))
-                )
-                if sha256(data).hexdigest() == head.sha256:
+        failed: list[_Head] = []
+        while True:
+            heads = [head for head in await retry_forever(self._read_heads) if head.position < before] or [_Head()]
+            head = next((head for head in reversed(heads) if head not in failed), None)
+            if head is None:
+                raise MarshallingError(self._path, "each snapshot is damaged; restore a backup")
+            if not head.position:
+                return None
+            with suppress(NoNode, zlib.error):  # usually, newer snapshots have replaced this snapshot
+                download = partial(read_current, self._client, self._path, partial(self._download, head))
+                if (data := await retry_forever(download)) is not None:
                     self._known, self._log_bytes = head, 0
-                    return head.position, data
-            failed = head
-        return 0, b""
+                    return Snapshot(head.position, data)
+            failed.append(head)
 
-    async def save(self, encode: Callable[[], tuple[int, bytes]]) -> None:
-        """Store a snapshot and truncate the log, unless another replica does that or has done so recently.
+    async def save(self, snapshot: Snapshot, batch: str, *, is_forced: bool) -> None:
+        """Store the state after the batch with the id `batch`, and truncate the log. Raises `CoordError`.
 
-        `encode` returns the replica's position and state. It may raise `ReplicaStopped`. Other failures are only
-        logged, because the log has all commands.
+        Unless `is_forced`, do nothing if another replica has saved a snapshot recently, and raise `LockTimeout` if
+        another replica is saving a snapshot.
         """
         self._log_bytes = 0
-        try:
+        async with Lock(self._client, join(self._root, "snapshot-lock"), timeout=None if is_forced else 0) as held:
+            heads = await self._read_heads()
+            is_recent, self._known = heads[-1] != self._known, heads[-1]
+            if snapshot.position <= self._known.position or (is_recent and not is_forced):
+                return
+            entry = await self._client.get(Layout(self._log.path).entry_at(snapshot.position))
+            if decode_batch(entry.data).id.hex() != batch:
+                raise log_deleted(self._log.path)
             await self._client.ensure_path(self._path)
-            async with self._lock as held:
-                previous = await self._read_head()
-                if previous == self._known:
-                    await self._replace(previous, *encode(), held.fence())
-                else:  # another replica has saved a snapshot since this replica last looked
-                    self._known = previous
-        except LockTimeout:
-            return
-        except ReplicaStopped:
+            await self._add(snapshot, heads, held.fence())
+
+    async def _add(self, snapshot: Snapshot, heads: list[_Head], fence: Check) -> None:
+        cursors = await read_cursors(self._client, self._root)
+        needed = min((cursor.position for cursor in cursors.values()), default=math.inf)
+        oldest = max((index for index, head in enumerate(heads) if head.position < needed), default=0)
+        # A slow consumer needs the oldest snapshot now, and the next snapshot later.
+        kept = sorted({*heads[oldest : oldest + 2], heads[-1]})
+        await self._keep_only(kept, fence)  # first, because the quota may have no other room for the chunks
+        try:
+            self._known = await self._upload(snapshot)
+        except QuotaExceeded:
+            await self._keep_only(kept, fence)
             raise
-        except CoordError as error:
-            log.warning(
-                "%s: could not save a snapshot, so the log grows until a later snapshot succeeds: %s", self._path, error
-            )
+        await self._list([*kept, self._known], fence)
 
-    async def _replace(self, previous: _Head, position: int, data: bytes, fence: Check) -> None:
-        if position <= previous.position:  # this replica is behind the replica that has saved `previous`
-            return
-        await self._delete_all_except(previous, fence)
-        head = _Head(position, f"{position}-{self._client.session.unique_name()}", len(data), sha256(data).hexdigest())
-        await self._create(f"{self._path}/{head.name}", b"")
-        length = min(CHUNK_BYTES, self._client.session.max_request_bytes // 2)
-        for number, start in enumerate(range(0, len(data), length)):
-            await self._create(f"{self._path}/{head.name}/{number}", data[start : start + length])
-        await until_answered(partial(self._client.multi, [fence, Set(self._path, head.encode())]))
-        self._known = head
-        await self._log.truncate(previous.position + 1)
-        await self._delete_all_except(head, fence)
-
-    async def _read_head(self) -> _Head:
-        try:
-            data, _ = await read_current(self._client, self._path, partial(self._client.get, self._path))
-        except NoNode:
-            return _Head()
-        if not data:
-            return _Head()
-        try:
-            position, name, size, digest = data.decode().split()
-            return _Head(int(position), name, int(size), digest)
-        except ValueError:
-            raise MarshallingError(self._path, "its data does not describe a snapshot; choose another path") from None
-
-    async def _download(self, head: _Head) -> bytes:
-        chunks: list[bytes] = []
-        size = 0
-        while size < head.size:
-            chunk = await retry_forever(partial(self._client.get, f"{self._path}/{head.name}/{len(chunks)}"))
-            chunks.append(chunk.data)
-            size += len(chunk.data)
-        return b"".join(chunks)
-
-    async def _create(self, path: str, data: bytes) -> None:
-        with suppress(NodeExists):  # the name is random, so an attempt whose reply was lost has created the znode
-            await until_answered(partial(self._client.create, path, data))
-
-    async def _delete_all_except(self, kept: _Head, fence: Check) -> None:
+    async def _keep_only(self, heads: list[_Head], fence: Check) -> None:
+        await self._list(heads, fence)
+        await self._log.truncate(heads[0].position + 1, fence=fence)
         for name in await self._client.get_children(self._path):
-            if name == kept.name:
+            if any(name == head.name for head in heads):
                 continue
             parent = f"{self._path}/{name}"
             paths = [*(f"{parent}/{chunk}" for chunk in await self._client.list_children(parent)), parent]
             for start in range(0, len(paths), DELETED_CHUNKS):
                 await self._client.multi([fence, *map(Delete, paths[start : start + DELETED_CHUNKS])])
+
+    async def _list(self, heads: list[_Head], fence: Check) -> None:
+        data = "\n".join(" ".join(map(str, head)) for head in heads).encode()
+        await until_answered(partial(self._client.multi, [fence, Set(self._path, data)]))
+
+    async def _read_heads(self) -> list[_Head]:
+        try:
+            data, _ = await read_current(self._client, self._path, partial(self._client.get, self._path))
+            lines = [line.split() for line in data.decode().splitlines()]
+            return [_Head(int(position), name, int(size), hashed) for position, name, size, hashed in lines] or [
+                _Head()
+            ]
+        except NoNode:
+            return [_Head()]
+        except ValueError:
+            raise MarshallingError(self._path, "its data does not describe snapshots; choose another path") from None
+
+    async def _upload(self, snapshot: Snapshot) -> _Head:
+        position, data = snapshot
+        name, hashed = f"{position}-{self._client.session.unique_name()}", sha256()
+        await self._create(f"{self._path}/{name}", b"")
+        length = min(CHUNK_BYTES, self._client.session.max_request_bytes // 2)
+        for number, start in enumerate(range(0, len(data), length)):
+            hashed.update(chunk := data[start : start + length])
+            await self._create(f"{self._path}/{name}/{number}", zlib.compress(chunk, zlib.Z_BEST_SPEED))
+        return _Head(position, name, len(data), hashed.hexdigest())
+
+    async def _download(self, head: _Head) -> bytes | None:
+        """Return the data of a snapshot; None if its hash is wrong."""
+        chunks: list[bytes] = []
+        size, hashed = 0, sha256()
+        while size < head.size:
+            chunk = await retry_forever(partial(self._client.get, f"{self._path}/{head.name}/{len(chunks)}"))
+            chunks.append(zlib.decompressobj().decompress(chunk.data, head.size))
+            hashed.update(chunks[-1])
+            size += len(chunks[-1])
+        return b"".join(chunks) if hashed.hexdigest() == head.sha256 else None
+
+    async def _create(self, path: str, data: bytes) -> None:
+        with suppress(NodeExists):  # the name is random, so an attempt whose reply was lost has created the znode
+            await until_answered(partial(self._client.create, path, data))
