@@ -76,6 +76,8 @@ REPLICATION_SITUATIONS = {
     "marker may be deleted": scenarios.LOG_LOSES_MARKERS,
     "reader behind the start": scenarios.LOG,
     "replica opened from a snapshot": scenarios.REPLICAS,
+    "wrong replica stopped": scenarios.REPLICAS,
+    "command consumed again": scenarios.REPLICAS,
     "running replica loaded a snapshot": scenarios.REPLICAS_LOSE_REPLIES,
     "cluster made of what was left": scenarios.RESTORED_LOGS,
     "change set across sessions": scenarios.CHANGES_DURING_EXPIRIES,

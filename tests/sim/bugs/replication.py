@@ -1,6 +1,6 @@
 """Bugs of the replicated log and of the replicated state machine."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Iterable
 from typing import Any
 
 import pytest
@@ -10,9 +10,13 @@ from coord_client._operations.transaction import Check, Op
 from coord_client.recipes.log._appender import Appender
 from coord_client.recipes.log._log import Log
 from coord_client.recipes.log._reader import LogEntry, LogReader
-from coord_client.recipes.replicated import _replica
-from coord_client.recipes.replicated._machine import Machine
+from coord_client.recipes.replicated import _snapshots, _votes
+from coord_client.recipes.replicated._batches import Batch
+from coord_client.recipes.replicated._formats import Digest
+from coord_client.recipes.replicated._machine import Machine, Snapshot
 from coord_client.recipes.replicated._snapshots import Snapshots
+from coord_client.recipes.replicated._stream import CommandStream
+from coord_client.recipes.replicated._tasks import Tasks
 from coord_protocol.errors import ConnectionLost, LogTruncated
 from coord_protocol.requests import ANY_VERSION
 from tests.sim import scenarios
@@ -118,7 +122,7 @@ def restore_skips_sequence_numbers_of_a_log(patch: pytest.MonkeyPatch) -> None:
 
 def _ignore_digests(patch: pytest.MonkeyPatch) -> None:
     """Switch off the recipe's own comparison, so that the simulator's check must find the bug."""
-    patch.setattr(Machine, "compare", lambda *_: None)
+    patch.setattr(Digest, "difference", lambda *_: None)
 
 
 @bug(scenarios.REPLICAS_LOSE_REPLIES, "each command is applied once", is_slow=True)
@@ -132,9 +136,9 @@ def replica_skips_the_entry_after_a_snapshot(patch: pytest.MonkeyPatch) -> None:
     """A snapshot is loaded with a position that is too high."""
     load = Snapshots.load
 
-    async def load_with_next_position(self: Snapshots) -> tuple[int, bytes]:
-        position, data = await load(self)
-        return position and position + 1, data
+    async def load_with_next_position(self: Snapshots, **bound: float) -> Snapshot | None:
+        snapshot = await load(self, **bound)
+        return snapshot if bound or snapshot is None else snapshot._replace(position=snapshot.position + 1)
 
     patch.setattr(Snapshots, "load", load_with_next_position)
     _ignore_digests(patch)
@@ -143,20 +147,24 @@ def replica_skips_the_entry_after_a_snapshot(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.REPLICAS, "a replica equals the sequential execution", is_slow=True)
 def commands_of_other_replicas_are_reordered(patch: pytest.MonkeyPatch) -> None:
     """The replicas apply the commands of a batch in different orders."""
-    split = vars(_replica)["split_commands"]
-    patch.setattr(_replica, "split_commands", lambda data: split(data)[::-1])
+    apply = Machine.apply
+
+    def apply_reversed(self: Machine, batch: Batch) -> list[Any]:
+        return apply(self, batch._replace(commands=batch.commands[::-1]))
+
+    patch.setattr(Machine, "apply", apply_reversed)
     _ignore_digests(patch)
 
 
 @bug(scenarios.REPLICAS, "a command has the result of the sequential execution", is_slow=True)
 def results_of_a_batch_are_mixed_up(patch: pytest.MonkeyPatch) -> None:
     """A task gets the result of another task's command."""
-    apply = Machine.apply
+    apply = Machine.apply_decoded
 
-    def reversed_outcomes(self: Machine, commands: Sequence[Any]) -> list[Any]:
+    def reversed_outcomes(self: Machine, commands: Iterable[Any]) -> list[Any]:
         return apply(self, commands)[::-1]
 
-    patch.setattr(Machine, "apply", reversed_outcomes)
+    patch.setattr(Machine, "apply_decoded", reversed_outcomes)
 
 
 @bug(scenarios.REPLICAS_EXPIRE, "the end of a log includes each acknowledged entry", is_slow=True)
@@ -166,16 +174,61 @@ def sync_does_not_wait_for_the_entries(patch: pytest.MonkeyPatch) -> None:
     async def catch_up(self: Any) -> None:
         self.raise_if_stopped()
 
-    patch.setattr(_replica._Tasks, "catch_up", catch_up)
+    patch.setattr(Tasks, "catch_up", catch_up)
 
 
 @bug(scenarios.SLOW_SNAPSHOTS, Stop("LogTruncated", "was deleted"), is_slow=True)
 def log_is_truncated_before_the_snapshot_is_stored(patch: pytest.MonkeyPatch) -> None:
     """A crash in the middle of a snapshot loses commands."""
-    replace: Callable[..., Any] = Snapshots._replace
+    upload = Snapshots._upload
 
-    async def truncate_first(self: Snapshots, previous: object, position: int, *others: object) -> None:
-        await self._log.truncate(position + 1)
-        await replace(self, previous, position, *others)
+    async def truncate_first(self: Snapshots, snapshot: Snapshot) -> object:
+        await self._log.truncate(snapshot.position + 1)
+        return await upload(self, snapshot)
 
-    patch.setattr(Snapshots, "_replace", truncate_first)
+    patch.setattr(Snapshots, "_upload", truncate_first)
+
+
+@bug(scenarios.REPLICAS, "a replica equals the sequential execution", is_slow=True)
+def snapshot_is_saved_without_a_check(patch: pytest.MonkeyPatch) -> None:
+    """A state that was changed outside of `apply` reaches the processes that start later."""
+    _ignore_digests(patch)
+
+
+@bug(scenarios.REPLICAS, Stop("StateDiverged", "have agreed on"), is_slow=True)
+def reader_wins_the_vote(patch: pytest.MonkeyPatch) -> None:
+    """One process of a wrong release, which only reads, stops the healthy replicas."""
+    patch.setattr(_votes, "winner", lambda cast, _: min(cast, key=lambda vote: vote.first_write))
+
+
+@bug(scenarios.REPLICAS, "a consumer misses no command", is_slow=True)
+def truncation_ignores_the_consumers(patch: pytest.MonkeyPatch) -> None:
+    """A snapshot deletes commands that a consumer has not handled."""
+
+    async def no_cursors(*_: object) -> dict[str, Any]:
+        return {}
+
+    patch.setattr(_snapshots, "read_cursors", no_cursors)
+
+
+@bug(scenarios.REPLICAS, "a consumer misses no command", is_slow=True)
+def cursor_is_stored_before_the_command_is_handled(patch: pytest.MonkeyPatch) -> None:
+    """A consumer that crashes loses its current command."""
+    step = CommandStream.__anext__
+
+    async def store_at_once(self: CommandStream[Any, Any]) -> object:
+        applied = await step(self)
+        await self._store_cursor()
+        return applied
+
+    patch.setattr(CommandStream, "__anext__", store_at_once)
+
+
+@bug(scenarios.REPLICAS, "a consumer repeats at most one command", is_slow=True)
+def cursor_is_not_stored(patch: pytest.MonkeyPatch) -> None:
+    """Each new leader of the application repeats all side effects."""
+
+    async def store_nothing(_: object) -> None:
+        return None
+
+    patch.setattr(CommandStream, "_store_cursor", store_nothing)

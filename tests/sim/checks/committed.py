@@ -125,6 +125,8 @@ class CommittedLog:
         """Position of the oldest entry that is not deleted."""
         self.acknowledged = 0
         """Highest position that any program has seen. The programs set it."""
+        self.handled = 0
+        """Number of the last command that the consumer of a state machine has handled, from 1."""
         self.conditions: dict[bytes, Condition] = {}
         """Conditions by the data of the entry. The programs set them."""
         self.has_deleted_markers = False

@@ -38,11 +38,11 @@ OF_RECIPES: Final = {
     "recipes.log._layout.SEGMENT_ENTRIES": 3,
     "recipes.log._log.DELETED_ENTRIES": 2,
     "recipes.log._reader.READ_AHEAD": 1,
-    "recipes.replicated._machine.DIGESTED_BYTES_PER_ENTRY": 16,
-    "recipes.replicated._machine.KEPT_DIGESTS": 1,
-    "recipes.replicated._replica.MAX_SUBMISSION_BYTES": 60,
+    "recipes.replicated._checkpoints.ENTRIES_BETWEEN": 1,
+    "recipes.replicated._checkpoints.KEPT_VOTES": 1,
     "recipes.replicated._snapshots.CHUNK_BYTES": 100,
     "recipes.replicated._snapshots.DELETED_CHUNKS": 1,
+    "recipes.replicated._tasks.MAX_SUBMISSION_BYTES": 60,
 }
 """Smallest values of the limits of the log and of the state machine."""
 

@@ -1,12 +1,12 @@
 """Programs for the replicated log and the replicated state machine.
 
 log          Clients append concurrently, also with conditions and fences, truncate, and follow from any position.
-replicated   Replicas join late, submit commands and save small snapshots. Further processes crash meanwhile.
+replicated   Replicas join late, submit commands and save small snapshots. They take turns as one named consumer.
+             Meanwhile, further processes crash or have a wrong state.
 
 Each result is compared at once with the log that the cluster has committed (`tests.sim.checks.committed`).
 """
 
-import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -22,15 +22,19 @@ from coord.testing.sim.violation import Violation
 from coord_client import Client
 from coord_client._operations.transaction import Check
 from coord_client.recipes import Log, Replicated
-from coord_client.recipes.replicated._batches import split_commands
+from coord_client.recipes.replicated._batches import decode_batch
+from coord_client.recipes.replicated._consumers import Cursor, consumer_path, read_cursor
+from coord_client.recipes.replicated._formats import typed_commands
 from coord_protocol.errors import (
     AppendConflict,
     ConnectionLost,
     LogTruncated,
+    NodeExists,
     NoNode,
     OperationTimeout,
     ResultLost,
     SessionExpired,
+    StateDiverged,
 )
 from tests.sim.checks.committed import CommittedLog, Condition
 from tests.sim.programs.once import Effects
@@ -42,6 +46,8 @@ if TYPE_CHECKING:
 LOG: Final = "/log"
 MACHINE: Final = "/machine"
 MACHINE_LOG: Final = f"{MACHINE}/log"
+CONSUMER: Final = "mailer"
+CURSOR: Final = consumer_path(MACHINE, CONSUMER)
 
 SNAPSHOT_BYTES: Final = (2000, 5000, 12_000)
 """Values of `snapshot_bytes`: a snapshot is due after 2, 5 or 11 entries."""
@@ -254,9 +260,12 @@ class Journal:
         return len(self.lines)
 
 
+_COMMANDS: Final = typed_commands(Journal)
+
+
 @cache
 def _lines_in(entry: bytes) -> list[str]:
-    return [json.loads(command)[1]["line"] for command in split_commands(entry)]
+    return [_COMMANDS.decode(command).line for command in decode_batch(entry).commands]
 
 
 def _check_state(world: "WorkloadWorld", replica: Replicated[Journal]) -> None:
@@ -316,12 +325,94 @@ async def _sync(program: Program, replica: Replicated[Journal]) -> None:
     _check_last(program.world.committed.log(MACHINE_LOG), replica.position, known)
 
 
+async def _snapshot(program: Program, replica: Replicated[Journal]) -> None:
+    with program.counted("forced snapshot"):
+        await replica.snapshot(timeout=program.moment())
+
+
 async def _truncate(program: Program) -> None:
-    """Truncate the log up to the current snapshot. The recipe keeps more entries, so that in a short run a replica that
-    was away would rarely need a snapshot."""
+    """Truncate the log up to the newest snapshot that the consumer has passed. The recipe keeps more entries, so that
+    in a short run a replica that was away would rarely need a snapshot."""
     with suppress(NoNode):
-        head, _ = await program.client.get(f"{MACHINE}/snapshots")
-        await Log(program.client, MACHINE_LOG).truncate(int(head.partition(b" ")[0] or 0) + 1)
+        cursor = await read_cursor(program.client, CURSOR)
+        heads, _ = await program.client.get(f"{MACHINE}/snapshots")
+        positions = [int(head.split()[0]) for head in heads.splitlines()]
+        passed = max((position for position in positions if position < cursor.position), default=0)
+        await Log(program.client, MACHINE_LOG).truncate(passed + 1)
+
+
+async def _register_consumer(client: Client) -> None:
+    """Make the log keep its commands for the consumer, before the first command is submitted."""
+    await client.ensure_path(CURSOR.rpartition("/")[0])
+    with suppress(NodeExists):
+        await client.create(CURSOR, Cursor(1, 0).encode())
+
+
+async def _consume(world: "WorkloadWorld", replica: Replicated[Journal], fence: Check) -> None:
+    """Continue the consumer's stream, and end it at random before a command is handled."""
+    committed = world.committed.log(MACHINE_LOG)
+    lowest = committed.handled  # a new stream may repeat one command
+    try:
+        async for applied in replica.follow(CONSUMER, fence=fence):
+            if world.rng.random() < 0.05:
+                return
+            number = len(_values_in(world, MACHINE_LOG, applied.position - 1)) + applied.offset + 1
+            result = applied.result if applied.error is None else applied.error.args[0]
+            if (applied.command.line, result) != (_values_in(world, MACHINE_LOG)[number - 1], number):
+                raise Violation("a command has the result of the sequential execution", f"number {number}: {applied}")
+            if number < lowest:
+                raise Violation("a consumer repeats at most one command", f"number {number} instead of {lowest}")
+            if 0 < committed.handled < number - 1:  # in a restored cluster, the first stream begins anywhere
+                raise Violation("a consumer misses no command", f"number {number} follows {committed.handled}")
+            world.cluster.trace.mark("command consumed" if number > committed.handled else "command consumed again")
+            committed.handled, lowest = max(committed.handled, number), number + 1
+    except LogTruncated as error:
+        raise Violation("a consumer misses no command", str(error)) from error
+
+
+async def _consume_in_turns(program: Program, replica: Replicated[Journal]) -> None:
+    world = program.world
+    while not world.is_stopping:
+        await trio.sleep(world.rng.random())
+        with trio.move_on_after(world.rng.random()), suppress(*EXPECTED):
+            async with program.client.lock("/grants/consumer") as held:
+                await _consume(world, replica, held.fence())
+
+
+async def _read_with_wrong_release(program: Program, client: Client) -> None:
+    """Only read, with an `apply` that begins to differ after the start. Only the votes can find this mistake."""
+    correct_lines, mistake = len(_values_in(program.world, MACHINE_LOG)) + 3, program.new_value()
+
+    @dataclass
+    class WrongJournal(Journal):
+        def apply(self, command: Write | WriteAndRaise) -> int:
+            return super().apply(command if len(self.lines) < correct_lines else Write(mistake))
+
+    async with program.entered(partial(client.replicated, MACHINE, WrongJournal)) as replica:
+        while True:
+            await replica.wait(replica.position + 1)
+
+
+async def _write_with_changed_state(program: Program, client: Client) -> None:
+    """Change the state outside of `apply`, and try to make that state the snapshot."""
+    async with program.entered(partial(client.replicated, MACHINE, Journal)) as replica:
+        replica.state.lines.append("changed")
+        await replica.snapshot()
+
+
+async def _go_wrong(program: Program) -> None:
+    """Run a further process with a wrong state. The run fails if any other replica stops, or gets that state."""
+    world, machine = program.world, program.host
+    process = Host(machine.number, machine.environment, machine.scheduler, machine.resolve)
+    mistake = world.rng.choice((_read_with_wrong_release, _write_with_changed_state))
+    with trio.move_on_after(CRASH_EVERY), suppress(*EXPECTED):
+        async with program.connect(process) as client:
+            try:
+                await mistake(program, client)
+            except StateDiverged:
+                world.cluster.trace.mark("wrong replica stopped")
+            finally:
+                process.is_off = True
 
 
 async def _crash(program: Program) -> None:
@@ -352,12 +443,14 @@ async def _crash(program: Program) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def _crash_repeatedly(program: Program) -> None:
+async def _start_further_processes(program: Program) -> None:
     world = program.world
     async with trio.open_nursery() as nursery:
         while not world.is_stopping:
             if world.rng.random() < 0.25:
                 nursery.start_soon(_crash, program)
+            elif world.rng.random() < 0.2:
+                nursery.start_soon(_go_wrong, program)
             await trio.sleep(CRASH_EVERY / 4)
 
 
@@ -369,15 +462,19 @@ async def replicated(program: Program) -> None:
         last = len(world.committed.log(MACHINE_LOG).entries)
         return "" if replica.position == last else f"it has position {replica.position} of {last}"
 
+    await program.retry(partial(_register_consumer, client))
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_crash_repeatedly, program)
+        nursery.start_soon(_start_further_processes, program)
         while True:
             await trio.sleep(world.rng.choice((0.0, 0.0, 1.5)) * world.rng.random())
             async with _replica(program, client) as replica:
                 submit = partial(_submit, program, client, replica)
-                operations = *[submit] * 4, partial(_sync, program, replica), partial(_truncate, program)
+                usual = *[submit] * 4, partial(_sync, program, replica), partial(_truncate, program)
+                operations = *usual * 3, partial(_snapshot, program, replica)
                 with trio.move_on_after(world.rng.expovariate(1 / 8.0)) as restart:
-                    await program.repeat(partial(_concurrently, program, *operations))
+                    async with trio.open_nursery() as users:
+                        users.start_soon(_consume_in_turns, program, replica)
+                        await program.repeat(partial(_concurrently, program, *operations))
                 if not restart.cancelled_caught:
                     await program.expect("a replica reaches the end of the log", difference)
                     return
