@@ -128,6 +128,7 @@ def replicas(serve: Callable[..., None], arguments: list[tuple[Any, ...]]) -> It
             ours, theirs = context.Pipe()
             process = context.Process(target=serve, args=(theirs, *each))
             process.start()
+            theirs.close()  # so that the end of the process ends each wait for it
             stack.callback(process.join)
             stack.callback(process.kill)
             pipes.append(ours)
