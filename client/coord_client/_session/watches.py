@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from typing import NamedTuple, Self
 
+from coord_client._runtime.callbacks import call_listener
 from coord_client._runtime.event_loop import Mailbox, new_event
 from coord_client._session.chroot import Chroot
 from coord_protocol.errors import LocalProtocolError, RequestTooLarge, WatchOverflow
@@ -92,9 +93,10 @@ class Change:
         return self._event is not None
 
     def add_callback(self, callback: Callable[[WatchEvent], None]) -> None:
-        """Have `callback` called with the event, in the task that reads the connection. It must not raise or wait.
+        """Have `callback` called with the event, in the task that reads the connection. It must not wait.
 
         `callback` is called at once if the event has arrived already, for example with the answer to the read.
+        Otherwise its exceptions are logged.
         """
         self._callbacks.append(callback)
         if self._event is not None:
@@ -116,7 +118,7 @@ class Change:
         self._event = event
         self._fired.set()
         for callback in self._callbacks:
-            callback(event)
+            call_listener(callback, event, event.path)
 
     def fail(self, failure: Exception) -> None:
         """Report that the watch has ended without an event."""

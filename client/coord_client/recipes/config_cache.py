@@ -28,6 +28,7 @@ from types import TracebackType
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
 from coord_client._operations.base_client import BaseClient
+from coord_client._runtime.callbacks import call_application
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import async_only, scope_function
@@ -172,7 +173,7 @@ class ConfigCache(Generic[T]):
         if change.new is not None:
             data, stat = change.new
             try:
-                self._value = self._parse(data)
+                self._value = call_application(self._parse, data)
                 self._stat = stat
                 self._refused = None
             except Exception as error:  # `parse` may raise anything for invalid data: report it in `refused`

@@ -39,6 +39,7 @@ from urllib.parse import unquote_to_bytes
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, Create, Delete, Op, Set, fencing
+from coord_client._runtime.callbacks import call_application
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.misuse import async_only, scope_function
 from coord_client._session.watches import DEFAULT_STREAM_SIZE
@@ -403,6 +404,6 @@ class KeyValueMap(Generic[V]):
 
     def _decoded(self, data: bytes) -> V | _Undecodable:
         try:
-            return self._codec.decode(data)
+            return call_application(self._codec.decode, data)
         except Exception as error:  # a codec may raise anything for invalid data: report it in `refused`
             return _Undecodable(f"the codec refuses it: {error!r}")

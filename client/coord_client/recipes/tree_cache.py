@@ -46,6 +46,7 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.changes import HistoryCursor
+from coord_client._runtime.callbacks import call_listener
 from coord_client._runtime.event_loop import Event, Mailbox, new_event
 from coord_client._runtime.misuse import async_only, scope_function
 from coord_client._runtime.retry import RETRY_PAUSE
@@ -89,7 +90,7 @@ class TreeCache:
 
     `client` is an open client, and `path` is the root of the subtree. `depth`: number of levels below `path` to
     include; None: all. `on_change` is called for each change before the readers of `changes` receive it. `on_change`
-    runs in the cache's own task, so it must neither raise nor block.
+    runs in the cache's own task, so it must not block. Its exceptions are logged.
     """
 
     def __init__(
@@ -444,5 +445,5 @@ class TreeCache:
 
     def _publish(self, change: TreeChange) -> None:
         if self._on_change is not None:
-            self._on_change(change)
+            call_listener(self._on_change, change, change.path)
         self._feed.publish(change)

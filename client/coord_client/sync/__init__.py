@@ -50,6 +50,9 @@ the import of this module. Then the open clients are closed. In code that runs e
 
 Ctrl-C interrupts a blocking call, and cancels it. Callbacks that the client calls in its event loop's thread cannot
 make calls: these raise `LocalProtocolError`. In a coroutine of another event loop, a call works, but blocks that loop.
+
+No exception in a function of the application ends the event loop's thread. `SystemExit` in a codec or a callback counts
+as an ordinary error of that function. At worst, as in `dial`, an exception closes the function's own client.
 """
 
 from __future__ import annotations

@@ -253,9 +253,10 @@ class Change:
         """True if the change has happened."""
 
     def add_callback(self, callback: Callable[[WatchEvent], None]) -> None:
-        """Have `callback` called with the event, in the task that reads the connection. It must not raise or wait.
+        """Have `callback` called with the event, in the task that reads the connection. It must not wait.
 
-        `callback` is called at once if the event has arrived already, for example with the answer to the read."""
+        `callback` is called at once if the event has arrived already, for example with the answer to the read.
+        Otherwise its exceptions are logged."""
 
     def cancel(self) -> None:
         """Stop waiting for the change. The watch stays on the server, and its event is ignored."""

@@ -11,6 +11,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
+from contextlib import suppress
 from typing import Any, Protocol
 
 
@@ -99,7 +100,12 @@ class AsyncioLoop:
             created.set_exception(error)
             return
         with runner:
-            runner.run(self._serve())
+            serving = runner.get_loop().create_task(self._serve())
+            while not serving.done():
+                # asyncio stores these two exceptions in their task like any other, but also leaves the loop. This
+                # thread gets no signals, so they come from a function of the application, and concern only its client.
+                with suppress(SystemExit, KeyboardInterrupt):
+                    runner.get_loop().run_until_complete(serving)
 
     async def _serve(self) -> None:
         """Run posted functions. This is a task, not a callback, as anyio needs a task to detect the loop."""

@@ -722,7 +722,7 @@ class TreeCache:
 
     `client` is an open client, and `path` is the root of the subtree. `depth`: number of levels below `path` to
     include; None: all. `on_change` is called for each change before the readers of `changes` receive it. `on_change`
-    runs in the cache's own task, so it must neither raise nor block."""
+    runs in the cache's own task, so it must not block. Its exceptions are logged."""
 
     path: str
     depth: int | None

@@ -384,7 +384,8 @@ def test_cache_is_correct_after_random_writes_and_interruptions(seed: int) -> No
         server = InlineServer()
         async with client_of(server, name="cache") as client, client_of(server, name="other") as other:
             gardener = Gardener(other, rng)
-            cache = TreeCache(client, "/app", on_change=History().check)
+            changes: list[TreeChange] = []
+            cache = TreeCache(client, "/app", on_change=changes.append)
             async with cache:
                 for _ in range(30):
                     for _ in range(rng.randrange(20)):
@@ -400,6 +401,9 @@ def test_cache_is_correct_after_random_writes_and_interruptions(seed: int) -> No
                     assert client.state is SessionState.CONNECTED
                     assert cache.is_live
                     assert shown(cache) == truth(server, "/app")
+        history = History()
+        for change in changes:
+            history.check(change)
 
     run(backend_of(seed))
 

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple, Protocol
 
 import anyio
 
+from coord_client._runtime.callbacks import call_application
 from coord_client.recipes.codec import Codec
 from coord_client.recipes.replicated._decoder import Binding, Builder, Decoder, decode_at_once, from_line
 from coord_client.recipes.replicated._encoder import (
@@ -72,12 +73,12 @@ class CustomStates(NamedTuple):
     codec: Codec[Any]
 
     async def encode(self, state: Any, *, is_strict: bool) -> Encoded:
-        data = self.codec.encode(state)
+        data = call_application(self.codec.encode, state)
         require_type("the encoded state", data, bytes)
         return Encoded(data, Digest({"the encoded state": _hash(data)}, {}))
 
     async def decode(self, data: bytes) -> Any:
-        return self.codec.decode(data)
+        return call_application(self.codec.decode, data)
 
 
 class TypedStates:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from inspect import iscoroutinefunction
 from typing import Any, NamedTuple, Self
 
+from coord_client._runtime.callbacks import call_application
 from coord_client.recipes.codec import Codec
 from coord_client.recipes.replicated._batches import Batch
 from coord_client.recipes.replicated._formats import CustomStates, Encoded, StateFormat, TypedStates, typed_commands
@@ -66,7 +67,7 @@ class Program(NamedTuple):
         try:
             for offset, data in enumerate(batch.commands):
                 if offset not in batch.skipped:
-                    commands[offset] = decode(data)
+                    commands[offset] = call_application(decode, data)
         except Exception as error:  # a codec may raise anything
             raise UnknownCommand(self.path, position, offset, describe(error)) from error
         return commands

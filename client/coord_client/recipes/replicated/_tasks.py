@@ -226,6 +226,10 @@ class Tasks:
                 await task()
             except Exception as error:  # the application's tasks raise it
                 self._stop(error)
+            except BaseException as error:
+                if not isinstance(error, anyio.get_cancelled_exc_class()):
+                    self._stop(self._closed())  # the error closes the client
+                raise
 
         return running(self.client, run)
 

@@ -1,0 +1,35 @@
+"""Calls the application's functions from the client's background tasks, which must survive their exceptions."""
+
+import threading
+from collections.abc import Callable
+from typing import TypeVar
+
+from coord_client._runtime.logs import log
+
+A = TypeVar("A")
+R = TypeVar("R")
+
+
+def call_application(function: Callable[[A], R], argument: A) -> R:
+    """Return `function(argument)`. An exception such as `SystemExit` or `CancelledError` becomes a `RuntimeError`.
+
+    In the main thread, `KeyboardInterrupt` and `SystemExit` pass, because a signal handler may have raised them.
+    """
+    try:
+        return function(argument)
+    except Exception:
+        raise
+    except BaseException as error:
+        if isinstance(error, KeyboardInterrupt | SystemExit) and threading.current_thread() is threading.main_thread():
+            raise
+        raise RuntimeError(
+            f"the application's function has raised {error!r}; let it raise an ordinary exception"
+        ) from error
+
+
+def call_listener(listener: Callable[[A], object], event: A, path: str) -> None:
+    """Call a function that has no caller to report to, and log its exception."""
+    try:
+        call_application(listener, event)
+    except Exception:
+        log.exception("%s: a callback has failed; handle the error in the callback", path)
