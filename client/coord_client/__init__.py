@@ -15,6 +15,7 @@ This package exports `connect`, `Client`, and the types of their arguments and r
     recipes   locks, elections, queues, caches and more
     sync      the same API for threads
     fencing   fencing tokens for files, databases and HTTP services
+    testing   checks a replicated state machine without a server
     crdt      counters, registers and sets that work without a quorum
     reads     reads with a chosen consistency
     renewal   certificates and passwords that change while a client runs

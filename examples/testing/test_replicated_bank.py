@@ -1,4 +1,4 @@
-"""A test of `examples/replicated_bank.py`: no deposit is lost or repeated while connections and servers fail.
+"""Tests of `examples/replicated_bank.py`: it is deterministic, and faults neither lose nor repeat a deposit.
 
 python -m pytest examples/testing/test_replicated_bank.py --coord-seeds 20
 """
@@ -8,7 +8,14 @@ import trio
 
 import coord
 from coord_client import Client
-from examples.replicated_bank import Bank, Deposit
+from coord_client.testing import check_state_machine
+from examples.replicated_bank import Bank, Deposit, Withdraw
+
+
+def test_all_replicas_compute_the_same() -> None:
+    bank = check_state_machine(Bank, [Deposit("ann", 5), Withdraw("bob", 1000), Withdraw("ann", 2)])
+
+    assert bank.balances == {"ann": 3}
 
 
 async def deposit(client: Client, balances: list[int]) -> None:
