@@ -1,7 +1,7 @@
 """The command line. The module of a command is imported only when the command is called, which keeps the start fast.
 
     servers      run a server; inspect and operate a running cluster
-    recovery     backups and data directories
+    recovery     backups, data directories, and repairs of replicated state
     znodes       read and change znodes, ACLs, policies, quotas, leases and sessions
     subtrees     export and load a subtree as JSON
     locks        run another program while holding a lock
@@ -48,6 +48,7 @@ SECTIONS = {
         "prove": ("servers.prove:prove", "Verify that the history of a cluster was not changed."),
         "repair": ("recovery.repair:repair", "Start a single server without its damaged data."),
         "skip": ("recovery.skip:skip", "Skip a log entry that no member can apply."),
+        "replicated": ("recovery.replicated:replicated", "Show replicated state as JSON; skip a command."),
         "digest": ("servers.digest:digest", "Print the digest of a password, for the super user or an ACL."),
         "import": ("recovery.zookeeper_import:import_", "Create a new cluster from ZooKeeper's data."),
     },

@@ -64,6 +64,7 @@ WITHOUT_LISTS: Final = {
     *("restore", "recover", "verify", "repair", "skip", "import"),  # they read files
     *("member add", "member remove", "member replace", "member move", "member transfer"),  # they read the status
     *("shell", "watch", "lock", "elect", "once"),  # they use the paths of their user's application
+    *("replicated show", "replicated skip"),  # `recovery/test_replicated.py` has their hostile data
 }
 
 

@@ -46,5 +46,6 @@ raise that error. The other replicas continue.
     _checkpoints  finds wrong states, with `_replay` and `_votes`
     _snapshots    stores snapshots, and truncates the log
     _stream       the stream of applied commands; `_consumers` stores its progress
+    _repairs      shows the stored data, with `_readable`, and skips commands
     _formats      converts states and commands to bytes, with `_schema`, `_values`, `_encoder` and `_decoder`
 """

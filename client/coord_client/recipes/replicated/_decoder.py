@@ -167,7 +167,9 @@ class Binding:
                 assign(value, attribute, items[index])
             return value
 
-        return Builder(partial(object.__new__, record.kind), fill, is_mutable=not record.is_value)
+        return Builder(
+            partial(object.__new__, record.kind), fill, is_mutable=name not in self._header.get("frozen", ())
+        )
 
     def _default(self, name: str, record: Record, field: str) -> Callable[[], Any]:
         """Return the factory for a field that is left out. The writer's default counts if the writer had the field."""

@@ -55,6 +55,8 @@ class Header(TypedDict, total=False):
     """The only class in a field's annotation, by class and field. A reader recognizes a renamed class by its place."""
     enums: list[str]
     """The classes that are enums."""
+    frozen: list[str]
+    """The dataclasses whose objects are values, which a "ref" does not count."""
     root: str
     """The class of a state."""
 
@@ -72,6 +74,8 @@ def describe_classes(schema: Schema, only: Collection[type] | None = None) -> He
     for kind, record in schema.records.items():
         if kind not in kinds:
             continue
+        if record.is_value:
+            header.setdefault("frozen", []).append(stored_name(kind))
         for name, classes in record.classes.items():
             if len(classes) == 1:
                 header.setdefault("places", {}).setdefault(stored_name(kind), {})[name] = stored_name(*classes)

@@ -122,6 +122,12 @@ class Snapshots:
             await self._client.ensure_path(self._path)
             await self._add(snapshot, heads, held.fence())
 
+    async def plan_drop(self, position: int) -> tuple[list[int], Set]:
+        """Return the positions of the snapshots that contain an entry, and the write that takes them off the list."""
+        heads = await self._read_heads()
+        dropped = [head.position for head in heads if head.position >= position]
+        return dropped, self._listing([head for head in heads if head.position < position])
+
     async def _add(self, snapshot: Snapshot, heads: list[_Head], fence: Check) -> None:
         cursors = await read_cursors(self._client, self._root)
         needed = min((cursor.position for cursor in cursors.values()), default=math.inf)
@@ -148,8 +154,10 @@ class Snapshots:
                 await self._client.multi([fence, *map(Delete, paths[start : start + DELETED_CHUNKS])])
 
     async def _list(self, heads: list[_Head], fence: Check) -> None:
-        data = "\n".join(" ".join(map(str, head)) for head in heads).encode()
-        await until_answered(partial(self._client.multi, [fence, Set(self._path, data)]))
+        await until_answered(partial(self._client.multi, [fence, self._listing(heads)]))
+
+    def _listing(self, heads: list[_Head]) -> Set:
+        return Set(self._path, "\n".join(" ".join(map(str, head)) for head in heads).encode())
 
     async def _read_heads(self) -> list[_Head]:
         try:
@@ -179,7 +187,7 @@ class Snapshots:
         size, hashed = 0, sha256()
         while size < head.size:
             chunk = await retry_forever(partial(self._client.get, f"{self._path}/{head.name}/{len(chunks)}"))
-            chunks.append(zlib.decompressobj().decompress(chunk.data, head.size))
+            chunks.append(zlib.decompressobj().decompress(chunk.data, CHUNK_BYTES))
             hashed.update(chunks[-1])
             size += len(chunks[-1])
         return b"".join(chunks) if hashed.hexdigest() == head.sha256 else None
