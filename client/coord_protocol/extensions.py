@@ -24,6 +24,7 @@ read-only znode EXTENSIONS_PATH.
     1025 crdt              CrdtRequest              CrdtResponse
     1026 freshness         FreshnessRequest         Freshness
     1027 childrenPage      ChildrenPageRequest      ChildrenPage
+    1028 raiseCounters     RaiseCountersRequest     no body; only in a multi
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 """
@@ -188,6 +189,21 @@ class ReadChangesRequest(Record):
     skip: int32
     omits_data: boolean
     watch: boolean
+
+
+class RaiseCountersRequest(Record):
+    """Raise the version of a znode, and its count of created children, which numbers its sequential children.
+
+    This is an operation of a multi, with the opcode 1028. A value of -1 leaves that counter as it is. Watches see a
+    write of the same data.
+
+    The error is BadVersion if a counter would decrease, or if the version has overflowed. The client needs the
+    permission ADMIN, unless the same multi has created the znode. Only the superuser may raise the root's counters.
+    """
+
+    path: pathname
+    version: int32
+    creates: int64
 
 
 class ChangeRecord(Record):

@@ -16,6 +16,7 @@ from struct import Struct
 from typing import Final
 
 from coord_protocol.errors import Code, MarshallingError
+from coord_protocol.extensions import RaiseCountersRequest
 from coord_protocol.jute import Record
 from coord_protocol.requests import (
     CheckVersionRequest,
@@ -49,6 +50,7 @@ _WRITES: Final[dict[int, tuple[OpCode, type[Record]]]] = {
         (OpCode.DELETE, DeleteRequest),
         (OpCode.SET_DATA, SetDataRequest),
         (OpCode.CHECK, CheckVersionRequest),
+        (OpCode.RAISE_COUNTERS, RaiseCountersRequest),
     )
 }
 _READS: Final[dict[int, tuple[OpCode, type[Record]]]] = {
@@ -62,6 +64,7 @@ _RESULTS: Final[dict[int, type[Record] | None]] = {
     OpCode.DELETE: None,
     OpCode.SET_DATA: SetDataResponse,
     OpCode.CHECK: None,
+    OpCode.RAISE_COUNTERS: None,
     OpCode.GET_DATA: GetDataResponse,
     OpCode.GET_CHILDREN: GetChildrenResponse,
 }

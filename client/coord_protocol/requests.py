@@ -66,6 +66,7 @@ class OpCode(IntEnum):
     CRDT = 1025
     FRESHNESS = 1026
     CHILDREN_PAGE = 1027
+    RAISE_COUNTERS = 1028
 
 
 class CreateMode(IntEnum):

@@ -77,3 +77,18 @@ USES: Final[dict[str, Use]] = {
         recipes.Service("mail")
     ),
 }
+READERS: Final = {"ConfigCache", "TreeCache"}
+VALUES: Final = {
+    "Added",
+    "Applied",
+    "Codec",
+    "CommandStream",
+    "Contender",
+    "Held",
+    "Item",
+    "Leadership",
+    "LogEntry",
+    "LogReader",
+    "Member",
+    "Service",
+}

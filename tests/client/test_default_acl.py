@@ -20,26 +20,11 @@ from coord_client import (
 from coord_client._operations.receipts import PROTECTED_RECEIPTS
 from coord_protocol.errors import InvalidAcl, LocalProtocolError, NoAuth
 from coord_protocol.paths import join, parent_of
-from tests.client.every_recipe import USES
+from tests.client.every_recipe import READERS, USES, VALUES
 from tests.client.ways import ClientWorld, in_every_way
 
 PATH: Final = "/parent/mine"
 IDENTITY: Final = [("digest", "owner:secret")]
-
-
-READERS: Final = {"ConfigCache", "TreeCache"}
-VALUES: Final = {
-    "Added",
-    "Codec",
-    "Contender",
-    "Held",
-    "Item",
-    "Leadership",
-    "LogEntry",
-    "LogReader",
-    "Member",
-    "Service",
-}
 
 
 async def everything(client: Client, path: str = "/") -> list[str]:

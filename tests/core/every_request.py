@@ -13,7 +13,7 @@ from coord_protocol.requests import OpCode, OptionalFlag
 from tests.protocol.records import REQUESTS
 
 _PARTS = {
-    OpCode.MULTI: (OpCode.CREATE, OpCode.DELETE, OpCode.SET_DATA, OpCode.CHECK),
+    OpCode.MULTI: (OpCode.CREATE, OpCode.DELETE, OpCode.SET_DATA, OpCode.CHECK, OpCode.RAISE_COUNTERS),
     OpCode.MULTI_READ: (OpCode.GET_DATA, OpCode.GET_CHILDREN),
 }
 

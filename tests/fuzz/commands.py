@@ -36,7 +36,12 @@ MAX_SECONDS: Final = 0.5
 """Processor time allowed for one command, in seconds. Most take milliseconds; quadratic behaviour would take
 minutes."""
 
-OF_NO_CLIENT: Final = (CommandKind.CHECK, CommandKind.ANNOUNCE, CommandKind.RAISE_FEATURE_LEVEL)
+OF_NO_CLIENT: Final = (
+    CommandKind.CHECK,
+    CommandKind.RAISE_COUNTERS,
+    CommandKind.ANNOUNCE,
+    CommandKind.RAISE_FEATURE_LEVEL,
+)
 """Commands that do not result from a client's request, except within a multi. Any other command that a server makes
 must be admitted: a refused block would make all clients of its member wait for ever."""
 
@@ -140,6 +145,7 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
                 lambda: commands.delete(*issuer, path(), version()),
                 lambda: commands.set_data(*issuer, path(), data(), version()),
                 lambda: commands.check(*issuer, path(), version()),
+                lambda: commands.raise_counters(*issuer, path(), version(), number()),
             ]
         )()
 

@@ -37,7 +37,15 @@ def damaged(draw: st.DrawFn, whole: st.SearchStrategy[bytes]) -> bytes:
 
 OPCODES = st.sampled_from([int(opcode) for opcode in OpCode]) | NUMBERS["i"]
 
-_WRITES_OF_A_MULTI = [OpCode.CREATE, OpCode.CREATE2, OpCode.DELETE, OpCode.SET_DATA, OpCode.CHECK, OpCode.CREATE_TTL]
+_WRITES_OF_A_MULTI = [
+    OpCode.CREATE,
+    OpCode.CREATE2,
+    OpCode.DELETE,
+    OpCode.SET_DATA,
+    OpCode.CHECK,
+    OpCode.RAISE_COUNTERS,
+    OpCode.CREATE_TTL,
+]
 
 
 @st.composite

@@ -26,7 +26,7 @@ MAX_SECONDS: Final = 0.5
 
 SUPER_DIGEST: Final = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="  # digest of super:admin
 
-_PARTS: Final = (OpCode.CREATE, OpCode.DELETE, OpCode.SET_DATA, OpCode.CHECK)
+_PARTS: Final = (OpCode.CREATE, OpCode.DELETE, OpCode.SET_DATA, OpCode.CHECK, OpCode.RAISE_COUNTERS)
 _OPCODES: Final = [opcode for opcode in OpCode if opcode is not OpCode.CLOSE_SESSION]
 
 

@@ -28,7 +28,7 @@ HUGE = 80_000
 def test_every_opcode_and_kind_of_command_is_measured() -> None:
     """A new request or command needs a probe in `tests/fuzz/costs/probes.py`."""
     scene = Scene()
-    kinds: set[int] = {CommandKind.CHECK}  # it occurs only inside a multi
+    kinds: set[int] = {CommandKind.CHECK, CommandKind.RAISE_COUNTERS}  # they occur only inside a multi
 
     for probe in PROBES.values():
         before = Index(scene.machine.applied_index)

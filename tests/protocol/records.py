@@ -16,6 +16,7 @@ from coord_protocol.extensions import (
     LeaseListRequest,
     LeaseRevokeRequest,
     NameSessionRequest,
+    RaiseCountersRequest,
     ReadChangesRequest,
     ReadLogRequest,
     ReadSnapshotRequest,
@@ -107,6 +108,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CRDT: CrdtRequest,
     OpCode.FRESHNESS: FreshnessRequest,
     OpCode.CHILDREN_PAGE: ChildrenPageRequest,
+    OpCode.RAISE_COUNTERS: RaiseCountersRequest,
     OpCode.READ_CHANGES: ReadChangesRequest,
 }
 

@@ -10,10 +10,12 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.progress import Tally, progress_bar
 from coord.cli.common.znode_paths import path_argument, znode_path
-from coord.cli.subtrees.changes import Difference, find_changes, find_deletions, lines_of, write_changes
+from coord.cli.subtrees.changes import Difference, find_changes, find_deletions, lines_of
+from coord.cli.subtrees.counters import exported_contents, find_counters
 from coord.cli.subtrees.document import Content, Document, format_document, parse_document
-from coord.cli.subtrees.reading import StoredZnode, read_subtree
-from coord_client import OPEN_ACL_UNSAFE, Client
+from coord.cli.subtrees.reading import StoredZnode, read_moment, read_subtree
+from coord.cli.subtrees.writing import check_changes, write_changes
+from coord_client import Client
 from coord_protocol.errors import BadArguments, NoNode
 from coord_protocol.paths import parent_of, validate_path
 
@@ -30,14 +32,15 @@ def export(cluster: ClusterOptions, *, path: str, acls: bool) -> None:
     The output has one line for each znode, with its data, and with its ACL unless that is world:anyone:cdrwa. Ephemeral
     znodes and /zookeeper are left out. Containers and znodes with a TTL appear as ordinary znodes.
 
-    The znodes are read one after the other. For the state of one moment, use `coord backup`.
+    The output is the state of one moment, with the counters that queues and logs need. On ZooKeeper, the export fails
+    if the subtree keeps changing.
 
     Exits with 1 if the znode does not exist or is ephemeral, and with 4 if an ACL hides a part of the subtree.
     """
     tally = Tally()
 
     async def read(client: Client) -> dict[str, StoredZnode]:
-        found = await read_subtree(client, path, tally, with_acls=acls)
+        found = await read_moment(client, path, tally, with_acls=acls)
         if not found:
             raise NoNode(path)
         return found
@@ -46,11 +49,7 @@ def export(cluster: ClusterOptions, *, path: str, acls: bool) -> None:
         stored = cluster.run(read, is_list=True)
     if stored[path].stat.ephemeral_owner:
         raise Failure(f"{path}: is ephemeral, so it cannot be exported; `coord get` prints its data", ExitCode.NO)
-    znodes = {
-        each.removeprefix(path.rstrip("/")) or "/": Content(data, None if acl == OPEN_ACL_UNSAFE else acl)
-        for each, (data, stat, acl) in stored.items()
-        if not stat.ephemeral_owner
-    }
+    znodes = {each.removeprefix(path.rstrip("/")) or "/": znode for each, znode in exported_contents(stored).items()}
     document = Document(path, znodes, is_chroot=path == "/" and bool(cluster.chroot))
     click.echo(format_document(document).encode())  # JSON is UTF-8 in every locale
     if len(znodes) < len(stored):
@@ -78,18 +77,22 @@ def load(
     Changed ACLs are written first, or last if they only forbid writes. All other changes are one transaction, unless
     they have more than about 0.5 MB. If a larger load is interrupted, run it again. CRDT subtrees cannot be loaded.
 
+    Queues and logs continue with their order. If that is impossible, the load exits with 1 and changes nothing.
+
     Exits with 2 if FILE is invalid, and with 1 if another client changes one of the znodes meanwhile.
     """
     root, wanted = _read_file(file, path, cluster.chroot, with_acls=acls)
     reading, writing = Tally(), Tally()
 
-    async def compare(client: Client) -> dict[str, StoredZnode]:
-        return await read_subtree(client, root, reading, with_acls=any(each.acl for each in wanted.values()))
+    async def compare(client: Client) -> tuple[dict[str, StoredZnode], bool]:
+        found = await read_subtree(client, root, reading, with_acls=any(each.acl for each in wanted.values()))
+        return found, client.session.has_extensions
 
     with progress_bar("comparing", reading.read):
-        stored = cluster.run(compare, is_list=True)
+        stored, is_coord = cluster.run(compare, is_list=True)
+    counters = find_counters(stored, wanted, prunes=prune, can_raise=is_coord)
     deletions = find_deletions(stored, wanted)
-    changes = find_changes(stored, wanted) + (deletions if prune else [])
+    changes = find_changes(stored, wanted, counters) + (deletions if prune else [])
     if changes and not dry_run:
         with progress_bar("writing", writing.read):
             _write(cluster, changes, writing, missing_root=None if stored else root)
@@ -124,6 +127,7 @@ def _write(cluster: ClusterOptions, changes: list[Difference], tally: Tally, *, 
     """Write the changes. An error says how many of them were written."""
 
     async def write(client: Client) -> None:
+        await check_changes(client, changes)
         if missing_root not in (None, "/"):  # the parent of a chroot has no path
             await client.ensure_path(parent_of(missing_root))
         await write_changes(client, changes, tally)

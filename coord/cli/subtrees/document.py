@@ -4,13 +4,15 @@
       "path": "/app",
       "znodes": {
         "/": {"data": ""},
+        "/jobs": {"data": null, "next_sequence": 8},
+        "/jobs/job-0000000007": {"data": "mail"},
         "/logo": {"data": "/w==", "encoding": "base64"},
         "/password": {"data": "secret", "acl": ["digest:ann:HASH:cdrwa"]}
       }
     }
 
-The paths of the znodes are relative to `path`. The file has no versions and no times, and one line for each znode in a
-fixed order. So two exports differ only in the lines of the znodes that differ.
+The paths of the znodes are relative to `path`. The file has one line for each znode, in a fixed order. It has no times,
+and only the counters that recipes need (`counters`). So two exports differ only in the lines of the znodes that differ.
 
 The export of a whole chroot also has `"is_chroot": true`, because its path "/" is not the root of the cluster.
 """
@@ -19,7 +21,8 @@ import base64
 import json
 from collections import Counter
 from collections.abc import Mapping
-from typing import Any, Literal, NamedTuple
+from contextlib import suppress
+from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
@@ -28,16 +31,23 @@ from coord.cli.common.znode_documents import data_document
 from coord_client import ACL
 from coord_client._profiles.values import parse_acl
 from coord_protocol.errors import BadArguments
-from coord_protocol.paths import parent_of, validate_path
+from coord_protocol.paths import MAX_SEQUENCE, parent_of, validate_path
 
 
 class Content(NamedTuple):
     """What a file says about one znode."""
 
-    data: bytes
+    data: bytes | None
+    """None for null, which ZooKeeper's clients tell from empty data."""
 
     acl: tuple[ACL, ...] | None
     """None if the file names no ACL."""
+
+    next_sequence: int | None = None
+    """Number of children ever created, which numbers the next sequential child; None if it does not matter."""
+
+    version: int | None = None
+    """Version of the data; None if it does not matter."""
 
 
 class Document(NamedTuple):
@@ -52,10 +62,20 @@ class Document(NamedTuple):
     """Whether the subtree is the whole chroot of the exporting client."""
 
 
+class _AclFields(msgspec.Struct, forbid_unknown_fields=True):
+    """An ACL entry that has no text form, such as a digest without a hash."""
+
+    perms: Annotated[int, msgspec.Meta(ge=-(2**31), lt=2**31)]
+    scheme: str
+    id: str
+
+
 class _ZnodeFields(msgspec.Struct, forbid_unknown_fields=True):
-    data: str
+    data: str | None
     encoding: Literal["utf-8", "base64"] = "utf-8"
-    acl: list[str] | None = None
+    acl: list[str | _AclFields] | None = None
+    next_sequence: Annotated[int, msgspec.Meta(ge=0, le=MAX_SEQUENCE)] | None = None
+    version: Annotated[int, msgspec.Meta(ge=0, lt=2**31)] | None = None
 
 
 class _DocumentFields(msgspec.Struct, forbid_unknown_fields=True):
@@ -80,12 +100,24 @@ def format_document(document: Document) -> str:
 
 
 def _fields_of(content: Content) -> dict[str, Any]:
-    fields: dict[str, Any] = data_document(content.data)
-    if fields["encoding"] == "utf-8":
+    fields: dict[str, Any] = {"data": None} if content.data is None else data_document(content.data)
+    if fields.get("encoding") == "utf-8":
         del fields["encoding"]
     if content.acl is not None:
-        fields["acl"] = list(map(format_acl, content.acl))
-    return fields
+        fields["acl"] = list(map(_format_entry, content.acl))
+    counters = {"next_sequence": content.next_sequence, "version": content.version}
+    return fields | {name: value for name, value in counters.items() if value is not None}
+
+
+def _format_entry(entry: ACL) -> str | dict[str, Any]:
+    with suppress(ValueError):
+        if parse_acl(text := format_acl(entry)) == entry:
+            return text
+    return entry._asdict()
+
+
+def _parse_entry(entry: str | _AclFields) -> ACL:
+    return parse_acl(entry) if isinstance(entry, str) else ACL(entry.perms, entry.scheme, entry.id)
 
 
 def _json(value: object) -> str:
@@ -118,8 +150,11 @@ def parse_document(text: bytes) -> Document:
 def _content_of(fields: _ZnodeFields) -> Content:
     if fields.acl == []:
         raise ValueError("an ACL needs an entry")
-    data = base64.b64decode(fields.data, validate=True) if fields.encoding == "base64" else fields.data.encode()
-    return Content(data, None if fields.acl is None else tuple(map(parse_acl, fields.acl)))
+    data = None
+    if fields.data is not None:
+        data = base64.b64decode(fields.data, validate=True) if fields.encoding == "base64" else fields.data.encode()
+    acl = None if fields.acl is None else tuple(map(_parse_entry, fields.acl))
+    return Content(data, acl, fields.next_sequence, fields.version)
 
 
 def _without_repeated_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

@@ -222,6 +222,7 @@ _ROWS: Final = (
     _administration(OpCode.READ_LOG, extensions.ReadLogRequest),
     # Parts of a multi or of a reply, and transactions that ZooKeeper creates itself.
     Operation(OpCode.CHECK, Kind.UNSERVED),
+    Operation(OpCode.RAISE_COUNTERS, Kind.UNSERVED),
     Operation(OpCode.ERROR, Kind.UNSERVED),
     Operation(OpCode.NOTIFICATION, Kind.UNSERVED),
     Operation(OpCode.CREATE_SESSION, Kind.UNSERVED),

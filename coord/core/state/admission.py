@@ -151,8 +151,10 @@ def _check_commands(
             if path_length:
                 raise ValueError("a multi with a path of its own")
             yield from _check_commands(block, body, offset, sender, level, is_multi=True)
-        elif is_multi and kind != CommandKind.CREATE:
+        elif is_multi and kind not in (CommandKind.CREATE, CommandKind.RAISE_COUNTERS):
             raise ValueError(f"kind {kind} in a multi")
+        elif kind == CommandKind.RAISE_COUNTERS and not is_multi:
+            raise ValueError(f"kind {kind} outside a multi")
         elif kind in BODIES:
             if path_length:
                 raise ValueError(f"kind {kind} with a path")
@@ -193,6 +195,9 @@ def _encode_again(kind: int, data: bytes, body: int, end: int, number: int, path
         case CommandKind.SET_ACL:
             path, acl = commands.decode_set_acl(data, body, end, path_length)
             return commands.set_acl(0, 0, path, acl, 0)
+        case CommandKind.RAISE_COUNTERS:
+            path, creates = commands.decode_raise_counters(data, body, end, path_length)
+            return commands.raise_counters(0, 0, path, number, creates)
         case CommandKind.CLOSE_SESSION:
             return commands.close_session(0, 0)
         case CommandKind.LEASE_KEEP_ALIVE:

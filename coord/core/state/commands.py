@@ -20,8 +20,9 @@ The frequent commands have packed bodies:
     DELETE, CHECK     path
     SET_DATA          path · data
     SET_ACL           path · acl
-    MULTI             commands CREATE, DELETE, SET_DATA, CHECK; their session fields are ignored and returned unchanged
-                      with the results
+    RAISE_COUNTERS    path · creates i64; `number` is the new version
+    MULTI             commands CREATE, DELETE, SET_DATA, CHECK, RAISE_COUNTERS; their session fields are ignored and
+                      returned unchanged with the results
     CLOSE_SESSION     –
     LEASE_KEEP_ALIVE  ids i64 …
     KEEP_ALIVE        (session i64 · epoch i64) …
@@ -72,6 +73,7 @@ class CommandKind(IntEnum):
     LEASE_REVOKE = 11
     END_LEASE = 12
     CHANGE_MEMBERS = 13
+    RAISE_COUNTERS = 14
 
     CREATE_SESSION = 32
     ATTACH_SESSION = 33
@@ -107,7 +109,9 @@ BODIES: Final[dict[int, type[bodies.Body]]] = {
 }
 """Type of the body of each rare command."""
 
-_KINDS_IN_MULTI: Final = frozenset({CommandKind.CREATE, CommandKind.DELETE, CommandKind.SET_DATA, CommandKind.CHECK})
+_KINDS_IN_MULTI: Final = frozenset(
+    {CommandKind.CREATE, CommandKind.DELETE, CommandKind.SET_DATA, CommandKind.CHECK, CommandKind.RAISE_COUNTERS}
+)
 
 _GROWING: Final = frozenset(
     {CommandKind.CREATE, CommandKind.SET_DATA, CommandKind.SET_ACL, CommandKind.LEASE_GRANT, CommandKind.NAME_SESSION}
@@ -331,6 +335,11 @@ def check(session: int, epoch: int, path: str, version: int) -> bytes:
     return _on_path(CommandKind.CHECK, session, epoch, version, path, b"")
 
 
+def raise_counters(session: int, epoch: int, path: str, version: int, creates: int) -> bytes:
+    """Return a command that raises the counters of a znode. Allowed only as part of a multi."""
+    return _on_path(CommandKind.RAISE_COUNTERS, session, epoch, version, path, _NUMBER.pack(creates))
+
+
 def set_data(session: int, epoch: int, path: str, data: bytes | None, version: int) -> bytes:
     """Return a set_data command. `version` -1 matches any version; `data` None means null."""
     return _on_path(CommandKind.SET_DATA, session, epoch, version, path, data)
@@ -357,7 +366,7 @@ def multi(session: int, epoch: int, operations: Sequence[tuple[int, bytes]]) -> 
     """Return a multi: either all of `operations` (create, delete, set_data, check) are applied, or none. Each operation
     is a pair of the opcode of the client's request and the command. The opcode determines the form of the result."""
     assert all(operation[0] in _KINDS_IN_MULTI for _, operation in operations), (
-        "a multi contains only create, delete, set_data and check"
+        "a multi contains only create, delete, set_data, check and raise_counters"
     )
     parts = [part for opcode, operation in operations for part in (OPCODE.pack(opcode), operation)]
     return _command(CommandKind.MULTI, session, epoch, *parts)
@@ -567,6 +576,11 @@ def decode_set_acl(data: bytes, body: int, end: int, path_length: int) -> tuple[
     """Return the path and the requested ACL of a set_acl."""
     middle = body + path_length
     return data[body:middle].decode(), decode_acl(data[middle:end]) if middle < end else OPEN
+
+
+def decode_raise_counters(data: bytes, body: int, end: int, path_length: int) -> tuple[str, int]:
+    """Return the path and the new count of created children."""
+    return decode_path(data, body, path_length), _NUMBER.unpack(data[body + path_length : end])[0]
 
 
 def decode_numbers(data: bytes, offset: int, end: int) -> tuple[int, ...]:

@@ -62,7 +62,7 @@ FEATURE_LEVELS: Final[dict[int, FeatureLevel]] = {
         "the first release",
         frozenset(
             {
-                *range(CommandKind.CREATE, CommandKind.CHANGE_MEMBERS + 1),
+                *range(CommandKind.CREATE, CommandKind.RAISE_COUNTERS + 1),
                 *range(CommandKind.CREATE_SESSION, CommandKind.HAND_OVER + 1),
             }
         ),

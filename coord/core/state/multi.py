@@ -19,6 +19,7 @@ from coord.core.state.commands import (
     CommandKind,
     decode_create,
     decode_path,
+    decode_raise_counters,
     decode_set_data,
 )
 from coord.core.state.leases import Leases, Session
@@ -169,6 +170,19 @@ class Multi:
             self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return outcome
 
+    def _raise_counters(self, data: bytes, body: int, end: int, version: int, path_length: int) -> Outcome:
+        path, creates = decode_raise_counters(data, body, end, path_length)
+        tree, zxid = self._tree, self._zxid
+        old = tree.znodes.get(path)
+        outcome = znode_operations.raise_counters(tree, self._session, path, version, creates, zxid)
+        if not isinstance(outcome, Znode):
+            return outcome
+        self._undo.append((tree.replace_counters, (path, old)))
+        self._events.append((self._history.record, (EventType.DATA_CHANGED, path, zxid, outcome)))
+        if self._watches.connections:
+            self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
+        return None
+
     def _record(self, event_type: EventType, path: str, znode: Znode) -> None:
         """Let a create or a write enter the history if the multi succeeds."""
         self._events.append((self._history.changes.append, (RecordedChange(self._zxid, event_type, path, znode),)))
@@ -188,6 +202,7 @@ _OPERATIONS: Final[dict[int, Callable[[Multi, bytes, int, int, int, int], Outcom
     CommandKind.DELETE: Multi._delete,
     CommandKind.SET_DATA: Multi._set_data,
     CommandKind.CHECK: Multi._check,
+    CommandKind.RAISE_COUNTERS: Multi._raise_counters,
 }
 
 

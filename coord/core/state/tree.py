@@ -248,6 +248,12 @@ class Tree:
         if self.policies is not None:
             self.touches_chain |= self.policies.changed(path, znode.data)
 
+    def replace_counters(self, path: str, znode: Znode) -> None:
+        """Replace a znode by a znode with the same data and ACL, and other counters."""
+        self.znodes[path] = znode
+        self.near_overflow.pop(path, None)
+        self.index(path, znode)
+
     def close_root(self) -> None:
         """Set ACLs so that only operators can write the root, /zookeeper and /zookeeper/quota, or create their
         children. All clients may still list the root."""

@@ -39,7 +39,7 @@ from coord.core.state.znode import (
     wrap32,
 )
 from coord_protocol.errors import Code
-from coord_protocol.paths import MAX_DEPTH, is_valid_path, with_sequence
+from coord_protocol.paths import MAX_DEPTH, MAX_SEQUENCE, is_valid_path, with_sequence
 from coord_protocol.requests import ANY_VERSION
 
 _LAST_PLAIN_MODE: Final = SEQUENTIAL | EPHEMERAL
@@ -245,6 +245,27 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
     znode = replace(old, acl=fixed, aversion=aversion, body=None)
     znodes[path] = znode
     tree.changed(path, old, znode)
+    return znode
+
+
+def raise_counters(tree: Tree, session: Session, path: str, version: int, creates: int, zxid: int) -> Znode | Code:
+    """Apply raiseCounters, inside a multi: see `RaiseCountersRequest`."""
+    tree.note_access(path)
+    old = tree.znodes.get(path)
+    if old is None:
+        return Code.NO_NODE if is_valid_path(path) else Code.BAD_ARGUMENTS
+    if old.czxid != zxid and not permits(old.acl, ADMIN, session.identities):
+        return Code.NO_AUTH
+    if path == ROOT and SUPER not in session.identities:  # a root without sequence numbers cannot be replaced
+        return Code.NO_AUTH
+    if creates > MAX_SEQUENCE or is_system_path(path) or (tree.policies is not None and tree.policies.is_crdt(path)):
+        return Code.BAD_ARGUMENTS
+    # A negative version has overflowed. Raising it would return to a version that an old fence accepts.
+    if (version != -1 and not 0 <= old.version <= version) or -1 != creates < old.creates:
+        return Code.BAD_VERSION
+    version = old.version if version == -1 else version
+    znode = replace(old, version=version, creates=max(creates, old.creates), mzxid=zxid, body=None)
+    tree.replace_counters(path, znode)
     return znode
 
 

@@ -1,8 +1,6 @@
 """`coord export` and `coord load`, with coord and with ZooKeeper servers."""
 
 import json
-import os
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,27 +13,11 @@ from coord.core.state.acl import digest_of
 from coord_client import ACL, OPEN_ACL_UNSAFE
 from coord_client.sync import Client, connect
 from tests.cli.commands import Ended, Shell
-from tests.servers import SERVER_KINDS
 
 pytestmark = pytest.mark.e2e
 
 ANN: Final = "digest:ann:a"
 ONLY_ANN: Final = (ACL(31, "digest", digest_of(b"ann:a")),)
-
-
-@pytest.fixture(params=SERVER_KINDS)
-def shell(request: pytest.FixtureRequest) -> Shell:
-    """A shell whose root is a new znode."""
-    server = request.getfixturevalue(f"{request.param}_address")
-    root = f"/cli-{os.urandom(8).hex()}"
-    assert Shell(server).ask("create", root).code == 0
-    return Shell(f"{server}{root}")
-
-
-@pytest.fixture
-def client(shell: Shell) -> Iterator[Client]:
-    with connect(shell.servers, auth=[("digest", "ann:a")]) as client:
-        yield client
 
 
 def file_of(znodes: dict[str, Any]) -> bytes:
@@ -215,7 +197,7 @@ def test_load_into_a_counter_is_refused_because_it_would_add(coord_address: str)
         (b'{"path": "/app", "znodes": {"/": {"data": ""}, "/": {"data": ""}}}', "'/' appears twice"),
         (file_of({"/a/b": ""}), "parent '/a' is missing"),
         (file_of({"/..": ""}), "znode '/..'"),
-        (file_of({"/a": {"data": 5}}), "znode '/a': Expected `str`"),
+        (file_of({"/a": {"data": 5}}), "znode '/a': Expected `str"),
         (file_of({"/a": {"data": "", "acls": []}}), "unknown field `acls`"),
         (file_of({"/a": {"data": "", "acl": []}}), "needs an entry"),
         (file_of({"/a": {"data": "?", "encoding": "base64"}}), "base64"),

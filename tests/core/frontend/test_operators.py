@@ -23,6 +23,7 @@ FOR_ALL: Final = {
     OpCode.CRDT,
     OpCode.FRESHNESS,
     OpCode.CHILDREN_PAGE,
+    OpCode.RAISE_COUNTERS,
     OpCode.READ_CHANGES,
 }
 """Extensions that any client may use. A new one requires operator rights unless it is listed here."""

@@ -31,8 +31,9 @@ from tests.core.world import World
 WIDE_NAME: Final = "\U0001f600" * MAX_NAME_LENGTH
 WIDE_COMPONENT: Final = "\u4e00" * 4000
 
-NOT_LISTS: Final = {OpCode.READ_LOG, OpCode.READ_SNAPSHOT, OpCode.END_LEASE}
-"""The first two return as many bytes as the request asks for. The third would end the test's state."""
+NOT_LISTS: Final = {OpCode.READ_LOG, OpCode.READ_SNAPSHOT, OpCode.END_LEASE, OpCode.RAISE_COUNTERS}
+"""The first two return as many bytes as the request asks for. The third would end the test's state. The fourth is
+only a part of a multi."""
 
 
 def test_no_reply_of_an_extension_is_longer_than_clients_accept() -> None:

@@ -144,6 +144,7 @@ def test_kinds_keep_their_numbers() -> None:
         "LEASE_REVOKE": 11,
         "END_LEASE": 12,
         "CHANGE_MEMBERS": 13,
+        "RAISE_COUNTERS": 14,
         "CREATE_SESSION": 32,
         "ATTACH_SESSION": 33,
         "KEEP_ALIVE": 34,
@@ -161,7 +162,7 @@ def test_kinds_keep_their_numbers() -> None:
 
 def test_multi_accepts_only_znode_operations() -> None:
     """The client's server refuses other operations before this function is called."""
-    with pytest.raises(AssertionError, match="a multi contains only create, delete, set_data and check"):
+    with pytest.raises(AssertionError, match="a multi contains only"):
         commands.multi(3, 5, [(0, commands.close_session(3, 5))])
 
 

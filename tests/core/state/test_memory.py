@@ -116,7 +116,7 @@ LIMITED_ELSEWHERE = {CommandKind.ADD_AUTH, CommandKind.NAME_SESSION, CommandKind
 """Commands whose memory has a limit of its own: that of sessions (`test_sessions.py`), or of members."""
 
 STORE_NOTHING = {
-    *(CommandKind.DELETE, CommandKind.CHECK, CommandKind.CLOSE_SESSION),
+    *(CommandKind.DELETE, CommandKind.CHECK, CommandKind.RAISE_COUNTERS, CommandKind.CLOSE_SESSION),
     *(CommandKind.LEASE_KEEP_ALIVE, CommandKind.LEASE_REVOKE, CommandKind.END_LEASE),
 }
 

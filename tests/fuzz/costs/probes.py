@@ -49,7 +49,14 @@ MULTI_REPEATS: Final = 50
 """Number of times that a long multi repeats its operations."""
 
 _DELETE: Final = OpCode.DELETE, DeleteRequest(NEW, -1)
-_NO_REQUESTS: Final = OpCode.ERROR, OpCode.NOTIFICATION, OpCode.CREATE_SESSION, OpCode.DELETE_CONTAINER, OpCode.CHECK
+_NO_REQUESTS: Final = (
+    OpCode.ERROR,
+    OpCode.NOTIFICATION,
+    OpCode.CREATE_SESSION,
+    OpCode.DELETE_CONTAINER,
+    OpCode.CHECK,
+    OpCode.RAISE_COUNTERS,
+)
 _POLICIES: Final = b"reads=linearizable", b"kind=chain", b"", b"reads=session"
 
 
@@ -248,6 +255,7 @@ def random_multi(random: Random, scenes: Sequence[Scene]) -> Probe:
 _MULTI: Final = encode_multi_request(
     [
         (OpCode.CHECK, requests.CheckVersionRequest(PARENT, -1)),
+        (OpCode.RAISE_COUNTERS, extensions.RaiseCountersRequest(PARENT, -1, -1)),
         (OpCode.CREATE, CreateRequest(NEW, b"", OPEN, 0)),
         (OpCode.SET_DATA, SetDataRequest(NEW, b"data", -1)),
         _DELETE,

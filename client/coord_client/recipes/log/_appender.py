@@ -188,6 +188,8 @@ class Appender:
         parents = (self._layout.segment(segment), self._layout.entries(segment), self._layout.markers(segment))
         with suppress(NodeExists):
             await retry_forever(partial(self._client.multi, [Create(parent) for parent in parents]))
+        if await retry_forever(partial(self._client.exists, parents[-1])) is None:
+            raise DataInconsistency(path, f"the log lacks {parents[-1]}; finish the load or the deletion of the log")
 
     async def _new_ticket(self) -> str:
         """Create a guard for a writer that has no marker, and return its path."""

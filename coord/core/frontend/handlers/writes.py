@@ -17,7 +17,7 @@ from coord.core.state import commands
 from coord.core.state.commands import CommandKind, on_ascii_path
 from coord.core.state.outcomes import STEP
 from coord_protocol.errors import MarshallingError
-from coord_protocol.extensions import NameSessionRequest
+from coord_protocol.extensions import NameSessionRequest, RaiseCountersRequest
 from coord_protocol.multi import iterate_multi_request
 from coord_protocol.records import OPEN_ACL_BYTES
 from coord_protocol.requests import (
@@ -153,6 +153,8 @@ def _multi_in_steps(check_path: CheckPath, caller: Caller, frame: bytes) -> Gene
                 operation = commands.set_data(*_NO_SESSION, request.path, request.data, request.version)
             case CheckVersionRequest():
                 operation = commands.check(*_NO_SESSION, request.path, request.version)
+            case RaiseCountersRequest():
+                operation = commands.raise_counters(*_NO_SESSION, request.path, request.version, request.creates)
             case _:
                 raise MarshallingError(detail=f"{type(request).__name__} is not allowed in a multi")
         check_path(caller, request.path)

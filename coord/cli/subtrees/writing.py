@@ -1,0 +1,133 @@
+"""Write the changes of a load.
+
+The requests are built here, because the client's API has neither null data nor `raiseCounters`.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from coord.cli.common.progress import Tally
+from coord.cli.subtrees.changes import Difference
+from coord.core.state.acl import is_admissible
+from coord_client import Client
+from coord_client._operations.transaction import Check
+from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_protocol.errors import InvalidAcl, NoAuth, NoNode, RequestTooLarge, error_for
+from coord_protocol.extensions import RaiseCountersRequest
+from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure
+from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetDataRequest
+
+OVERHEAD_BYTES: Final = 100
+"""Upper bound for the bytes that an operation or its reply takes beside the operation's record."""
+
+
+class _Write(NamedTuple):
+    """Operations on one znode that belong into the same transaction."""
+
+    path: str
+    operations: list[Operation]
+
+    is_last: bool = True
+    """Whether these operations finish the change of the znode."""
+
+    @property
+    def size(self) -> int:
+        return sum(OVERHEAD_BYTES + len(record.encode()) for _, record in self.operations)
+
+
+async def check_changes(client: Client, changes: Sequence[Difference]) -> None:
+    """Raise an error for an invalid ACL, a znode that is too large, or a CRDT znode. Change nothing."""
+    session = client.session
+    for change in changes:
+        if session.has_extensions and not is_admissible(change.new_acl or ()):
+            raise InvalidAcl(change.path, "correct its ACL in the file, or add --no-acls")
+    for batch in _batches(client, changes):
+        if (size := _request(batch).size) > session.max_request_bytes:
+            raise RequestTooLarge(batch[0].path, size, session.max_request_bytes)
+        with suppress(NoNode, NoAuth):  # a server refuses a transaction with a CRDT znode before it applies any check
+            await client.multi([Check(write.path) for write in batch])
+
+
+async def write_changes(client: Client, changes: Sequence[Difference], tally: Tally) -> None:
+    """Write the changes in their order, in one transaction if they fit into one. `tally` counts the finished changes.
+
+    A transaction cannot set an ACL. ACLs are set first, so that new data is never readable under an old ACL. An ACL
+    that only forbids writes is set last, because it may forbid these very changes.
+    """
+    tally.update(0, len(changes))
+    with_acls = [change for change in changes if change.old and change.new_acl]
+    for change in with_acls:
+        if not change.only_forbids_writes:
+            await _set_acl(client, change, tally)
+    for batch in _batches(client, changes):
+        await _commit(client, batch)
+        tally.done += sum(write.is_last for write in batch)
+    for change in with_acls:
+        if change.only_forbids_writes:
+            await _set_acl(client, change, tally)
+
+
+async def _set_acl(client: Client, change: Difference, tally: Tally) -> None:
+    assert change.old is not None
+    assert change.new_acl is not None
+    await client.set_acl(change.path, change.new_acl, change.old.stat.aversion)
+    tally.done += not change.needs_transaction  # other changes are counted with their transactions
+
+
+async def _commit(client: Client, batch: Sequence[_Write]) -> None:
+    request = _request(batch)
+    answer = await client.session.call(request)
+    if request.opcode == OpCode.MULTI and (failure := find_failure(decode_multi_response(answer.frame, ANSWER_OFFSET))):
+        index, code = failure
+        raise error_for(code, [write.path for write in batch for _ in write.operations][index])
+
+
+def _request(batch: Sequence[_Write]) -> Request:
+    """Return a multi, or a plain setData, which has room for more data."""
+    operations = [operation for write in batch for operation in write.operations]
+    match operations:
+        case [(opcode, SetDataRequest() as record)]:
+            return Request(opcode, record.encode(), record.path)
+        case _:
+            return Request(OpCode.MULTI, encode_multi_request(operations))
+
+
+def _batches(client: Client, changes: Iterable[Difference]) -> Iterator[list[_Write]]:
+    """Group the writes into transactions of up to half the size that the server accepts."""
+    batch: list[_Write] = []
+    room = limit = client.session.max_request_bytes // 2
+    for write in (write for change in changes if change.needs_transaction for write in _writes(client, change)):
+        size = write.size
+        if batch and size > room:
+            yield batch
+            batch, room = [], limit
+        batch.append(write)
+        room -= size
+    if batch:
+        yield batch
+
+
+def _writes(client: Client, change: Difference) -> Iterator[_Write]:
+    """Yield the writes of a change. They fail if the znode has changed meanwhile."""
+    path, old, new, counters = change
+    full, version = client.session.chroot.to_server(path), old.stat.version if old else 0
+    if new is None:
+        yield _Write(path, [(OpCode.DELETE, DeleteRequest(full, version))])
+        return
+
+    def create(data: bytes | None) -> Operation:
+        return OpCode.CREATE, CreateRequest(full, data, new.acl or client.default_acl, CreateMode.PERSISTENT)
+
+    setting: list[Operation] = [(OpCode.SET_DATA, SetDataRequest(full, new.data, version))]
+    raising: list[Operation] = [(OpCode.RAISE_COUNTERS, RaiseCountersRequest(full, *counters))] if counters else []
+    storing = [create(new.data)] if old is None else setting if old.data != new.data else []
+    if (whole := _Write(path, storing + raising)).size <= client.session.max_request_bytes:
+        yield whole
+        return
+    # The largest data fits only into a setData of its own.
+    if old is None:
+        yield _Write(path, [create(b"")], is_last=False)
+    yield _Write(path, setting, is_last=not raising)
+    if raising:
+        yield _Write(path, raising)

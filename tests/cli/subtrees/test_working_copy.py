@@ -1,0 +1,199 @@
+"""A loaded subtree works as its original did, or the load is refused before it changes anything."""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import count
+from typing import Any, Final
+
+import pytest
+from kazoo.client import KazooClient
+
+import coord
+from coord.cli.subtrees import reading
+from coord.core.state.acl import MAX_ID_LENGTH, digest_of
+from coord_client import ACL, recipes
+from coord_client.sync import Client, connect
+from coord_client.sync.recipes import Log, Queue
+from coord_protocol.errors import DataInconsistency
+from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.records import MAX_ACL_ENTRIES
+from tests.cli.commands import Ended, Shell
+
+pytestmark = pytest.mark.e2e
+
+SUPERUSER: Final = "digest:super:pw"
+
+on_coord: Final = pytest.mark.parametrize("shell", ["coord"], indirect=True)
+
+
+def copy(shell: Shell, *options: str) -> Ended:
+    exported = shell.ask("export", "/old", COORD_AUTH=SUPERUSER)
+    assert exported.code == 0, exported.stderr
+    return shell.ask("load", "-", "/new", *options, stdin=exported.stdout, COORD_AUTH=SUPERUSER)
+
+
+@contextmanager
+def kazoo_client(shell: Shell) -> Iterator[KazooClient]:
+    kazoo = KazooClient(shell.servers)
+    kazoo.start()
+    try:
+        yield kazoo
+    finally:
+        kazoo.stop()
+        kazoo.close()
+
+
+@pytest.mark.parametrize("taken", [0, 3, 5])
+def test_queue_of_kazoo_keeps_its_order_or_is_refused(shell: Shell, taken: int, request: pytest.FixtureRequest) -> None:
+    items = [b"%d" % number for number in range(7)]
+    with kazoo_client(shell) as kazoo:
+        old, new = kazoo.Queue("/old"), kazoo.Queue("/new")
+        for item in items[:5]:
+            old.put(item)
+        for _ in range(taken):
+            old.get()
+
+        loaded = copy(shell)
+
+        if taken == 3 and request.node.callspec.params["shell"] != "coord":
+            assert (loaded.code, kazoo.exists("/new")) == (1, None)
+            return
+        for item in items[5:]:
+            new.put(item)
+        assert list(iter(new.get, None)) == items[taken:]
+
+
+def test_null_and_empty_data_stay_different(shell: Shell) -> None:
+    with kazoo_client(shell) as kazoo:
+        for path, data in {"/old": None, "/old/null": None, "/old/empty": b"", "/new": b""}.items():
+            kazoo.create(path, data)
+
+        copy(shell)
+
+        assert [kazoo.get(path)[0] for path in ("/new", "/new/null", "/new/empty")] == [None, None, b""]
+
+
+def test_names_that_end_with_times_need_no_counter(shell: Shell, client: Client) -> None:
+    client.create("/old/at-1795592827206", make_parents=True)
+    assert shell.ask("export", "/old").document["znodes"]["/"] == {"data": ""}
+
+
+@on_coord
+@pytest.mark.parametrize("start", [2**30 + 5, 2**31 - 1, 2**32 + 5])
+def test_high_sequence_numbers_continue(shell: Shell, client: Client, start: int) -> None:
+    file = {"path": "/old", "znodes": {"/": {"data": "", "next_sequence": start}}}
+    shell.ask("load", "-", stdin=json.dumps(file).encode())
+    last = int(client.create("/old/", sequence=True)[-10:])
+
+    copy(shell)
+
+    assert client.create("/new/", sequence=True) == f"/new/{last + 1}"
+
+
+@on_coord
+def test_load_replaces_the_items_of_another_queue_only_with_prune(shell: Shell, client: Client) -> None:
+    Queue(client, "/old").put(b"old")
+    Queue(client, "/new").put(b"new")
+
+    assert (copy(shell).code, copy(shell, "--prune").code) == (1, 0)
+    assert Queue(client, "/new").get() == b"old"
+
+
+@on_coord
+@pytest.mark.parametrize("length", [1, 2, 3])
+def test_load_into_another_log_is_refused(shell: Shell, client: Client, length: int) -> None:
+    for path in ["/old"] * 2 + ["/new"] * length:
+        Log(client, path).append(path.encode())
+    before = shell.ask("export", "/new").text
+
+    assert copy(shell, "--prune").code == 1
+    assert shell.ask("export", "/new").text == before
+
+
+def test_interrupted_load_of_a_log_continues(coord_address: str) -> None:
+    shell = Shell(coord_address)
+    with connect(coord_address) as client:
+        for _ in range(4):
+            Log(client, "/old").append(b"x" * 300_000)
+        Log(client, "/old").truncate(2)
+        client.create("/new")
+        shell.ask("quota", "set", "/new", "--max-bytes", "400000")
+        assert copy(shell).code != 0
+        with pytest.raises(DataInconsistency):
+            Log(client, "/new").append(b"", timeout=30)
+        shell.ask("quota", "clear", "/new")
+
+        assert copy(shell).code == 0
+
+        assert copy(shell, "--json").document == []
+        assert Log(client, "/new").append(b"") == 5
+
+
+@on_coord
+def test_export_shows_one_moment_of_a_busy_log(shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    Log(client, "/old").append(b"1")
+    get = reading._get
+
+    async def write_and_get(reader: Any, path: str) -> Any:
+        log = recipes.Log(reader, "/old")
+        await log.truncate(await log.append(b"more"))
+        return await get(reader, path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(reading, "_get", write_and_get)
+        busy = shell.ask("export", "/old")
+
+    assert busy.document == shell.ask("export", "/old").document
+
+
+def test_export_never_shows_half_a_transaction(shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    client.create("/old/child", make_parents=True)
+    get, numbers = reading._get, count()
+
+    async def write_and_get(reader: Any, path: str) -> Any:
+        if (number := next(numbers)) < 4:
+            await reader.transaction().set("/old", b"%d" % number).set("/old/child", b"%d" % number).commit()
+        return await get(reader, path)
+
+    monkeypatch.setattr(reading, "_get", write_and_get)
+    znodes = shell.ask("export", "/old").document["znodes"]
+
+    assert znodes["/"] == znodes["/child"]
+
+
+def test_superuser_copies_odd_acls_and_the_largest_data() -> None:
+    acls = {
+        "a": (ACL(1, "digest", "bob:x"),),
+        "b": (ACL(0, "digest", "bob:word:"), ACL(-7, "world", "anyone"), ACL(1, "x509", "")),
+        "c": tuple(ACL(1, "digest", f"{each}:\n".ljust(MAX_ID_LENGTH, "x")) for each in range(MAX_ACL_ENTRIES)),
+    }
+    largest = b"x" * (MAX_FRAME_BYTES - 20 - len("/old/c"))
+    with (
+        coord.embedded(super_digest=digest_of(b"super:pw")) as server,
+        connect(server.address, auth=[("digest", "super:pw")]) as client,
+    ):
+        shell = Shell(server.address)
+        for name, acl in acls.items():
+            client.create(f"/old/{name}", acl=acl, make_parents=True)
+        client.set("/old/c", largest)
+
+        assert copy(shell).code == 0
+        exported = shell.ask("export", "/old", COORD_AUTH=SUPERUSER)
+        refused = shell.ask("load", "-", "/longer/path", stdin=exported.stdout, COORD_AUTH=SUPERUSER)
+
+        assert {name: client.get_acl(f"/new/{name}")[0] for name in acls} == acls
+        assert client.get("/new/c").data == largest
+        assert refused.code != 0
+        assert client.exists("/longer") is None
+
+
+def test_large_load_with_a_crdt_znode_changes_nothing(coord_address: str) -> None:
+    shell = Shell(coord_address)
+    shell.ask("policy", "set", "/new/z", "kind=crdt", "type=counter")
+    with connect(coord_address) as client:
+        client.create("/old/a", b"x" * 600_000, make_parents=True)
+        client.create("/old/z/hits", b"2", make_parents=True)
+
+        assert copy(shell).code != 0
+        assert client.exists("/new/a") is None
