@@ -21,14 +21,22 @@ reached within the client's `retry_timeout`. The exception is `CrdtRegister.writ
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Final, NamedTuple
 
 from coord_client._operations.pages import ChildPages
 from coord_client._session.connection import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.session import Session
 from coord_protocol.arguments import require_type, wrong_type
-from coord_protocol.errors import ApiError, ClientClosed, ConnectionLost, LocalProtocolError, NoNode, SessionExpired
+from coord_protocol.errors import (
+    ApiError,
+    ClientClosed,
+    ConnectionLost,
+    HistoryChanged,
+    LocalProtocolError,
+    NoNode,
+    SessionExpired,
+)
 from coord_protocol.extensions import CrdtRequest, CrdtResponse
 from coord_protocol.paths import join, parent_of, validate_path
 from coord_protocol.policies import DataType
@@ -68,16 +76,18 @@ class Additions:
 async def send(session: Session, request: CrdtRequest) -> CrdtResponse:
     """Send a request for a CRDT znode, and repeat it until it is answered, also in a new session.
 
-    The write of a register is not repeated: another client may have replaced the text in the meantime.
+    The write of a register is not repeated: another client may have replaced the text in the meantime. No write is
+    repeated after the cluster's past has changed.
     """
     is_repeatable = request.data is None or request.type is not DataType.REGISTER
     answer = Request(OpCode.CRDT, request.encode(), request.path or "", is_repeatable=is_repeatable)
     connection = session.connections
     try:
-        while answer.state is not RequestState.ANSWERED:
-            with suppress(SessionExpired):  # only raised while the request waits for a connection
-                await session.call_extension(answer)
-    except (ConnectionLost, ClientClosed) as error:
+        with nullcontext() if request.data is None else session.past.pinned(session.chroot.to_client(answer.path)):
+            while answer.state is not RequestState.ANSWERED:
+                with suppress(SessionExpired):  # only raised while the request waits for a connection
+                    await session.call_extension(answer)
+    except (ConnectionLost, ClientClosed, HistoryChanged) as error:
         error.definite = not answer.xid  # a request gets its xid when it is sent
         raise
     except ApiError as error:

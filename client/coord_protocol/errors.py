@@ -425,8 +425,9 @@ class HistoryCompacted(ExtensionError):
 class HistoryChanged(CoordError):
     """The cluster has another history than before: entries of its log were changed or removed.
 
-    That happens if its data was replaced by a backup, if members lost data, or if its files were changed. A watch
-    with `after` raises this error if its servers now belong to another cluster.
+    That happens if its data was replaced by a backup, if members lost data, or if its files were changed. Watches and
+    readers of logs then raise this error, and so does a position or a token from before the change. For an append or a
+    command, `definite` is False if the new history may contain it.
     """
 
     definite = True

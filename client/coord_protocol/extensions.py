@@ -175,6 +175,18 @@ class ChildrenPage(Record):
     older: int32
 
 
+class ConnectExtension(Record):
+    """Follows the `ConnectResponse` in its frame, also if the session has expired.
+
+    `max_request_bytes`: the server's `limits.max_frame_bytes`. `cluster`: id of the cluster; 0 if it has none yet.
+    `zxid`: last zxid that the server has applied. Unless the server is read-only, it covers all earlier commits.
+    """
+
+    max_request_bytes: int32
+    cluster: int64
+    zxid: int64
+
+
 class ReadChangesRequest(Record):
     """Read one page of the changes at `path`. The server answers `HistoryCompacted` if it has forgotten some of them.
 

@@ -33,6 +33,7 @@ from coord_client._runtime.blocks import outside_of_blocks
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.misuse import checked_scope
 from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.past import FIRST_TOKEN
 from coord_client._session.sasl import SASL_SCHEMES
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
@@ -40,7 +41,15 @@ from coord_client._session.watches import DEFAULT_STREAM_SIZE, Change, WatchStre
 from coord_client._znode import Znode
 from coord_client.reads import ReadConsistency, Reads
 from coord_protocol.arguments import require_type, wrong_type
-from coord_protocol.errors import BadArguments, LocalProtocolError, NoAuth, NodeExists, NoNode, RequestTooLarge
+from coord_protocol.errors import (
+    BadArguments,
+    HistoryChanged,
+    LocalProtocolError,
+    NoAuth,
+    NodeExists,
+    NoNode,
+    RequestTooLarge,
+)
 from coord_protocol.multi import decode_multi_response, encode_multi_request
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
@@ -461,23 +470,33 @@ class BaseClient:
         """Wait until the server has applied all writes committed before this call, so that later reads see them.
 
         `at_least`: the `token()` of another client. The call then waits only if this client has not seen that state
-        yet.
+        yet. Raises `HistoryChanged` for a token of another cluster, or from before a restore.
 
         `path` is sent to the server, as in ZooKeeper. The call covers the writes to all paths.
         """
         require_type("at_least", at_least, int, optional=True)
-        if at_least is None or self.token() < at_least:
-            full = self.session.chroot.to_server(path)
-            await self.session.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
-        if at_least is not None and self.token() < at_least:
-            raise LocalProtocolError(
-                f"zxid {at_least} does not belong to this cluster, whose last zxid is {self.token()}; check the zxid "
-                "and the servers"
+        if at_least is not None and self._has_seen(at_least):
+            return
+        full = self.session.chroot.to_server(path)
+        await self.session.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
+        if at_least is None or self._has_seen(at_least):
+            return
+        if at_least >= FIRST_TOKEN:
+            raise HistoryChanged(
+                f"{path}: the position or token {at_least} is from another cluster, or from before a restore or a loss"
+                " of data; discard it, and read the data again"
             )
+        raise LocalProtocolError(
+            f"zxid {at_least} does not belong to this cluster, whose last zxid is {self.session.last_zxid}; check the"
+            " zxid and the servers"
+        )
+
+    def _has_seen(self, token: int) -> bool:
+        return 0 <= self.session.past.zxid_of(token) <= self.session.last_zxid
 
     def token(self) -> int:
-        """Return the zxid of the newest state that this client has seen. Another client can pass it to `sync`."""
-        return self.session.last_zxid
+        """Return a 64-bit number for the newest state that this client has seen. Any client can pass it to `sync`."""
+        return self.session.past.token(self.session.past.zxid)
 
     # Identity.
 
@@ -529,6 +548,9 @@ class BaseClient:
         all writes that are acknowledged so far. Raises `HistoryCompacted` if the zxid is too old, and
         `ExtensionUnavailable` on ZooKeeper. `coord_client._operations.changes` has the details.
 
+        `after` also takes a `ChangeStream.position`. A position of another cluster, or from before a restore, raises
+        `HistoryChanged`.
+
         Without `after`, the watch is ZooKeeper's persistent watch, whose `WatchEvent`s have no data. After a reconnect,
         an event with `is_gap` says that events may be missing. The iteration raises `WatchOverflow` if the reader is
         more than `size` events behind, and `SessionExpired` if the session expires.
@@ -550,7 +572,7 @@ class BaseClient:
             if after < 0:
                 raise LocalProtocolError(f'{path}: after is {after}; pass a zxid, or "now"')
             await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
-        stream = ChangeStream(self.session, path, after, recursive=recursive)
+        stream = ChangeStream(self.session, path, self.session.past.zxid_of(after), recursive=recursive)
         try:
             await stream.fetch()
             yield stream

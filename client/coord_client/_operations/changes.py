@@ -1,10 +1,10 @@
 """Watches that resume from a zxid, and that carry the data of each change.
 
-    async with client.watch("/jobs", recursive=True, after=zxid) as changes:
+    async with client.watch("/jobs", recursive=True, after=stored) as changes:
         async for change_set in changes:                  # one for each transaction
             for event in change_set.events:
                 print(event.type, event.path, event.data)
-            zxid = changes.position                       # store it, to resume after a restart of the program
+            stored = changes.position                     # store it, to resume after a restart of the program
 
 Each server keeps the latest changes in memory. The iteration reads them in pages, when it has run out of changes. So no
 queue grows behind a slow reader, and a new connection or session needs no special treatment. After the last page, the
@@ -26,7 +26,6 @@ from coord_client._runtime.retry import retry_forever
 from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.watches import Change, WatchEvent
-from coord_protocol.errors import HistoryChanged
 from coord_protocol.extensions import ChangeRecord, ChangesPage, ReadChangesRequest
 from coord_protocol.records import EventType, Stat
 from coord_protocol.requests import OpCode
@@ -52,7 +51,7 @@ class ChangeSet(NamedTuple):
     """All changes that one transaction has made to the watched znodes."""
 
     zxid: int
-    """Zxid of the transaction. A watch with `after=zxid` begins with the next change set."""
+    """Zxid of the transaction. To resume a watch, store `ChangeStream.position`, which names the cluster too."""
 
     events: tuple[ZnodeEvent, ...]
     """The changes, in the order in which they were made. There is at least one."""
@@ -70,8 +69,7 @@ class HistoryCursor:
         """Zxid up to which all changes were read."""
         self._skip = 0
         """Number of the server's recorded changes after `after` that were passed. A page can end in a transaction."""
-        self._cluster: int | None = None
-        """Id of the cluster that has sent the first page."""
+        self.past = session.past
 
     def skip_to(self, zxid: int) -> None:
         """Leave out the changes up to `zxid`. This never moves the cursor back."""
@@ -87,11 +85,9 @@ class HistoryCursor:
             self._full, self._is_recursive, self.after, self._skip, self._omits_data, watch=watch is not None
         )
         request = Request(OpCode.READ_CHANGES, record.encode(), self._full, is_repeatable=True, watch=watch)
-        page = ChangesPage.decode((await self._session.call_extension(request)).frame, ANSWER_OFFSET)
-        if self._cluster not in (None, page.cluster):
-            path = self._session.chroot.to_client(self._full)
-            raise HistoryChanged(f"{path}: another cluster has replaced the watched one; read the znodes again")
-        self._cluster, self.after, self._skip = page.cluster, page.after, page.skip
+        with self.past.pinned(self._session.chroot.to_client(self._full)):
+            page = ChangesPage.decode((await self._session.call_extension(request)).frame, ANSWER_OFFSET)
+        self.after, self._skip = page.after, page.skip
         return page
 
 
@@ -100,7 +96,7 @@ class ChangeStream:
 
     The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
     raises `HistoryCompacted` if the server has forgotten the next change, and `NoAuth` if the client may no longer read
-    the watched znode. It raises `HistoryChanged` if the servers now belong to another cluster.
+    the watched znode. It raises `HistoryChanged` if the cluster's past has changed, for example by a restore.
     """
 
     def __init__(self, session: Session, path: str, after: int, *, recursive: bool) -> None:
@@ -118,7 +114,12 @@ class ChangeStream:
 
     @property
     def position(self) -> int:
-        """Zxid up to which the iteration has returned all changes. A new watch with `after=position` continues it."""
+        """A 64-bit number for `zxid` in this cluster. A new watch with `after=position` continues the iteration."""
+        return self._cursor.past.token(self.zxid)
+
+    @property
+    def zxid(self) -> int:
+        """Zxid up to which the iteration has returned all changes. Store `position`, which names the cluster too."""
         if self._unread:
             return self._unread[0].zxid - 1
         if self._next_change is not None and not self._next_change.has_fired:
@@ -141,6 +142,7 @@ class ChangeStream:
     async def __anext__(self) -> ChangeSet:
         await anyio.lowlevel.checkpoint()
         while not self._is_closed:
+            self._cursor.past.require(self.path)
             if self._unread and self._unread[0].zxid <= self._cursor.after:
                 return self._take_change_set()
             if self._next_change is None:

@@ -30,10 +30,9 @@ from coord_client._runtime.blocks import Block
 from coord_client._runtime.event_loop import Event
 from coord_client._session.watches import Change
 from coord_protocol.errors import Code, MarshallingError, RemoteProtocolError
-from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION
+from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION, ConnectExtension
 from coord_protocol.frames import (
     AUTH_XID,
-    LENGTH,
     NOTIFICATION_XID,
     PING_XID,
     REPLY_HEADER,
@@ -169,12 +168,14 @@ class Connected(NamedTuple):
     extensions: int
     """Version of coord's extensions that the server offers; 0 for a plain ZooKeeper."""
     is_read_only: bool = False
-    max_request_bytes: int | None = None
-    """Size limit for requests that the server has announced; None for ZooKeeper, which announces no limit."""
+    server: ConnectExtension | None = None
+    """The server's limit, cluster and zxid; None for ZooKeeper."""
 
 
 class Expired(NamedTuple):
     """The server does not know the session, or has ended it."""
+
+    server: ConnectExtension | None = None
 
 
 class Notified(NamedTuple):
@@ -316,17 +317,17 @@ class Connection:
         password = response.password or b""
         if len(password) != PASSWORD_BYTES:  # the bytes of another service must not be taken for a session expiry
             raise RemoteProtocolError(f"the session password has an invalid length of {len(password)} bytes")
+        extensions = response.protocol_version if response.protocol_version >= EXTENSIONS_VERSION else 0
+        rest = body[len(response.encode()) :]
+        server = ConnectExtension.decode(rest) if extensions and rest else None
         if response.timeout_ms <= 0:
-            events.append(Expired())
+            events.append(Expired(server))
             self.close("the session has expired")
             return
         self.phase = Phase.OPEN
         self.timeout = response.timeout_ms / 1000
-        extensions = response.protocol_version if response.protocol_version >= EXTENSIONS_VERSION else 0
-        rest = body[len(response.encode()) :]
-        limit = LENGTH.unpack_from(rest)[0] if extensions and rest else None
         events.append(
-            Connected(response.session_id, password, self.timeout, extensions, bool(response.read_only), limit)
+            Connected(response.session_id, password, self.timeout, extensions, bool(response.read_only), server)
         )
 
     def _ping_due_at(self) -> float:

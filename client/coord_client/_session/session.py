@@ -16,6 +16,7 @@ one turn of the event loop are sent together, and all answers received together 
     Connector          tries servers until one accepts the handshake
     Transport          the reader, writer and timer tasks of one connection
     SessionLifetime    the session's id and deadline, and the locks that end with the session
+    Past               detects that the cluster was restored or replaced
     StateBroadcast     the state, and the tasks that wait for its changes
     WatchRegistration  sets the watches again on each connection
     PoisonRequests     detects a request that breaks each connection
@@ -53,6 +54,7 @@ from coord_client._session.dialing import ByteStream, close_now
 from coord_client._session.host_provider import HostProvider
 from coord_client._session.lifetime import SessionLifetime
 from coord_client._session.options import SessionOptions
+from coord_client._session.past import NO_CLUSTER, ExpiredWithPast, Past, require_pinned_pasts
 from coord_client._session.poison_requests import PoisonRequests
 from coord_client._session.sasl import SASL_SCHEMES, NoTicket, credentials_of, log_in
 from coord_client._session.session_state import SessionState, StateBroadcast
@@ -85,6 +87,7 @@ from coord_protocol.requests import (
     OpCode,
     RemoveWatchesRequest,
     SetSASLResponse,
+    SyncRequest,
     WatcherType,
 )
 
@@ -139,6 +142,8 @@ class Session:
         """Pairs of authentication scheme and data. They are used first on each connection, beginning with SASL."""
         self.connector = Connector(host_provider, options, rng)
         self.lifetime = SessionLifetime(options.session_timeout, options.drift)
+        self.past = Past()
+        """History that the servers continue. A new object replaces it when the cluster's past changes."""
         self.states = StateBroadcast()
         self.watches = Watches(chroot)
         self.transport: Transport | None = None
@@ -251,6 +256,7 @@ class Session:
                 transport = await self._next_transport(anyio.current_time() + self.options.retry_timeout, expiries)
             if request.blocks and (block := ended_block()) is not None:
                 await refuse_write(block)
+            require_pinned_pasts()
             self._check_size(request)
             request.state = RequestState.WAITING
             done = request.done = self._new_event()
@@ -349,22 +355,23 @@ class Session:
         self.watches.fail(ClientClosed())
         self.states.close()
 
-    def expire(self) -> None:
+    def expire(self, error: SessionExpired | None = None) -> None:
         """Treat the session as expired: end its watches and locks. The next connection asks for a new session."""
         log.warning("session %#x has expired, with its locks and ephemeral znodes", self.session_id)
         self._last_zxid = 0
-        self.watches.fail(SessionExpired())
+        self.watches.fail(error or SessionExpired())
         self.lifetime.on_expired()
         self.states.set(SessionState.LOST)
 
     async def _next_transport(self, give_up_at: float, expiries: int) -> Transport:
         """Wait for a connection. `expiries`: value of `SessionLifetime.expiries` when the caller's request began."""
+        past = self.past
         with anyio.CancelScope(deadline=give_up_at):
             while True:
                 if self.is_closed:
                     raise ClientClosed(definite=True)
                 if self.lifetime.expiries != expiries:
-                    raise SessionExpired(definite=True)
+                    raise SessionExpired(past.lost_because or "the session has expired", definite=True)
                 if self.transport is not None:
                     return self.transport
                 await self.states.wait_changed()
@@ -374,7 +381,7 @@ class Session:
     def max_request_bytes(self) -> int:
         """Size limit for a request at the server of the latest connection."""
         assert self._handshake is not None, "the size limit is known only after a handshake"
-        return self._handshake.max_request_bytes or self.options.max_request_bytes
+        return (self._handshake.server or self.options).max_request_bytes
 
     def _check_size(self, request: Request) -> None:
         if request.size > self.max_request_bytes:
@@ -426,7 +433,7 @@ class Session:
             timeout=self.options.session_timeout,
             session_id=self.session_id,
             password=self.lifetime.password,
-            last_zxid=self._last_zxid,
+            last_zxid=0 if self._may_be_ahead_of_zookeeper() else self._last_zxid,
             accepts_read_only=self._accepts_read_only,
             is_status_only=self.options.is_status_only,
         )
@@ -434,12 +441,51 @@ class Session:
         await transport.do_handshake()
         if transport is not self.transport and transport.connection.phase is Phase.OPEN:
             await self._log_in(transport)
-            self._open(transport)
+            self._submit_credentials(transport)
+            if self._must_ask_for_zxid(transport):
+                await self._check_zookeeper(transport, is_resumed=hello.session_id != NO_SESSION)
+            if transport.connection.phase is Phase.OPEN:
+                self._open(transport)
         # An accepted connection is returned even if the bytes behind the handshake have closed it already: callers may
         # use it, so `run` must end it like any other connection.
         if transport is not self.transport:
-            raise ConnectionLost(transport.connection.closed_because)
+            raise self._auth_failure or ConnectionLost(transport.connection.closed_because)
         return transport
+
+    def _may_be_ahead_of_zookeeper(self) -> bool:
+        """Return whether to leave the zxid out of the handshake. A restored ZooKeeper would never answer otherwise."""
+        return self.past.cluster == NO_CLUSTER and anyio.current_time() > self.deadline
+
+    def _must_ask_for_zxid(self, transport: Transport) -> bool:
+        """Return whether neither side of the handshake has compared the server's zxid with the client's past."""
+        return not self.has_extensions and not self.is_read_only and transport.connection.last_zxid < self.past.zxid
+
+    async def _check_zookeeper(self, transport: Transport, *, is_resumed: bool) -> None:
+        """Close the connection unless the server has reached the zxid that the client has seen."""
+        request = Request(OpCode.SYNC, SyncRequest("/").encode())
+        await transport.ask(request)
+        if request.state is not RequestState.ANSWERED or request.err:
+            transport.connection.close("the server has not answered a sync")
+        elif not is_resumed:
+            self._check_past(transport, NO_CLUSTER, request.zxid)
+        elif request.zxid < self.past.zxid:
+            # A deposed leader also answers a sync. The creation of a new session needs a quorum, and so gives proof.
+            transport.connection.close("the server lacks data that the session has seen")
+            self.expire()
+
+    def _check_past(self, transport: Transport, cluster: int, zxid: int | None) -> bool:
+        """Return whether a server continues the past. If not, end that past, the session and the connection."""
+        reason = self.past.contradiction(cluster, zxid)
+        if reason is None:
+            self.past.cluster = cluster
+            return True
+        message = f"the cluster's past has changed: {reason}; earlier writes may be lost, so read the data again"
+        log.warning("%s: %s", transport.address, message)
+        self.past.lost_because = message
+        self.past = Past()
+        transport.connection.close("the cluster's past has changed")
+        self.expire(ExpiredWithPast(message))
+        return False
 
     async def _log_in(self, transport: Transport) -> None:
         """Carry out the SASL logins on a connection that callers cannot use yet."""
@@ -469,14 +515,28 @@ class Session:
                 case Notified():
                     self.watches.notify(event.type, event.path, event.zxid)
                 case Connected():
+                    if not self._continues_past(transport, event):
+                        return
                     self._on_connected(transport, event)
                     self._on_confirmed(connection)
                 case Pong():
                     self._on_confirmed(connection)
-                case Expired():
-                    self.expire()
+                case Expired(server):
+                    if server is None or self._check_past(transport, server.cluster, server.zxid):
+                        self.expire()
                     return
         self._last_zxid = max(self._last_zxid, connection.last_zxid)
+        self.past.zxid = max(self.past.zxid, self._last_zxid)
+
+    def _continues_past(self, transport: Transport, handshake: Connected) -> bool:
+        server = handshake.server
+        if self.options.is_status_only:
+            return True
+        if server is None:
+            return self._check_past(transport, NO_CLUSTER, None)
+        if self.past.cluster == NO_CLUSTER and handshake.session_id == self.session_id:
+            self.past.cluster = server.cluster  # `coord import` has taken over ZooKeeper's data with this session
+        return self._check_past(transport, server.cluster, None if handshake.is_read_only else server.zxid)
 
     def _on_answered(self, connection: Connection, request: Request) -> None:
         self._registration.on_answered(request)
@@ -499,18 +559,22 @@ class Session:
     def _on_connected(self, transport: Transport, handshake: Connected) -> None:
         self._handshake = handshake
         self.lifetime.on_connected(handshake)
-        if not any(scheme in SASL_SCHEMES for scheme, _ in self.credentials):
+        needs_login = any(scheme in SASL_SCHEMES for scheme, _ in self.credentials)
+        if not needs_login and not self._must_ask_for_zxid(transport):
+            self._submit_credentials(transport)
             self._open(transport)
 
-    def _open(self, transport: Transport) -> None:
-        """Queue the credentials, the watches and the session's name, and then let callers use the connection."""
-        self.connections += 1
+    def _submit_credentials(self, transport: Transport) -> None:
         for scheme, auth in self.credentials:
             if scheme in SASL_SCHEMES:
                 continue
             request = Request(OpCode.AUTH, AuthPacket(0, scheme, auth).encode(), scheme)
             self._check_size(request)
             transport.submit(request)
+
+    def _open(self, transport: Transport) -> None:
+        """Queue the watches and the session's name, and then let callers use the connection."""
+        self.connections += 1
         for request in self._registration.restore(self.max_request_bytes):
             transport.submit(request)
         if self.options.name and self.has_extensions:

@@ -1,7 +1,7 @@
 """An in-memory copy of a part of the tree. It stores the results of reads and reports the differences.
 
 The parent of each stored znode is stored as well, up to the root of the subtree. A stored znode is never replaced by an
-older version.
+older version, except after `distrust`.
 """
 
 from collections.abc import Iterator
@@ -54,6 +54,11 @@ class Subtree:
         """Names of the children by parent path; a parent without children has no entry."""
         self.unreadable: set[str] = set()
         """Paths that the client may not read. They and their descendants are not stored."""
+        self._distrusted: set[str] = set()
+
+    def distrust(self) -> None:
+        """Let the next read of each stored znode replace it, even with an older version."""
+        self._distrusted = set(self._znodes)
 
     def get(self, path: str) -> Znode | None:
         """Return the znode, or None if it is not stored."""
@@ -79,8 +84,9 @@ class Subtree:
         assert self.has_place_for(path), "a znode is stored only after its parent"
         self.unreadable.discard(path)
         old = self._znodes.get(path)
-        if old is not None and _is_older(znode.stat, old.stat):
+        if old is not None and path not in self._distrusted and _is_older(znode.stat, old.stat):
             return None
+        self._distrusted.discard(path)
         self._znodes[path] = znode
         if old is not None:
             if (znode.stat.mzxid, znode.stat.version, znode.data) == (old.stat.mzxid, old.stat.version, old.data):

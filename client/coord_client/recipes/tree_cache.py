@@ -24,6 +24,9 @@ keeps its content, with `is_live` False. After the reconnect, it asks the server
 cannot tell: on ZooKeeper, after too many changes, if an ACL has changed or hides a change, or if the subtree has CRDT
 znodes. The cache recovers in this way until the scope is left.
 
+If the cluster's past has changed, for example by a restore, the cache reads all znodes again and reports the
+differences. Only then can a path return to an older state.
+
 The cache uses a persistent recursive watch (ZooKeeper since 3.6, and coord). ZooKeeper 3.8 keeps only one watch per
 path and connection (ZOOKEEPER-4466): there, a `get_and_watch` of the cache's root path by the same client would remove
 the cache's watch. Several caches do not interfere, because all of them use this kind of watch, whatever their depth.
@@ -50,7 +53,6 @@ from coord_client._runtime.callbacks import call_listener
 from coord_client._runtime.event_loop import Event, Mailbox, new_event
 from coord_client._runtime.misuse import async_only, scope_function
 from coord_client._runtime.retry import RETRY_PAUSE
-from coord_client._session.connection import NO_SESSION
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import DEFAULT_STREAM_SIZE, WatchStream
 from coord_client._znode import Znode
@@ -114,8 +116,9 @@ class TreeCache:
         self._since = float("-inf")
         self._is_interrupted = False
         """Whether events may be missing since the last load started; another load will follow then."""
-        self._synced_session = NO_SESSION
-        """Session in which `_catch_up` has last called `sync`."""
+        self._synced_expiries: int | None = None
+        """Number of expired sessions when `_catch_up` has last called `sync`. A new cluster repeats session ids."""
+        self._past = client.session.past
         self._history: HistoryCursor | None = None
         """Position up to which a read was requested for each change; None if the next load must read all znodes."""
         self._opened: Event | None = None
@@ -320,8 +323,7 @@ class TreeCache:
         if await self._request_changed():
             self._readings.load([self.path, *self.unreadable])
         else:
-            self._history = None  # also if the next line raises an error
-            self._history = await self._open_history()
+            self._history = self._open_history()
             self._request_read(self.path, is_deep=True)
         self._is_interrupted = False
 
@@ -341,17 +343,13 @@ class TreeCache:
                     return True
         return False
 
-    async def _open_history(self) -> HistoryCursor | None:
+    def _open_history(self) -> HistoryCursor | None:
         """Return a cursor at the present state; None if there is no history, or if the cache has only one znode."""
-        if self.depth != 0:
-            session = self._client.session
-            full = session.chroot.to_server(self.path)
-            history = HistoryCursor(session, full, session.last_zxid, is_recursive=True, omits_data=True)
-            with suppress(*_NO_HISTORY):
-                # The cursor learns the id of the cluster. The page's changes do not matter, as a full load follows.
-                await history.read()
-                return history
-        return None
+        session = self._client.session
+        if self.depth == 0 or not session.has_extensions:
+            return None
+        full = session.chroot.to_server(self.path)
+        return HistoryCursor(session, full, session.last_zxid, is_recursive=True, omits_data=True)
 
     def _on_loaded(self) -> None:
         if not self._is_interrupted:
@@ -413,10 +411,14 @@ class TreeCache:
         A server that continues a session has all changes that the session has seen. The server of a new session may lag
         behind.
         """
-        session_id = self._client.session_id
-        if session_id == NO_SESSION or session_id != self._synced_session:
-            await self._client.sync(self.path)
-            self._synced_session = session_id
+        session = self._client.session
+        if self._synced_expiries == session.lifetime.expiries:
+            return
+        await self._client.sync(self.path)
+        if self._synced_expiries != session.lifetime.expiries:  # otherwise a concurrent read was faster
+            if self._past.is_lost or not session.has_extensions:  # a change of ZooKeeper's past can go unnoticed
+                self._subtree.distrust()
+            self._synced_expiries, self._past = session.lifetime.expiries, session.past
 
     def _covers(self, path: str) -> bool:
         """Return whether `path` is in the cache's subtree, and within `depth`."""

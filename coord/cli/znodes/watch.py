@@ -135,7 +135,7 @@ async def _follow_after(
 ) -> None:
     """Like `_follow`, for the changes after a zxid. Only whole transactions are reported."""
     async with client.watch(path, recursive=recursive, after=after) as changes:
-        start = changes.position if after == "now" else after
+        start = changes.zxid if after == "now" else client.session.past.zxid_of(after)
         click.echo(f"watching {path} after zxid {start}", err=True)
         if initial:
             znode = None

@@ -8,11 +8,9 @@ import pytest
 
 import coord
 from coord.core.frontend.handlers import changes as handler
-from coord_client import ChangeSet, ChangeStream, Client, EventType, connect
-from coord_protocol.address import Address
+from coord_client import ChangeSet, ChangeStream, Client, EventType
 from coord_protocol.errors import (
     ExtensionUnavailable,
-    HistoryChanged,
     HistoryCompacted,
     LocalProtocolError,
     NoAuth,
@@ -21,7 +19,7 @@ from coord_protocol.errors import (
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.inline_server import UNREADABLE, Action, InlineServer, Link, Once
+from tests.client.inline_server import UNREADABLE, Action, InlineServer, Once
 from tests.client.opening import client_of, cut
 from tests.client.ways import ClientWorld, in_every_way
 
@@ -273,23 +271,6 @@ async def test_invalid_positions_and_zookeeper_are_reported() -> None:
             with pytest.raises(error):
                 async with who.watch("/app", after=after):  # type: ignore[arg-type]
                     pass
-
-
-@on_both_backends
-async def test_watch_notices_that_another_cluster_has_taken_over_the_address() -> None:
-    servers = [InlineServer(), InlineServer()]
-    servers[1].replace_cluster_id()
-
-    async def dial(address: Address) -> Link:
-        return await servers[0].dial(address)
-
-    async with connect("a:1", dial=dial) as client, client.watch("/", recursive=True, after="now") as changes:
-        servers.pop(0).cut_all()
-        for number in range(20):
-            servers[0].create(f"/{number}")
-
-        with pytest.raises(HistoryChanged, match="another cluster"):
-            await anext(changes)
 
 
 async def test_watch_continues_at_other_members_and_after_a_restart_of_all() -> None:

@@ -157,27 +157,25 @@ class _Watcher:
     async def _watch(self, path: str, *, is_recursive: bool) -> None:
         """Open a watch at the model's position, and read it for a while."""
         world, client = self._world, self._program.client
-        known, session, token = world.frontier(), client.session_id, client.token()
+        known, session, token = world.frontier(), client.session_id, client.session.last_zxid
         after: int | Literal["now"] = "now" if self.model is None else self.model.position
         async with client.watch(path, recursive=is_recursive, after=after) as changes:
             if self.model is None:
-                self.model = WatchModel(
-                    world.committed, _address_of(self._program), path, is_recursive, changes.position
-                )
-                if changes.position < known:
-                    raise Violation("a watch repeats no event", f"now is {changes.position}, but {known} was applied")
+                self.model = WatchModel(world.committed, _address_of(self._program), path, is_recursive, changes.zxid)
+                if changes.zxid < known:
+                    raise Violation("a watch repeats no event", f"now is {changes.zxid}, but {known} was applied")
             try:
                 with trio.move_on_after(inf if world.is_stopping else world.rng.choice((0.3, 1.0, 3.0, 10.0, inf))):
                     await self._read(changes, self.model, session, token)
             except EXPECTED as error:
                 raise Violation("a watch continues by itself", repr(error)) from error
-            self.model.on_position(changes.position)
+            self.model.on_position(changes.zxid)
 
     async def _read(self, changes: ChangeStream, model: WatchModel, session: int, token: int) -> None:
         """Read and check change sets for ever. Before the watch was opened, `session` had seen the zxid `token`."""
         program, rng = self._program, self._world.rng
         while True:
-            model.on_position(changes.position)
+            model.on_position(changes.zxid)
             with trio.move_on_after(program.moment() if rng.random() < 0.1 else inf), program.counted("change set"):
                 change_set = await anext(changes)
                 model.on_change_set(change_set, token if program.client.session_id == session else 0)

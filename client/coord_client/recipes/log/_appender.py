@@ -57,9 +57,10 @@ _GUARD, _MARKER, _ENTRY, _SEGMENT, _FENCE = range(5)
 
 
 class Appender:
-    """The appends of one `Log` object, and its knowledge of the log's end."""
+    """The appends of one `Log` object, and its knowledge of the log's end. That knowledge is valid only in `past`."""
 
     def __init__(self, client: BaseClient, layout: Layout) -> None:
+        self.past = client.session.past
         self._client = client
         self._layout = layout
         self._known_last = 0

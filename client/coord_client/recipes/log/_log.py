@@ -42,13 +42,14 @@ class Log:
         The call continues through lost connections and expired sessions until it knows the outcome. After `timeout`
         seconds it raises `OperationTimeout`. The entry is then appended once or not at all, as after a cancellation.
         Raises `RequestTooLarge` if the entry does not fit into a request, whose limit is 1 MiB by default.
+        Raises `HistoryChanged` if the cluster's past changes during the call.
         """
         require_type("data", data, bytes)
         require_type("fence", fence, Check, optional=True)
         if after is not None:
             self._require_position("after", after, lowest=0)
-        with within(timeout):
-            return await self._appender.append(data, after, fence)
+        with within(timeout), self._client.session.past.pinned(self.path):
+            return await self._current_appender().append(data, after, fence)
         raise OperationTimeout(f"{self.path}: no reply to an append in {timeout:g} s; the log may have the entry")
 
     def follow(self, position: int = 1) -> LogReader:
@@ -68,7 +69,7 @@ class Log:
 
         The result is 0 before the first append. A truncation does not change it.
         """
-        return await read_current(self._client, self.path, self._appender.read_last)
+        return await read_current(self._client, self.path, lambda: self._current_appender().read_last())
 
     async def truncate(self, before: int, *, fence: Check | None = None) -> None:
         """Delete the entries before a position. The other entries keep their positions. `fence`: see `Held.fence`.
@@ -88,6 +89,11 @@ class Log:
             operations: list[Op] = [Set(self.path, b"%d" % kept, version), *deletions, *fencing(fence)]
             with suppress(BadVersion):  # another client, or an attempt whose reply was lost, has truncated the log
                 await until_answered(partial(self._client.multi, operations))
+
+    def _current_appender(self) -> Appender:
+        if self._appender.past.is_lost:
+            self._appender = Appender(self._client, self._layout)
+        return self._appender
 
     def _require_position(self, name: str, position: int, *, lowest: int) -> None:
         require_type(name, position, int)

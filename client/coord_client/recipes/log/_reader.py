@@ -42,12 +42,13 @@ class LogReader:
     """An endless iterator over the entries of a log, for one task. `Log.follow` returns it.
 
     The iteration continues through lost connections and expired sessions. It raises `LogTruncated` if the next entry
-    was deleted. A cancelled step loses no entry.
+    was deleted, and `HistoryChanged` if the cluster's past has changed. A cancelled step loses no entry.
     """
 
     def __init__(self, client: BaseClient, layout: Layout, position: int) -> None:
         self._client = client
         self._layout = layout
+        self._past = client.session.past
         self._position = position
         self._known_last = 0
         """A position that the log has reached for certain."""
@@ -73,10 +74,9 @@ class LogReader:
     async def __anext__(self) -> LogEntry:
         await anyio.lowlevel.checkpoint()
         while not self._fetched:
-            if self._position > self._known_last:
-                await retry_forever(self._wait_for_entry)
-            else:
-                await retry_forever(self._fetch)
+            with self._past.pinned(self._layout.path):
+                await retry_forever(self._wait_for_entry if self._position > self._known_last else self._fetch)
+        self._past.require(self._layout.path)
         self._position += 1
         return self._fetched.popleft()
 
@@ -176,7 +176,7 @@ class LogReader:
 
 def log_deleted(path: str) -> DataInconsistency:
     """Return the error for a log that has lost entries which this process has seen."""
-    return DataInconsistency(path, "the log was deleted, or restored from a backup; restart all processes that use it")
+    return DataInconsistency(path, "the log was deleted, or replaced by a copy; restart all processes that use it")
 
 
 async def read_first(client: BaseClient, path: str) -> tuple[int, int]:

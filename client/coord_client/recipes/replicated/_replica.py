@@ -77,6 +77,9 @@ class Replicated(Generic[S_co]):
         Raises `TypeError` if the command does not fit the annotations of `apply`, and `RequestTooLarge` if the command
         does not fit into a request. Raises `ResultLost` if the command was applied, but this replica was so far behind
         that it has loaded a snapshot instead. For the rare `ConnectionLost`, see `coord_client.recipes.log`.
+
+        Raises `HistoryChanged` if the cluster's past changes during the call. Unless the error is `definite`, the
+        restored state may contain the command.
         """
         require_type("fence", fence, Check, optional=True)
         submission = Submission(*self._tasks.program.encode_command(command), fence)
@@ -103,10 +106,13 @@ class Replicated(Generic[S_co]):
 
         `await bank.wait(bank.position + 1)` waits for the next commands of any process. After `timeout` seconds the
         call raises `OperationTimeout`.
+
+        Raises `HistoryChanged` if the cluster's past changes, because positions are then used again. The replica has
+        reloaded its state by then.
         """
         require_type("position", position, int)
         with within(timeout):
-            return await self._tasks.wait_for(position)
+            return await self._tasks.wait_for(position, self._tasks.past)
         raise OperationTimeout(f"{self.path}: the replica has not reached {position} in {timeout:g} s", definite=True)
 
     def follow(
@@ -123,7 +129,8 @@ class Replicated(Generic[S_co]):
         all commands that are not handled. `fence` protects the stored progress; see `Held.fence`.
 
         A stream without stored progress begins after the position `after`, by default after `self.position`. The
-        iteration raises `LogTruncated` if the log no longer has the next command.
+        iteration raises `LogTruncated` if the log no longer has the next command, and `HistoryChanged` if the cluster's
+        past has changed.
 
         The stream keeps a second copy of the state in memory.
         """

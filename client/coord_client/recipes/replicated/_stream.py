@@ -18,7 +18,7 @@ from coord_client.recipes.replicated._consumers import Cursor, consumer_path, re
 from coord_client.recipes.replicated._machine import Machine, Raised
 from coord_client.recipes.replicated._snapshots import Snapshots
 from coord_client.recipes.replicated._tasks import Tasks
-from coord_protocol.errors import LogTruncated, NodeExists, NoNode
+from coord_protocol.errors import HistoryChanged, LogTruncated, NodeExists, NoNode
 
 C = TypeVar("C")
 R = TypeVar("R")
@@ -50,6 +50,7 @@ class CommandStream(Generic[C, R]):
         self._program = tasks.program
         self._znode = None if name is None else consumer_path(tasks.program.path, name)
         self._fence = fence
+        self._past = tasks.past
         self._cursor = self._stored = Cursor(after + 1, 0)
         """The first command that the stream has not returned."""
         self._machine: Machine | None = None
@@ -61,6 +62,15 @@ class CommandStream(Generic[C, R]):
 
     async def __anext__(self) -> Applied[C, R]:
         self._tasks.raise_if_stopped()
+        try:
+            self._past.require(self._program.path)
+            with self._past.pinned(self._program.path):
+                return await self._next()
+        except HistoryChanged:
+            await self._tasks.wait_loaded()  # so that the caller can open a new stream at once
+            raise
+
+    async def _next(self) -> Applied[C, R]:
         if self._machine is None:
             await retry_forever(self._read_cursor)
             self._machine = await self._load()
@@ -102,7 +112,7 @@ class CommandStream(Generic[C, R]):
         return machine
 
     async def _apply_next(self, machine: Machine) -> None:
-        await self._tasks.wait_for(machine.position + 1)
+        await self._tasks.wait_for(machine.position + 1, self._past)
         position, data = await anext(self._reader)
         batch = decode_batch(data)
         outcomes = machine.apply(batch)

@@ -5,7 +5,8 @@
     check    checks the state at each checkpoint, votes, and saves snapshots (`_checkpoints`)
     watch    compares the state with each verdict
 
-The last three tasks begin again if the replica's next entry was deleted.
+The last three tasks begin again if the replica's next entry was deleted, or if the cluster's past has changed. Their
+requests are pinned to one past (`coord_client._session.past`), so no vote or snapshot of a lost state is stored.
 
 If a batch gets the next position that the replica needs, `write` applies it at once. So a command of the only active
 replica takes one round trip.
@@ -13,7 +14,7 @@ replica takes one round trip.
 
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
@@ -26,6 +27,7 @@ from coord_client._runtime.blocks import Block, current_blocks, ended_block, on_
 from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever
+from coord_client._session.past import Past
 from coord_client.recipes._common.background import running
 from coord_client.recipes._common.signal import Signal
 from coord_client.recipes.log._log import Log
@@ -35,7 +37,7 @@ from coord_client.recipes.replicated._checkpoints import Checkpoints, Request
 from coord_client.recipes.replicated._machine import Machine, Program, Raised
 from coord_client.recipes.replicated._snapshots import Snapshots
 from coord_client.recipes.replicated._votes import Vote, Votes
-from coord_protocol.errors import ClientClosed, CoordError, LogTruncated, ReplicaStopped, ResultLost
+from coord_protocol.errors import ClientClosed, CoordError, HistoryChanged, LogTruncated, ReplicaStopped, ResultLost
 from coord_protocol.paths import join
 
 MAX_SUBMISSION_BYTES: Final = 128 * 1024
@@ -64,6 +66,7 @@ class _OwnBatch:
     """Commands of this replica that share an entry of the log. They come from the same blocks, with the same fence."""
 
     id: bytes
+    past: Past
     blocks: tuple[Block, ...]
     fence: Check | None
     appending: anyio.CancelScope = field(default_factory=anyio.CancelScope)
@@ -83,7 +86,7 @@ class _OwnBatch:
 
     def accepts(self, size: int, blocks: tuple[Block, ...], fence: Check | None) -> bool:
         has_room = not self.is_sent and not self.forces_snapshot and self.size + size <= MAX_SUBMISSION_BYTES
-        return has_room and self.blocks == blocks and self.fence == fence
+        return has_room and not self.past.is_lost and self.blocks == blocks and self.fence == fence
 
     def finish(self, outcomes: list[Any]) -> None:
         for submission, outcome in zip(self.submissions, outcomes, strict=True):
@@ -101,6 +104,7 @@ class _OwnBatch:
 class _Copy:
     """A state that was loaded from one snapshot, and everything that belongs to that state."""
 
+    past: Past
     machine: Machine
     reader: LogReader
     checkpoints: Checkpoints
@@ -136,7 +140,7 @@ class Tasks:
         await self.log.last()  # the tasks would wait for a server without a time limit
         try:
             async with self._running(self._follow), self._running(self._write):
-                await self.wait_for(0)
+                await self.wait_loaded()
                 yield
                 if not self._is_failure_reported and not self.client.session.is_closed:
                     # This wait also raises a failure that no method has reported. Without the wait for the checkpoint,
@@ -152,18 +156,34 @@ class Tasks:
         assert self._copy is not None
         return self._copy.machine
 
+    @property
+    def past(self) -> Past:
+        """The past to which the state and the position of `machine` belong."""
+        assert self._copy is not None
+        return self._copy.past
+
     def raise_if_stopped(self) -> None:
         if self._failure is not None:
             self._is_failure_reported = True
             raise self._failure
 
-    async def wait_for(self, position: int) -> None:
-        """Wait until the replica has applied the entry at `position`. Raises the replica's failure."""
-        await self._wait_until(partial(self._has_applied, position))
+    async def wait_loaded(self) -> None:
+        """Wait until the replica follows the log of the current past. Raises the replica's failure."""
+        await self._wait_until(partial(self._has_applied, 0))
+
+    async def wait_for(self, position: int, past: Past) -> None:
+        """Wait until the replica has applied the entry at `position` of `past`. Raises the replica's failure.
+
+        If that past is lost, raises `HistoryChanged` as soon as the replica has reloaded.
+        """
+        await self._wait_until(lambda: self._has_applied(0 if past.is_lost else position))
+        past.require(self._path)
 
     async def catch_up(self) -> None:
         self.raise_if_stopped()
-        await self.wait_for(await retry_forever(self.log.last))
+        last = await retry_forever(self.log.last)
+        with suppress(HistoryChanged):  # the reload has caught up with the new log
+            await self.wait_for(last, self.client.session.past)
 
     async def submit(self, submission: Submission) -> None:
         """Add a command to the last batch, and wait until the command has an outcome."""
@@ -174,7 +194,7 @@ class Tasks:
         size = COMMAND_OVERHEAD_BYTES + len(submission.data)
         batches, blocks = self._batches, current_blocks()
         if not batches or not batches[-1].accepts(size, blocks, submission.fence):
-            batches.append(_OwnBatch(self.client.session.rng.randbytes(ID_BYTES), blocks, submission.fence))
+            batches.append(self._new_batch(blocks, submission.fence))
             self._changed.notify()
         batch = batches[-1]
         batch.submissions[submission] = None
@@ -196,8 +216,8 @@ class Tasks:
     async def save_snapshot(self) -> None:
         """Append empty entries until one of them becomes a checkpoint, and wait for its snapshot."""
         while True:
-            await self.wait_for(0)
-            batch = _OwnBatch(self.client.session.rng.randbytes(ID_BYTES), current_blocks(), None, forces_snapshot=True)
+            await self.wait_loaded()
+            batch = self._new_batch(current_blocks(), None, forces_snapshot=True)
             self._batches.append(batch)
             self._changed.notify()
             await batch.done.wait()
@@ -207,12 +227,17 @@ class Tasks:
             if batch.request and batch.request.is_done:
                 return
 
+    def _new_batch(self, blocks: tuple[Block, ...], fence: Check | None, *, forces_snapshot: bool = False) -> _OwnBatch:
+        session = self.client.session
+        return _OwnBatch(session.rng.randbytes(ID_BYTES), session.past, blocks, fence, forces_snapshot=forces_snapshot)
+
     async def _wait_until(self, condition: Callable[[], bool]) -> None:
         await self._changed.wait_until(lambda: self._failure is not None or condition())
         self.raise_if_stopped()
 
     def _has_applied(self, position: int) -> bool:
-        return self._copy is not None and self._copy.is_live and self._copy.machine.position >= position
+        copy = self._copy
+        return copy is not None and copy.is_live and not copy.past.is_lost and copy.machine.position >= position
 
     def _has_no_request(self) -> bool:
         copy = self._copy
@@ -224,6 +249,8 @@ class Tasks:
         async def run() -> None:
             try:
                 await task()
+            except HistoryChanged:
+                pass  # `_follow` gets this error too, and starts the task again
             except Exception as error:  # the application's tasks raise it
                 self._stop(error)
             except BaseException as error:
@@ -254,7 +281,7 @@ class Tasks:
         data = Batch(batch.id, follows, [one.data for one in batch.submissions]).encode()
         applied = copy.machine.position
         try:
-            with batch.appending:
+            with batch.appending, batch.past.pinned(self._path):
                 position = await on_behalf_of(batch.blocks, partial(self.log.append, data, fence=batch.fence))
         except CoordError as error:
             batch.fail(error)
@@ -265,8 +292,10 @@ class Tasks:
             raise log_deleted(self.log.path)
         if copy.is_live and not copy.is_encoding:
             await self._apply(copy, LogEntry(position, data))
-        await self._changed.wait_until(lambda: batch.is_done or self._has_applied(position))
-        if batch.outcomes is None:
+        await self._changed.wait_until(lambda: batch.is_done or batch.past.is_lost or self._has_applied(position))
+        if batch.past.is_lost:
+            batch.fail(batch.past.error(self._path, definite=False))
+        elif batch.outcomes is None:
             batch.fail(ResultLost(self._path, position))
         elif not batch.is_done:
             batch.finish(batch.outcomes)
@@ -275,21 +304,25 @@ class Tasks:
         missing = 0
         with self._following:
             while True:
+                past = self.client.session.past
                 try:
-                    await self._stay_current(await self._load())
+                    with past.pinned(self._path):
+                        await self._stay_current(await self._load(past))
+                except HistoryChanged:
+                    missing = self._votes.first_write = 0
                 except LogTruncated as truncated:
                     if truncated.position == missing:
                         raise  # no snapshot has that entry, so a client has truncated the log by hand
                     missing = truncated.position
 
-    async def _load(self) -> _Copy:
+    async def _load(self, past: Past) -> _Copy:
         """Return a new copy that has caught up with the log, and agrees with the last verdict."""
         verdict = await self._votes.read_verdict() or Vote(-1)
         snapshots = Snapshots(self.client, self._path, self._snapshot_bytes)
         base = await snapshots.load() or self.program.initial
         machine = await self.program.restore(base)
         checkpoints = Checkpoints(self.program, base, self._votes, snapshots, self._changed)
-        copy = _Copy(machine, self.log.follow(base.position + 1), checkpoints)
+        copy = _Copy(past, machine, self.log.follow(base.position + 1), checkpoints)
         if (last := await retry_forever(self.log.last)) < base.position:
             raise log_deleted(self.log.path)
         if verdict.position == base.position:
@@ -321,7 +354,7 @@ class Tasks:
     async def _apply(self, copy: _Copy, entry: LogEntry) -> None:
         """Apply an entry if it is the next entry that the copy needs."""
         machine = copy.machine
-        if entry.position != machine.position + 1 or self._failure is not None:
+        if entry.position != machine.position + 1 or copy.past.is_lost or self._failure is not None:
             return
         batch = decode_batch(entry.data)
         if batch is FOREIGN:

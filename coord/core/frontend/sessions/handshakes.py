@@ -29,8 +29,8 @@ from coord.core.state.acl import MAX_ID_LENGTH, SUPER, Identity
 from coord.core.state.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
 from coord.core.state.machine import Machine, Outcome
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION
-from coord_protocol.frames import LENGTH, frame
+from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION, ConnectExtension
+from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
 
 READ_ONLY_SESSIONS = -(1 << 63)
@@ -259,10 +259,11 @@ class Handshakes:
             password=password,
             read_only=connection.phase is Phase.READ_ONLY if connection.knows_read_only else None,
         )
-        limit = (
-            LENGTH.pack(self._config.limits.max_frame_bytes) if has_extensions and connection.knows_read_only else b""
-        )
-        self._output.enqueue(connection, frame(response.encode() + limit))
+        body = response.encode()
+        if has_extensions and connection.knows_read_only:
+            cluster = 0 if self._machine.cluster is None else self._machine.cluster.id
+            body += ConnectExtension(self._config.limits.max_frame_bytes, cluster, self._machine.applied_index).encode()
+        self._output.enqueue(connection, frame(body))
 
 
 def _identity_of_socket(caller: Caller) -> Identity | None:

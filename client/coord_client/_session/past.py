@@ -1,0 +1,91 @@
+"""Detects that the cluster's past has changed, so that writes which the client has seen may no longer exist.
+
+A restore, a recovery, and a start on empty directories each make a cluster with a new id. A repair or a rolled back
+disk keeps the id, but takes the zxids back. The session compares both numbers before it uses a connection. If they do
+not continue its `Past`, it marks that past as lost, expires, and begins a new past.
+
+So code that gives up at `SessionExpired` needs nothing more. Code that carries knowledge from one session to the next
+keeps the `Past` in which it has gained that knowledge, and sends its requests within `Past.pinned`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Final
+
+from coord_protocol.errors import HistoryChanged, SessionExpired
+
+NO_CLUSTER: Final = 0
+"""Cluster id of ZooKeeper, which reports none."""
+
+FIRST_TOKEN: Final = 1 << 62
+"""Lower numbers are plain zxids. A token is a zxid plus an offset that depends on the cluster, and fits into an int64.
+In another cluster, the token stands for a random number, which is almost never one of that cluster's zxids."""
+
+_pins: ContextVar[tuple[tuple[Past, str], ...]] = ContextVar("coord_client._session.past", default=())
+"""The pasts on which the running code relies, each with the path for the error message."""
+
+
+class ExpiredWithPast(SessionExpired, HistoryChanged):
+    """The session has ended because the cluster's past has changed. Watches that end with their session raise it."""
+
+
+class Past:
+    """One line of a cluster's history, as far as the client has seen it."""
+
+    def __init__(self) -> None:
+        self.cluster: int | None = None
+        """Id of the cluster; None before the first connection."""
+        self.zxid = 0
+        """Highest zxid that the client has seen, in any session."""
+        self.lost_because: str | None = None
+        """Description of the change; None while the servers continue this past."""
+
+    @property
+    def is_lost(self) -> bool:
+        return self.lost_because is not None
+
+    def contradiction(self, cluster: int, zxid: int | None) -> str | None:
+        """Return why a server does not continue this past, or None. `zxid` is None if the server may lag behind."""
+        if self.cluster not in (None, cluster):
+            return "another cluster has replaced it, after a restore, a recovery or a start without data"
+        if zxid is not None and zxid < self.zxid:
+            return f"it has lost data, and has gone back from zxid {self.zxid} to {zxid}"
+        return None
+
+    def error(self, path: str, *, definite: bool = True) -> HistoryChanged:
+        """Return the error for a user of `path` that relies on this lost past."""
+        error = HistoryChanged(f"{path}: {self.lost_because}")
+        error.definite = definite
+        return error
+
+    def require(self, path: str) -> None:
+        """Raise `HistoryChanged` if this past is lost."""
+        if self.is_lost:
+            raise self.error(path)
+
+    @contextmanager
+    def pinned(self, path: str) -> Iterator[None]:
+        """Let each request of the block, and of tasks that it starts, raise `HistoryChanged` once this past is lost."""
+        before = _pins.get()
+        _pins.set((*before, (self, path)))
+        try:
+            yield
+        finally:
+            _pins.set(before)
+
+    def token(self, zxid: int) -> int:
+        """Return a number that stands for `zxid` only in this cluster."""
+        return FIRST_TOKEN + self.cluster % (FIRST_TOKEN // 2) + zxid if self.cluster else zxid
+
+    def zxid_of(self, token: int) -> int:
+        """Return the zxid for a token or a plain zxid. The result is out of range for a token of another cluster."""
+        return token if token < FIRST_TOKEN else token - self.token(0)
+
+
+def require_pinned_pasts() -> None:
+    """Raise `HistoryChanged` if the running code relies on a lost past."""
+    for past, path in _pins.get():
+        past.require(path)

@@ -1,0 +1,232 @@
+"""Clients notice that the cluster's past has changed: copies reload, and readers and unfinished writes raise."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from functools import partial
+
+import anyio
+import pytest
+
+from coord_client import Client, HistoryChanged, SessionExpired, connect
+from coord_client.recipes import ConfigCache, Counter, KeyValueMap, Log, TreeCache
+from coord_protocol.address import Address
+from coord_protocol.errors import CoordError
+from coord_protocol.requests import OpCode
+from tests.client.inline_server import Action, InlineServer, Link, Once
+from tests.client.opening import calm, client_of
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+at_coord = pytest.mark.parametrize("change", ["new cluster", "rollback"])
+everywhere = pytest.mark.parametrize("change", ["new cluster", "rollback", "zookeeper"])
+
+
+@dataclass
+class Bank:
+    total: int = 0
+
+    def apply(self, amount: int) -> int:
+        self.total += amount
+        return self.total
+
+
+class Site:
+    """One address, at which the server `new` replaces the server `old`."""
+
+    def __init__(self, change: str) -> None:
+        self.old, self.new = (InlineServer(extensions=change != "zookeeper") for _ in range(2))
+        self.current = self.old
+
+    async def dial(self, address: Address) -> Link:
+        return await self.current.dial(address)
+
+    def replace(self) -> None:
+        self.current = self.new
+        self.old.cut_all()
+
+    async def interrupt(self, opcode: OpCode, *calls: Callable[[], Awaitable[object]]) -> list[CoordError]:
+        """Replace the server while it holds back the reply to `opcode`. Return the error of each call."""
+        self.old.on_request = Once(Action.HOLD, opcode)
+        errors = {}
+
+        async def run(call: Callable[[], Awaitable[object]]) -> None:
+            with pytest.raises(CoordError) as caught:
+                await call()
+            errors[call] = caught.value
+
+        async with anyio.create_task_group() as tasks:
+            for call in calls:
+                tasks.start_soon(run, call)
+                await anyio.sleep(0.1)
+            self.replace()
+        return [errors[call] for call in calls]
+
+
+@asynccontextmanager
+async def scene(change: str) -> AsyncIterator[tuple[Site, Client]]:
+    """Two servers with the same data. A new cluster has higher zxids, so that only its id shows the change."""
+    site = Site(change)
+    if change == "new cluster":
+        site.new.replace_cluster_id()
+    for server in site.old, site.new:
+        async with client_of(server) as writer, writer.replicated("/bank", Bank) as bank:
+            await bank.submit(1)
+            await writer.create("/app/key", b"saved", make_parents=True)
+            await Log(writer, "/log").append(b"saved")
+            if server is (site.new if change == "new cluster" else site.old):
+                for _ in range(100):
+                    await writer.set("/", b"")
+    with anyio.fail_after(100):
+        async with connect("a:1", dial=site.dial, rng=site.old.rng) as client:
+            yield site, client
+
+
+@everywhere
+async def test_caches_return_to_the_saved_values(change: str) -> None:
+    async with scene(change) as (site, client):
+        await client.set("/app/key", b"lost")
+        await client.create("/app/later")
+        async with (
+            TreeCache(client, "/app") as tree,
+            ConfigCache(client, "/app/key") as config,
+            KeyValueMap(client, "/app") as values,
+        ):
+            site.replace()
+            await anyio.sleep(10)
+
+            assert (config.value, values.items()) == (b"saved", [("key", b"saved")])
+            assert (tree.is_live, list(tree)) == (True, ["/app", "/app/key"])
+
+
+@at_coord
+async def test_each_kind_of_watch_raises_and_delivers_no_lost_change(change: str) -> None:
+    async with scene(change) as (site, client):
+        before = client.token()
+        await client.set("/app", b"lost")
+        _, one_shot = await client.get_and_watch("/app")
+        async with client.watch("/app") as persistent, client.watch("/app", after=before) as resuming:
+            site.replace()
+
+            for wait in one_shot.wait, partial(anext, persistent), partial(anext, resuming):
+                with pytest.raises(HistoryChanged):
+                    await wait()
+
+
+@at_coord
+async def test_stored_positions_and_tokens_are_refused(change: str) -> None:
+    async with scene(change) as (site, client), client.watch("/app", after="now") as changes:
+        stored = changes.position, client.token()
+
+    async with client_of(site.new) as restarted:
+        for number in stored:
+            assert number < 2**63
+            with pytest.raises(HistoryChanged):
+                await restarted.sync(at_least=number)
+            with pytest.raises(HistoryChanged):
+                async with restarted.watch("/app", after=number):
+                    pass
+
+
+@everywhere
+async def test_log_ends_its_readers_and_unfinished_appends_and_then_continues(change: str) -> None:
+    async with scene(change) as (site, client):
+        log = Log(client, "/log")
+        await log.append(b"lost")
+        behind, waiting = log.follow(), log.follow(9)
+        await anext(behind)
+
+        errors = await site.interrupt(OpCode.MULTI, partial(anext, waiting), partial(log.append, b"unfinished"))
+
+        assert [(type(error), error.definite) for error in errors] == [(HistoryChanged, True), (HistoryChanged, False)]
+        with pytest.raises(HistoryChanged):
+            await anext(behind)
+        assert await log.append(b"new", after=1) == 2
+
+
+@everywhere
+async def test_transaction_with_a_receipt_is_not_repeated(change: str) -> None:
+    async with scene(change) as (site, client):
+        counter = Counter(client, "/count")
+        await counter.add(5)
+
+        (error,) = await site.interrupt(OpCode.MULTI, partial(counter.add, 1))
+
+        assert isinstance(error, SessionExpired)
+        assert not error.definite
+        await counter.add(2)
+        assert (await client.get("/count")).data == b"2"
+
+
+@at_coord
+async def test_write_of_a_crdt_is_not_repeated(change: str) -> None:
+    async with scene(change) as (site, client):
+        (error,) = await site.interrupt(OpCode.CRDT, partial(client.crdt_counter("/hits").add, 1))
+
+        assert (type(error), error.definite, site.new.count(OpCode.CRDT)) == (HistoryChanged, False, 0)
+
+
+@everywhere
+async def test_replica_reloads_and_ends_the_calls_that_rely_on_lost_commands(change: str) -> None:
+    async with scene(change) as (site, client), client.replicated("/bank", Bank) as bank:
+        stream = bank.follow("mailer")
+        await bank.submit(100)
+        await anext(stream)
+        await anyio.sleep(1)
+
+        waiting, sent, queued = partial(bank.wait, 9), partial(bank.submit, 200), partial(bank.submit, 400)
+        errors = await site.interrupt(OpCode.MULTI, waiting, sent, queued)
+
+        assert {type(error) for error in errors} == {HistoryChanged}
+        assert [error.definite for error in errors] == [True, False, True]
+        with pytest.raises(HistoryChanged):
+            await anext(stream)
+        stream = bank.follow("mailer")
+        assert await bank.submit(2) == 3
+        assert (await anext(stream)).result == 3
+
+
+@everywhere
+@pytest.mark.parametrize("opcode", [OpCode.SET_DATA, OpCode.SYNC, OpCode.GET_CHILDREN2, OpCode.CREATE2])
+async def test_unfinished_checkpoint_stores_nothing_of_the_lost_state(change: str, opcode: OpCode) -> None:
+    async with scene(change) as (site, client), client.replicated("/bank", Bank) as bank:
+        await bank.submit(100)
+        await anyio.sleep(1)
+        verdict = site.new.znodes["/bank/checkpoint"].data
+        site.old.on_request = Once(Action.HOLD, opcode)
+        with anyio.move_on_after(1) as unfinished:
+            await bank.snapshot()
+        assert unfinished.cancelled_caught
+
+        site.replace()
+        await bank.sync()
+
+        assert bank.state.total == 1
+        await anyio.sleep(20)
+        assert site.new.znodes["/bank/checkpoint"].data == verdict
+        assert not site.new.children("/bank/snapshots")
+
+
+@everywhere
+async def test_expiry_alone_keeps_the_past(change: str) -> None:
+    async with scene(change) as (site, client):
+        log, token = Log(client, "/log"), client.token()
+        reader = log.follow(2)
+
+        site.old.expire(client.session_id)
+
+        await log.append(b"next")
+        await client.sync(at_least=token)
+        assert await anext(reader) == (2, b"next")
+
+
+async def test_client_with_hosts_of_two_clusters_settles_for_one() -> None:
+    servers = {"a": InlineServer(), "b": InlineServer()}
+    servers["b"].replace_cluster_id()
+    hosts = calm(Address("a", 1), Address("b", 1))
+
+    async with connect("a:1", host_provider=hosts, dial=lambda address: servers[address.host].dial(address)) as client:
+        servers["a"].cut_all()
+        await anyio.sleep(10)
+
+        await client.sync()
