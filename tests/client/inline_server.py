@@ -226,7 +226,9 @@ class InlineServer:
         """Make this server another cluster than all other inline servers, which have the same id."""
         machine = self._world.leader.machine
         assert machine.cluster is not None
-        machine.cluster = ClusterIdentity(machine.cluster.id + 1, machine.cluster.secret[::-1] + b"other")
+        machine.cluster = ClusterIdentity(
+            Random(machine.cluster.id).getrandbits(63), machine.cluster.secret[::-1] + b"other"
+        )
 
     def children(self, path: str) -> list[str]:
         """Names of the children, oldest first, without /zookeeper. Empty if the znode does not exist."""

@@ -275,13 +275,17 @@ class ChangeStream:
 
     The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
     raises `HistoryCompacted` if the server has forgotten the next change, and `NoAuth` if the client may no longer read
-    the watched znode. It raises `HistoryChanged` if the servers now belong to another cluster."""
+    the watched znode. It raises `HistoryChanged` if the cluster's past has changed, for example by a restore."""
 
     path: str
 
     @property
     def position(self) -> int:
-        """Zxid up to which the iteration has returned all changes. A new watch with `after=position` continues it."""
+        """A 64-bit number for `zxid` in this cluster. A new watch with `after=position` continues the iteration."""
+
+    @property
+    def zxid(self) -> int:
+        """Zxid up to which the iteration has returned all changes. Store `position`, which names the cluster too."""
 
     def close(self) -> None:
         """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
@@ -849,12 +853,12 @@ class _BaseClient:
         """Wait until the server has applied all writes committed before this call, so that later reads see them.
 
         `at_least`: the `token()` of another client. The call then waits only if this client has not seen that state
-        yet.
+        yet. Raises `HistoryChanged` for a token of another cluster, or from before a restore.
 
         `path` is sent to the server, as in ZooKeeper. The call covers the writes to all paths."""
 
     def token(self) -> int:
-        """Return the zxid of the newest state that this client has seen. Another client can pass it to `sync`."""
+        """Return a 64-bit number for the newest state that this client has seen. Any client can pass it to `sync`."""
 
     def add_auth(self, scheme: str, auth: str | bytes) -> None:
         """Add an identity, now and after each reconnect: for example `scheme` "digest" with `auth` "user:password".

@@ -465,7 +465,8 @@ class Log:
 
         The call continues through lost connections and expired sessions until it knows the outcome. After `timeout`
         seconds it raises `OperationTimeout`. The entry is then appended once or not at all, as after a cancellation.
-        Raises `RequestTooLarge` if the entry does not fit into a request, whose limit is 1 MiB by default."""
+        Raises `RequestTooLarge` if the entry does not fit into a request, whose limit is 1 MiB by default.
+        Raises `HistoryChanged` if the cluster's past changes during the call."""
 
     def follow(self, position: int = 1) -> LogReader:
         """Iterate over the entries from `position` on, and wait for new ones: `for entry in log.follow(): …`.
@@ -490,7 +491,7 @@ class LogReader:
     """An endless iterator over the entries of a log, for one task. `Log.follow` returns it.
 
     The iteration continues through lost connections and expired sessions. It raises `LogTruncated` if the next entry
-    was deleted. A cancelled step loses no entry."""
+    was deleted, and `HistoryChanged` if the cluster's past has changed. A cancelled step loses no entry."""
 
     @property
     def position(self) -> int:
@@ -619,7 +620,10 @@ class Replicated(Generic[S_co]):
 
         Raises `TypeError` if the command does not fit the annotations of `apply`, and `RequestTooLarge` if the command
         does not fit into a request. Raises `ResultLost` if the command was applied, but this replica was so far behind
-        that it has loaded a snapshot instead. For the rare `ConnectionLost`, see `coord_client.recipes.log`."""
+        that it has loaded a snapshot instead. For the rare `ConnectionLost`, see `coord_client.recipes.log`.
+
+        Raises `HistoryChanged` if the cluster's past changes during the call. Unless the error is `definite`, the
+        restored state may contain the command."""
 
     def sync(self, *, timeout: float | None = None) -> None:
         """Wait until `state` has every command whose `submit` has returned, in any process.
@@ -630,7 +634,10 @@ class Replicated(Generic[S_co]):
         """Wait until this replica has applied the entry at `position`.
 
         `bank.wait(bank.position + 1)` waits for the next commands of any process. After `timeout` seconds the
-        call raises `OperationTimeout`."""
+        call raises `OperationTimeout`.
+
+        Raises `HistoryChanged` if the cluster's past changes, because positions are then used again. The replica has
+        reloaded its state by then."""
 
     def follow(
         self: Replicated[StateMachine[C, R]],
@@ -646,7 +653,8 @@ class Replicated(Generic[S_co]):
         all commands that are not handled. `fence` protects the stored progress; see `Held.fence`.
 
         A stream without stored progress begins after the position `after`, by default after `self.position`. The
-        iteration raises `LogTruncated` if the log no longer has the next command.
+        iteration raises `LogTruncated` if the log no longer has the next command, and `HistoryChanged` if the cluster's
+        past has changed.
 
         The stream keeps a second copy of the state in memory."""
 

@@ -38,6 +38,8 @@ class _Event(NamedTuple):
     """None if it is not known."""
     znode: Znode | None = None
     """The znode after the change, or at the start; None for a deletion, and without --after."""
+    position: int | None = None
+    """The zxid as a `ChangeStream.position`; None without --after."""
 
 
 Report = Callable[[_Event], Awaitable[None]]
@@ -84,6 +86,9 @@ def watch(
     lines of a transaction have the same zxid, and --count lets the last transaction end. To continue later, pass the
     last zxid to --after. After an interruption, pass that zxid minus 1, which repeats the last transaction. Exits with
     1 if the server has forgotten the changes after the zxid.
+
+    In place of a zxid, --after takes the `position` of --json, or COORD_EVENT_POSITION. A position is refused by
+    another cluster, and after a restore.
 
     Without --after, an event does not contain the znode's new data, so read the znode if you need it. A GAP line means
     that events may be missing, because the connection was renewed or events came too fast. After a GAP, read the znodes
@@ -135,17 +140,19 @@ async def _follow_after(
 ) -> None:
     """Like `_follow`, for the changes after a zxid. Only whole transactions are reported."""
     async with client.watch(path, recursive=recursive, after=after) as changes:
-        start = changes.zxid if after == "now" else client.session.past.zxid_of(after)
+        past = client.session.past
+        start = changes.zxid if after == "now" else past.zxid_of(after)
         click.echo(f"watching {path} after zxid {start}", err=True)
         if initial:
             znode = None
             with suppress(NoNode):  # without the data, a COMMAND that copies its stdin would empty its copy
                 znode = await client.get(path)
-            await report(_Event("INITIAL", path, start, znode))
+            await report(_Event("INITIAL", path, start, znode, past.token(start)))
             left -= 1
         while left > 0 and (change_set := await anext(changes, None)) is not None:
             for event_type, changed, data, stat in change_set.events:
-                await report(_Event(event_type.name, changed, change_set.zxid, stat and Znode(data or b"", stat)))
+                znode = stat and Znode(data or b"", stat)
+                await report(_Event(event_type.name, changed, change_set.zxid, znode, past.token(change_set.zxid)))
             left -= len(change_set.events)
 
 
@@ -167,6 +174,8 @@ async def _print_event(event: _Event, *, as_json: bool, with_values: bool) -> No
     time = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z"
     words = [time, event.type, event.path, *([str(event.zxid)] if with_values else [])]
     document: dict[str, object] = {"time": time, "type": event.type, "path": event.path, "zxid": event.zxid}
+    if event.position is not None:
+        document["position"] = str(event.position)  # jq and JavaScript would round such a large number
     if event.znode is not None:
         # The data is quoted, so that it cannot forge further lines.
         words.append(json.dumps(event.znode.data.decode(errors="backslashreplace")))
@@ -179,11 +188,12 @@ async def _run_command(cluster: ClusterOptions, command: tuple[str, ...], event:
 
     Other clients choose the path, so it is passed in the environment, and never as a part of the command line.
     """
-    kind, path, zxid, znode = event
+    kind, path, zxid, znode, position = event
     named = {
         "COORD_EVENT_TYPE": kind,
         "COORD_EVENT_PATH": path_variable(path),
         "COORD_EVENT_ZXID": "" if zxid is None else str(zxid),
+        "COORD_EVENT_POSITION": "" if position is None else str(position),
     }
     environment = {**os.environ, **cluster.environment, **named}
     # In `coord shell`, this is not the main thread, and the shell cancels the task after a signal.

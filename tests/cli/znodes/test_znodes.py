@@ -315,6 +315,7 @@ def test_watch_after_a_zxid_shows_values(coord_address: str) -> None:
 
     assert changed == ["DATA_CHANGED", "/resumed", str(document["zxid"]), '"two\\nlines"']
     assert deleted[:2] == ["DELETED", "/resumed"]
+    assert b"DELETED" in shell.ask("watch", "/resumed", "--after", document["position"], "-n1").stdout
     assert (document["data"], document["stat"]["version"]) == ("two\nlines", 1)
     assert shell.coord(*watch, "-n1", "--", "cat").stdout == b"two\nlines"
 

@@ -4,19 +4,22 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
+from shutil import copytree
 
 import anyio
 import pytest
+from trio.testing import MockClock
 
 from coord_client import Client, HistoryChanged, SessionExpired, connect
+from coord_client._session.dialing import ByteStream, dial_tcp
 from coord_client.recipes import ConfigCache, Counter, KeyValueMap, Log, TreeCache
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError
 from coord_protocol.requests import OpCode
+from tests.backup.zookeeper_import.keeper import zookeeper
 from tests.client.inline_server import Action, InlineServer, Link, Once
 from tests.client.opening import calm, client_of
-
-pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 at_coord = pytest.mark.parametrize("change", ["new cluster", "rollback"])
 everywhere = pytest.mark.parametrize("change", ["new cluster", "rollback", "zookeeper"])
@@ -79,11 +82,12 @@ async def scene(change: str) -> AsyncIterator[tuple[Site, Client]]:
                     await writer.set("/", b"")
     with anyio.fail_after(100):
         async with connect("a:1", dial=site.dial, rng=site.old.rng) as client:
+            await client.sync()
             yield site, client
 
 
 @everywhere
-async def test_caches_return_to_the_saved_values(change: str) -> None:
+async def test_caches_return_to_the_saved_values(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
         await client.set("/app/key", b"lost")
         await client.create("/app/later")
@@ -100,7 +104,7 @@ async def test_caches_return_to_the_saved_values(change: str) -> None:
 
 
 @at_coord
-async def test_each_kind_of_watch_raises_and_delivers_no_lost_change(change: str) -> None:
+async def test_each_kind_of_watch_raises_and_delivers_no_lost_change(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
         before = client.token()
         await client.set("/app", b"lost")
@@ -114,7 +118,7 @@ async def test_each_kind_of_watch_raises_and_delivers_no_lost_change(change: str
 
 
 @at_coord
-async def test_stored_positions_and_tokens_are_refused(change: str) -> None:
+async def test_stored_positions_and_tokens_are_refused(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client), client.watch("/app", after="now") as changes:
         stored = changes.position, client.token()
 
@@ -129,7 +133,9 @@ async def test_stored_positions_and_tokens_are_refused(change: str) -> None:
 
 
 @everywhere
-async def test_log_ends_its_readers_and_unfinished_appends_and_then_continues(change: str) -> None:
+async def test_log_ends_its_readers_and_unfinished_appends_and_then_continues(
+    change: str, autojump_clock: MockClock
+) -> None:
     async with scene(change) as (site, client):
         log = Log(client, "/log")
         await log.append(b"lost")
@@ -145,7 +151,7 @@ async def test_log_ends_its_readers_and_unfinished_appends_and_then_continues(ch
 
 
 @everywhere
-async def test_transaction_with_a_receipt_is_not_repeated(change: str) -> None:
+async def test_transaction_with_a_receipt_is_not_repeated(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
         counter = Counter(client, "/count")
         await counter.add(5)
@@ -154,20 +160,23 @@ async def test_transaction_with_a_receipt_is_not_repeated(change: str) -> None:
 
         assert isinstance(error, SessionExpired)
         assert not error.definite
+        await anyio.sleep(10)  # at ZooKeeper, the session that finds the change expires too
         await counter.add(2)
         assert (await client.get("/count")).data == b"2"
 
 
 @at_coord
-async def test_write_of_a_crdt_is_not_repeated(change: str) -> None:
+async def test_write_of_a_crdt_is_not_repeated(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
-        (error,) = await site.interrupt(OpCode.CRDT, partial(client.crdt_counter("/hits").add, 1))
+        (error,) = await site.interrupt(OpCode.CRDT, partial(client.counter("/hits").add, 1))
 
         assert (type(error), error.definite, site.new.count(OpCode.CRDT)) == (HistoryChanged, False, 0)
 
 
 @everywhere
-async def test_replica_reloads_and_ends_the_calls_that_rely_on_lost_commands(change: str) -> None:
+async def test_replica_reloads_and_ends_the_calls_that_rely_on_lost_commands(
+    change: str, autojump_clock: MockClock
+) -> None:
     async with scene(change) as (site, client), client.replicated("/bank", Bank) as bank:
         stream = bank.follow("mailer")
         await bank.submit(100)
@@ -188,7 +197,9 @@ async def test_replica_reloads_and_ends_the_calls_that_rely_on_lost_commands(cha
 
 @everywhere
 @pytest.mark.parametrize("opcode", [OpCode.SET_DATA, OpCode.SYNC, OpCode.GET_CHILDREN2, OpCode.CREATE2])
-async def test_unfinished_checkpoint_stores_nothing_of_the_lost_state(change: str, opcode: OpCode) -> None:
+async def test_unfinished_checkpoint_stores_nothing_of_the_lost_state(
+    change: str, opcode: OpCode, autojump_clock: MockClock
+) -> None:
     async with scene(change) as (site, client), client.replicated("/bank", Bank) as bank:
         await bank.submit(100)
         await anyio.sleep(1)
@@ -208,7 +219,7 @@ async def test_unfinished_checkpoint_stores_nothing_of_the_lost_state(change: st
 
 
 @everywhere
-async def test_expiry_alone_keeps_the_past(change: str) -> None:
+async def test_expiry_alone_keeps_the_past(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
         log, token = Log(client, "/log"), client.token()
         reader = log.follow(2)
@@ -220,7 +231,7 @@ async def test_expiry_alone_keeps_the_past(change: str) -> None:
         assert await anext(reader) == (2, b"next")
 
 
-async def test_client_with_hosts_of_two_clusters_settles_for_one() -> None:
+async def test_client_with_hosts_of_two_clusters_settles_for_one(autojump_clock: MockClock) -> None:
     servers = {"a": InlineServer(), "b": InlineServer()}
     servers["b"].replace_cluster_id()
     hosts = calm(Address("a", 1), Address("b", 1))
@@ -230,3 +241,27 @@ async def test_client_with_hosts_of_two_clusters_settles_for_one() -> None:
         await anyio.sleep(10)
 
         await client.sync()
+
+
+@pytest.mark.needs("zookeeper")
+async def test_client_notices_the_restore_of_a_real_zookeeper(tmp_path: Path) -> None:
+    """The copy knows the client's session, but answers no handshake with the client's zxid."""
+
+    async def dial(address: Address) -> ByteStream:
+        return await dial_tcp(Address(address.host, int(current.address.rpartition(":")[2])))
+
+    with zookeeper(tmp_path / "old") as old, anyio.fail_after(100):
+        current = old
+        async with connect(old.address, dial=dial, session_timeout=4.0, retry_timeout=60.0) as client:
+            log = Log(client, "/log")
+            await log.append(b"saved")
+            copytree(tmp_path / "old", tmp_path / "new")
+            for _ in range(10):
+                await log.append(b"lost")
+            reader = log.follow(12)
+            old.process.kill()
+
+            with zookeeper(tmp_path / "new") as current:
+                with pytest.raises(HistoryChanged):
+                    await anext(reader)
+                assert await log.append(b"new") == 2
