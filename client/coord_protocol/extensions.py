@@ -231,14 +231,13 @@ class ChangeRecord(Record):
 class ChangesPage(Record):
     """Changes in the order in which they were applied, and the position for the next request.
 
-    `cluster`: id of the cluster; a position is valid only in one cluster. `after`: zxid up to which this page and the
-    earlier pages have all changes. A change with a higher zxid belongs to a transaction that the next page continues.
+    `after`: zxid up to which this page and the earlier pages have all changes. A change with a higher zxid belongs to a
+    transaction that the next page continues.
 
     `is_partial`: whether the subtree may have changed in other ways too. An ACL may have changed, or has hidden a
     change, or the subtree has CRDT znodes, whose writes become changes only when the log has merged them.
     """
 
-    cluster: int64
     changes: list[ChangeRecord]
     after: int64
     skip: int32

@@ -55,10 +55,9 @@ class ChangesHandler:
         root = machine.znodes.get(request.path)
         if root is not None and not _may_read(caller, root):
             raise RequestRefused(Code.NO_AUTH)
-        assert machine.cluster is not None, "a client has a session only after the cluster is initialized"
         policies = machine.tree.policies
         is_partial = policies is not None and policies.has_writes_outside_log(request.path)
-        page = ChangesPage(machine.cluster.id, [], machine.applied_index, 0, has_more=False, is_partial=is_partial)
+        page = ChangesPage([], machine.applied_index, 0, has_more=False, is_partial=is_partial)
         if request.after >= machine.applied_index:  # the client may come from a member that is ahead
             page.after, page.skip = request.after, request.skip
         elif request.after >= machine.history.start:
