@@ -2,8 +2,10 @@
 
 import json
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import count
+from threading import Event
 from typing import Any, Final
 
 import pytest
@@ -18,6 +20,7 @@ from coord_client.sync.recipes import Log, Queue
 from coord_protocol.errors import DataInconsistency
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.records import MAX_ACL_ENTRIES
+from examples.replicated_bank import Bank, Deposit
 from tests.cli.commands import Ended, Shell
 
 pytestmark = pytest.mark.e2e
@@ -197,3 +200,28 @@ def test_large_load_with_a_crdt_znode_changes_nothing(coord_address: str) -> Non
 
         assert copy(shell).code != 0
         assert client.exists("/new/a") is None
+
+
+@on_coord
+def test_busy_state_machine_is_copied_to_a_path_that_a_replica_has_opened(shell: Shell, client: Client) -> None:
+    stop = Event()
+
+    def deposit() -> None:
+        while not stop.is_set():
+            old.submit(Deposit("ann", 1))
+
+    with (
+        client.replicated("/old", Bank, snapshot_bytes=5000) as old,
+        client.replicated("/new", Bank) as new,
+        ThreadPoolExecutor() as pool,
+    ):
+        writer = pool.submit(deposit)
+        try:
+            old.wait(50)
+            loaded = copy(shell)
+        finally:
+            stop.set()
+        writer.result()
+
+        assert loaded.code == 0, loaded.stderr
+        assert new.submit(Deposit("ann", 1)) == new.position > 50

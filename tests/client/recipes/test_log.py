@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from coord_client import AppendConflict, LockLost, LogTruncated
 from coord_client.recipes import Log
-from coord_client.recipes.log import _appender, _layout
+from coord_client.recipes.log import _appender, _layout, _reader
 from coord_client.recipes.log import _log as log_module
 from coord_protocol.errors import ClientClosed, ConnectionLost, DataInconsistency, LocalProtocolError, OperationTimeout
 from coord_protocol.requests import OpCode
@@ -317,6 +317,25 @@ async def test_deleted_entry_is_never_skipped() -> None:
         assert (await anext(reader)).position == 1
         with pytest.raises(DataInconsistency, match="damaged"):
             await anext(reader)
+
+
+@on_both_backends
+async def test_reader_never_continues_in_another_log() -> None:
+    async with client_of(InlineServer()) as client:
+        for old, new in (1, 0), (1, 3), (2, 3):
+            for _ in range(old):
+                await Log(client, PATH).append(b"old")
+            reader = Log(client, PATH).follow()
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(_reader, "READ_AHEAD", 1)
+                await anext(reader)
+            await client.delete(PATH, recursive=True)
+            for _ in range(new):
+                await Log(client, PATH).append(b"new")
+
+            with pytest.raises(DataInconsistency), anyio.fail_after(10):
+                await anext(reader)
+            await client.delete(PATH, recursive=True)
 
 
 @on_both_backends

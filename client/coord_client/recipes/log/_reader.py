@@ -14,6 +14,7 @@ import anyio
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.changes import ChangeStream
 from coord_client._runtime.retry import retry_forever
+from coord_client._znode import Znode
 from coord_client.recipes._common.recovery import read_current
 from coord_client.recipes.log._layout import Layout, last_in, split_position
 from coord_protocol.errors import (
@@ -24,6 +25,7 @@ from coord_protocol.errors import (
     MarshallingError,
     NoNode,
 )
+from coord_protocol.records import Stat
 
 READ_AHEAD = 32
 """Entries that a reader requests together. An entry has at most 1 MiB, so this also limits the reader's memory."""
@@ -52,6 +54,8 @@ class LogReader:
         self._position = position
         self._known_last = 0
         """A position that the log has reached for certain."""
+        self._segments: dict[int, Stat] = {}
+        """Latest `Stat` of each segment that the reader has seen. A new log at the same path has other czxids."""
         self._fetched: deque[LogEntry] = deque()
         """Entries from `_position` on, without a gap."""
         self._changes: ChangeStream | None = None
@@ -95,9 +99,8 @@ class LogReader:
             return
         before = session.last_zxid
         stat = await self._client.exists(path)
-        if stat is not None and stat.version > sequence:
-            self._known_last = last_in(segment, stat)
-        else:
+        self._note_segment(segment, stat)
+        if stat is None or stat.version <= sequence:
             self._changes = ChangeStream(session, path, max(before, stat.mzxid if stat else 0), recursive=True)
 
     async def _take_change_set(self, changes: ChangeStream, segment: int) -> None:
@@ -112,9 +115,7 @@ class LogReader:
             raise
         for event in change_set.events:
             if event.path == changes.path:
-                if event.stat is None:
-                    raise log_deleted(self._layout.path)
-                self._known_last = max(self._known_last, last_in(segment, event.stat))
+                self._note_segment(segment, event.stat)
         # An entry is not in the change set if its ACL hides it. `_fetch` then raises the error.
         if self._position <= self._known_last:
             wanted = self._layout.entry_at(self._position)
@@ -126,12 +127,22 @@ class LogReader:
     async def _wait_at_zookeeper(self, segment: int, sequence: int) -> None:
         stat, change = await self._client.exists_and_watch(self._layout.segment(segment))
         try:
-            if stat is not None and stat.version > sequence:
-                self._known_last = last_in(segment, stat)
-            else:
+            self._note_segment(segment, stat)
+            if stat is None or stat.version <= sequence:
                 await change.wait()
         finally:
             change.cancel()
+
+    def _note_segment(self, segment: int, stat: Stat | None) -> None:
+        """Record the end of a segment. Raises `DataInconsistency` if the segment was deleted or replaced."""
+        seen = self._segments.get(segment)
+        if seen is not None and (stat is None or stat.czxid != seen.czxid):
+            self._stop_watching()
+            raise log_deleted(self._layout.path)
+        if stat is not None:
+            self._segments[segment] = stat
+            if stat.version:
+                self._known_last = max(self._known_last, last_in(segment, stat))
 
     def _stop_watching(self) -> None:
         if self._changes is not None:
@@ -141,28 +152,32 @@ class LogReader:
     async def _fetch(self) -> None:
         """Read the next entries, up to the first entry that is missing."""
         positions = range(self._position, min(self._position + READ_AHEAD, self._known_last + 1))
-        found: dict[int, bytes | CoordError] = {}
+        found: dict[int, Znode | CoordError] = {}
 
         async def get(position: int) -> None:
             try:
-                found[position] = (await self._client.get(self._layout.entry_at(position))).data
+                found[position] = await self._client.get(self._layout.entry_at(position))
             except CoordError as error:  # a task group would wrap the error in a group
                 found[position] = error
 
         async with anyio.create_task_group() as tasks:
             for position in positions:
                 tasks.start_soon(get, position)
+        segment = max(self._segments)
+        if any(isinstance(each, Znode) and each.stat.czxid > self._segments[segment].mzxid for each in found.values()):
+            # An entry is newer than the append that has counted it. The log is a loaded copy, or another log.
+            self._note_segment(segment, await self._client.exists(self._layout.segment(segment)))
         for position in range(self._position, positions.stop):
-            data = found[position]
-            if isinstance(data, bytes):
-                self._fetched.append(LogEntry(position, data))
+            result = found[position]
+            if isinstance(result, Znode):
+                self._fetched.append(LogEntry(position, result.data))
             elif self._fetched:
                 return
-            elif isinstance(data, NoNode):
+            elif isinstance(result, NoNode):
                 await read_current(self._client, self._layout.path, partial(self._require_entry, position))
                 return
             else:
-                raise data
+                raise result
 
     async def _require_entry(self, position: int) -> None:
         """Raise an error unless an entry exists. It may have been missing only because the server was behind."""

@@ -1,0 +1,422 @@
+"""Every recipe goes through every event of an application's life, and ends with the right value or a clear error.
+
+The *story* of a recipe uses the recipe before a backup, before the event, after the event, and after the operator's
+repair. All stories of one event run at the same time, against the same real servers.
+"""
+
+import shutil
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+import pytest
+import trio
+
+from coord.testing.local.cluster import LocalCluster, running
+from coord_client import Client, connect, recipes
+from coord_client.recipes.holding import Lockable
+from coord_protocol.errors import (
+    ConnectionLost,
+    CoordError,
+    DataInconsistency,
+    HistoryChanged,
+    LockLost,
+    LockTimeout,
+    QuotaExceeded,
+    SessionExpired,
+)
+from examples.replicated_bank import Bank, Deposit
+from tests.cli.commands import Shell
+from tests.client.every_recipe import VALUES
+from tests.waiting import POLL_PAUSE, WAIT_TIMEOUT, until
+
+pytestmark = pytest.mark.e2e
+
+ROOT: Final = "/app"
+
+
+class Operator:
+    """Causes the events, with the commands from the guides."""
+
+    def __init__(self, cluster: LocalCluster) -> None:
+        self._cluster = cluster
+        self._backup = cluster.directory / "backup"
+        self._data = cluster.directory / "member-1"
+
+    async def back_up(self) -> None:
+        await self._coord("backup", self._backup)
+
+    async def restart(self) -> None:
+        for member in self._cluster.members:
+            await self._cluster.stop(member)
+            await self._cluster.start(member)
+
+    async def restore(self) -> None:
+        await self._cluster.kill(1)
+        shutil.rmtree(self._data)
+        await self._start_new_cluster("restore", self._backup)
+
+    async def recover(self) -> None:
+        await self._cluster.kill(1)
+        await self._start_new_cluster("recover", shutil.move(self._data, f"{self._data}-survivor"), "--yes")
+
+    async def export_and_load(self) -> None:
+        exported = await self._coord("export", ROOT)
+        await self.delete()
+        await self._coord("load", "-", stdin=exported)
+
+    async def fill_quota(self) -> None:
+        await self._coord("quota", "set", ROOT, "--max-znodes", 1, "--max-bytes", 1)
+
+    async def clear_quota(self) -> None:
+        await self._coord("quota", "clear", ROOT)
+
+    async def delete(self) -> None:
+        async with connect(self._cluster.servers) as client:
+            await client.delete(ROOT, recursive=True)
+
+    async def _start_new_cluster(self, *command: object) -> None:
+        await self._coord(*command, "--data", self._data, "--id", 1, "--members", f"1={self._cluster.peer_address(1)}")
+        await self._cluster.start(1)
+
+    async def _coord(self, *arguments: object, stdin: bytes = b"") -> bytes:
+        command = partial(Shell(self._cluster.servers).coord, *map(str, arguments), stdin=stdin)
+        ended = await trio.to_thread.run_sync(command)
+        assert ended.code == 0, ended.stderr
+        return ended.stdout
+
+
+class Event(NamedTuple):
+    cause: Callable[[Operator], Awaitable[None]]
+
+    kept: list[int]
+    """Values that survive. A story writes 1 and 2 before the backup, and 3 after it."""
+
+    errors: tuple[type[CoordError], ...] = ()
+    """Errors that an object may raise which was opened before the event."""
+
+    keeps_grants: bool = False
+    repair: Callable[[Operator], Awaitable[None]] | None = None
+    members: int = 1
+
+
+EVENTS: Final = {
+    "rolling restart": Event(Operator.restart, [1, 2, 3], keeps_grants=True, members=3),
+    "restore": Event(Operator.restore, [1, 2], (HistoryChanged,)),
+    "recovery": Event(Operator.recover, [1, 2, 3], (HistoryChanged,)),
+    "export and load": Event(Operator.export_and_load, [1, 2, 3], (DataInconsistency,)),
+    "full quota": Event(Operator.fill_quota, [1, 2, 3], (QuotaExceeded,), True, Operator.clear_quota),
+    "deletion": Event(Operator.delete, [], (DataInconsistency,)),
+}
+
+
+class Life:
+    """The client and the path of one story, and its turns with the operator."""
+
+    def __init__(self, event: Event, client: Client, other: Client, path: str) -> None:
+        self.event = event
+        self.client = client
+        self.other = other
+        """The client of another process."""
+        self.path = path
+        self.awaited = ""
+        """Step of the operator for which the story waits; empty while the story runs."""
+
+    async def wait_for(self, step: str) -> None:
+        """Wait until the operator has finished a step, and both clients are connected."""
+        self.awaited = step
+        await until(lambda: not self.awaited)
+        for client in self.client, self.other:
+            await eventually(client.sync, None)
+
+
+async def eventually(read: Callable[[], Awaitable[object]], expected: object) -> None:
+    found: object = "no result"
+    with trio.move_on_after(WAIT_TIMEOUT / 2):
+        while found != expected:
+            await trio.sleep(POLL_PAUSE)
+            with suppress(ConnectionLost, SessionExpired):
+                found = await read()
+    assert found == expected
+
+
+class Store(NamedTuple):
+    """A recipe as a list of digits."""
+
+    add: Callable[[int], Awaitable[object]]
+    read: Callable[[], Awaitable[list[int]]]
+
+
+async def storing(open_store: Callable[[Client, str], AbstractAsyncContextManager[Store]], life: Life) -> None:
+    """Acknowledged values stay in their order, unless the event loses them. No object shows a lost value."""
+    expected = list(life.event.kept)
+    async with open_store(life.client, life.path) as old:
+        await old.add(1)
+        await old.add(2)
+        await life.wait_for("backup")
+        await old.add(3)
+        await eventually(old.read, [1, 2, 3])
+        await life.wait_for("event")
+        is_usable = False
+        with suppress(*life.event.errors):
+            await eventually(old.read, expected)
+            is_usable = True
+        with suppress(*life.event.errors):
+            await old.add(4)
+            expected.append(4)
+        await life.wait_for("repair")
+        async with open_store(life.other, life.path) as new:
+            await new.add(5)
+            await eventually(new.read, [*expected, 5])
+        if not is_usable:
+            return
+        with suppress(*set(life.event.errors) - {QuotaExceeded}):  # a log's reader fails only at its next entry
+            await old.add(6)
+            await eventually(old.read, [*expected, 5, 6])
+
+
+@asynccontextmanager
+async def counter(client: Client, path: str) -> AsyncIterator[Store]:
+    total = recipes.Counter(client, path)
+
+    async def read() -> list[int]:
+        return [int(digit) for digit in reversed(str(await total.value())) if digit != "0"]
+
+    yield Store(lambda digit: total.add(digit * 10**digit), read)
+
+
+@asynccontextmanager
+async def barriers(client: Client, path: str) -> AsyncIterator[Store]:
+    gates = [recipes.Barrier(client, f"{path}/{digit}") for digit in range(10)]
+
+    async def read() -> list[int]:
+        return [digit for digit, gate in enumerate(gates) if not await gate.wait(timeout=0)]
+
+    yield Store(lambda digit: gates[digit].create(), read)
+
+
+@asynccontextmanager
+async def key_value_map(client: Client, path: str) -> AsyncIterator[Store]:
+    async def read() -> list[int]:
+        return sorted(map(int, entries))
+
+    async with recipes.KeyValueMap(client, path) as entries:
+        yield Store(lambda digit: entries.set(str(digit), b""), read)
+
+
+@asynccontextmanager
+async def tree_cache(client: Client, path: str) -> AsyncIterator[Store]:
+    async def read() -> list[int]:
+        return sorted(int(each[-1]) for each in cache if each != path)
+
+    async with recipes.TreeCache(client, path) as cache:
+        yield Store(lambda digit: client.ensure_path(f"{path}/{digit}"), read)
+
+
+@asynccontextmanager
+async def config_cache(client: Client, path: str) -> AsyncIterator[Store]:
+    async def add(digit: int) -> None:
+        await client.ensure_path(path)
+        await client.set(path, (await client.get(path)).data + bytes([digit]))
+
+    async def read() -> list[int]:
+        return list(cache.value)
+
+    async with recipes.ConfigCache(client, path, default=b"") as cache:
+        yield Store(add, read)
+
+
+@asynccontextmanager
+async def log(client: Client, path: str) -> AsyncIterator[Store]:
+    entries = recipes.Log(client, path)
+    reader = entries.follow()
+    seen: list[int] = []
+
+    async def read() -> list[int]:
+        while len(seen) != await entries.last():  # a reader that is ahead of the log must raise an error
+            seen.extend((await anext(reader)).data)
+        return seen
+
+    yield Store(lambda digit: entries.append(bytes([digit])), read)
+
+
+@asynccontextmanager
+async def replicated(client: Client, path: str) -> AsyncIterator[Store]:
+    async def add(digit: int) -> None:
+        await bank.submit(Deposit(str(digit), 1))
+        if digit < 3:  # the second snapshot truncates the log
+            await bank.snapshot()
+
+    async def read() -> list[int]:
+        await bank.sync()
+        return [int(name) for name, balance in bank.state.balances.items() for _ in range(balance)]
+
+    async with client.replicated(path, Bank) as bank:
+        yield Store(add, read)
+
+
+async def queueing(kind: type[recipes.Queue | recipes.LockingQueue], life: Life) -> None:
+    """Items keep their order, also if earlier items were consumed."""
+    queue, expected = kind(life.client, life.path), list(life.event.kept)
+
+    async def take() -> int:
+        if isinstance(queue, recipes.Queue):
+            return int(await queue.get() or b"")
+        async with queue.take() as item:
+            await item.consume()
+        return int(item.value)
+
+    for digit in 0, 0, 0, 0, 1, 2:
+        await queue.put(b"%d" % digit)
+    assert [await take() for _ in range(4)] == [0] * 4
+    await life.wait_for("backup")
+    await queue.put(b"3")
+    await life.wait_for("event")
+    with suppress(*life.event.errors):
+        await queue.put(b"4")
+        expected.append(4)
+    await life.wait_for("repair")
+    await queue.put(b"5")
+    assert [await take() for _ in range(await queue.size())] == [*expected, 5]
+
+
+async def holding(make: Callable[[Client, str], Lockable[Any]], life: Life) -> None:
+    """A holder excludes its rival, or learns of its loss. The next holder has a higher token."""
+    lock, rival = make(life.client, life.path), make(life.other, life.path)
+    await life.wait_for("backup")
+    held = await lock.acquire()
+    await life.wait_for("event")
+    if life.event.keeps_grants:
+        with pytest.raises((LockTimeout, *life.event.errors)):
+            await rival.acquire(timeout=0)
+        held.check()
+    else:
+        await held.wait_lost()
+    with suppress(LockLost):
+        await lock.release(held)
+    await life.wait_for("repair")
+    for each in rival, lock:
+        async with each as later:
+            assert later.token > held.token
+
+
+async def party(life: Life) -> None:
+    """A member stays in its party, or joins it again."""
+
+    async def names() -> list[str]:
+        return [member.name for member in await recipes.Party(life.other, life.path).members()]
+
+    await life.wait_for("backup")
+    async with recipes.Party(life.client, life.path, name="ann").join():
+        await life.wait_for("event")
+        await eventually(names, ["ann"])
+    await life.wait_for("repair")
+    assert await names() == []
+
+
+async def service_registry(life: Life) -> None:
+    """A service stays registered, or registers again."""
+
+    async def ports() -> list[int | None]:
+        return [each.port for each in await recipes.ServiceRegistry(life.other, life.path).instances("mail")]
+
+    await life.wait_for("backup")
+    async with recipes.ServiceRegistry(life.client, life.path).register(recipes.Service("mail", port=25)):
+        await life.wait_for("event")
+        await eventually(ports, [25])
+    await life.wait_for("repair")
+    assert await ports() == []
+
+
+async def double_barrier(life: Life) -> None:
+    """A participant that waits during the event passes only together with its partner."""
+    passed = []
+
+    async def take_part(client: Client) -> None:
+        while client not in passed:
+            with suppress(SessionExpired):
+                async with recipes.DoubleBarrier(client, life.path, 2):
+                    passed.append(client)
+
+    await life.client.ensure_path(life.path)
+    await life.wait_for("backup")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(take_part, life.client)
+        await eventually(partial(life.client.count_descendants, life.path), 1)
+        await life.wait_for("event")
+        await life.wait_for("repair")
+        assert not passed
+        await take_part(life.other)
+
+
+async def once_per(life: Life) -> None:
+    """A period stays used, unless its record is lost."""
+    async with life.client.once_per(life.path, 3600) as run:
+        assert run
+    for step in STEPS:
+        await life.wait_for(step)
+    async with life.client.once_per(life.path, 3600) as run:
+        assert (run is None) == bool(life.event.kept)
+
+
+STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
+    "Barrier": partial(storing, barriers),
+    "ConfigCache": partial(storing, config_cache),
+    "Counter": partial(storing, counter),
+    "DoubleBarrier": double_barrier,
+    "Election": partial(holding, recipes.Election),
+    "KeyValueMap": partial(storing, key_value_map),
+    "Lock": partial(holding, recipes.Lock),
+    "LockingQueue": partial(queueing, recipes.LockingQueue),
+    "Log": partial(storing, log),
+    "Party": party,
+    "Queue": partial(queueing, recipes.Queue),
+    "ReadWriteLock": partial(holding, lambda client, path: recipes.ReadWriteLock(client, path).write()),
+    "Replicated": partial(storing, replicated),
+    "Semaphore": partial(holding, lambda client, path: recipes.Semaphore(client, path, 1)),
+    "ServiceRegistry": service_registry,
+    "TreeCache": partial(storing, tree_cache),
+    "once_per": once_per,
+}
+
+STEPS: Final = ("backup", "event", "repair")
+
+
+def test_each_recipe_has_a_story() -> None:
+    assert STORIES.keys() - {"once_per"} == set(recipes.__all__) - VALUES
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("event", EVENTS.values(), ids=list(EVENTS))
+async def test_every_recipe_survives(event: Event, tmp_path: Path) -> None:
+    failures: list[Exception] = []
+
+    async def tell(name: str) -> None:
+        try:
+            with trio.fail_after(WAIT_TIMEOUT):
+                await STORIES[name](lives[name])
+        except Exception as error:
+            error.add_note(f"in the story of {name}")
+            failures.append(error)
+        del lives[name]
+
+    async with (
+        running(tmp_path, event.members) as cluster,
+        connect(cluster.servers, session_timeout=30) as client,
+        connect(cluster.servers, session_timeout=30) as other,
+        trio.open_nursery() as nursery,
+    ):
+        lives = {name: Life(event, client, other, f"{ROOT}/{name}") for name in STORIES}
+        for name in STORIES:
+            nursery.start_soon(tell, name)
+        for step, act in zip(STEPS, (Operator.back_up, event.cause, event.repair), strict=True):
+            await until(lambda: all(life.awaited for life in lives.values()))
+            if act is not None:
+                await act(Operator(cluster))
+            for life in lives.values():
+                assert life.awaited == step
+                life.awaited = ""
+    if failures:
+        raise ExceptionGroup("stories have failed", failures)
