@@ -99,8 +99,8 @@ class ConfigCache(Generic[T]):
         self._value: T | Literal[_Missing.MISSING] = default
         self._stat: Stat | None = None
         self._refused: RejectedData | None = None
-        self._cache = TreeCache(client, path, depth=0, on_change=self._on_change)
-        self._feed: Feed[ConfigState[T]] = Feed(path, keeps_all=False)
+        self._feed: Feed[ConfigState[T]] = Feed(client, path, keeps_all=False)
+        self._cache = TreeCache(client, path, depth=0, on_change=self._on_change, on_close=self._feed.close)
 
     @property
     def value(self) -> T:
@@ -167,7 +167,6 @@ class ConfigCache(Generic[T]):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self._cache.__aexit__(kind, error, trace)
-        self._feed.close()
 
     def _on_change(self, change: TreeChange) -> None:
         if change.new is not None:

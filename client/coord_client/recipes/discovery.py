@@ -368,7 +368,9 @@ class ServiceRegistry:
         changes: Mailbox[None] = Mailbox(1)
         path = join(self.base, name)
         async with (
-            TreeCache(self._client, path, depth=1, on_change=lambda _: changes.put_over_oldest(None)) as cache,
+            TreeCache(
+                self._client, path, depth=1, on_change=lambda _: changes.put_over_oldest(None), on_close=changes.close
+            ) as cache,
             streaming(self._lists(cache, changes)) as lists,
         ):
             yield lists

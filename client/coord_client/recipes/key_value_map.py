@@ -158,8 +158,8 @@ class KeyValueMap(Generic[V]):
         self._codec: Codec[V] = codec
         self._values: dict[str, V] = {}
         self._refused: dict[str, RejectedEntry] = {}
-        self._cache = TreeCache(client, path, depth=1, on_change=self._on_change)
-        self._feed: Feed[MapChange[V]] = Feed(path, keeps_all=True)
+        self._feed: Feed[MapChange[V]] = Feed(client, path, keeps_all=True)
+        self._cache = TreeCache(client, path, depth=1, on_change=self._on_change, on_close=self._feed.close)
 
     # Reads.
 
@@ -369,7 +369,6 @@ class KeyValueMap(Generic[V]):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self._cache.__aexit__(kind, error, trace)
-        self._feed.close()
 
     # Updates.
 

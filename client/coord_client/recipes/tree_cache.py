@@ -92,7 +92,8 @@ class TreeCache:
 
     `client` is an open client, and `path` is the root of the subtree. `depth`: number of levels below `path` to
     include; None: all. `on_change` is called for each change before the readers of `changes` receive it. `on_change`
-    runs in the cache's own task, so it must not block. Its exceptions are logged.
+    runs in the cache's own task, so it must not block. Its exceptions are logged. `on_close` is called in the same way
+    after the last change, when the scope ends or the client closes.
     """
 
     def __init__(
@@ -102,14 +103,16 @@ class TreeCache:
         *,
         depth: int | None = None,
         on_change: Callable[[TreeChange], None] | None = None,
+        on_close: Callable[[], None] | None = None,
     ) -> None:
         require_type("depth", depth, int, optional=True)
         self.path = path
         self.depth = depth
         self._client = client
         self._on_change = on_change
+        self._on_close = on_close
         self._subtree = Subtree(path)
-        self._feed: Feed[TreeChange] = Feed(path, keeps_all=True)
+        self._feed: Feed[TreeChange] = Feed(client, path, keeps_all=True)
         self._scope: AbstractAsyncContextManager[None] | None = None
         self._readings: ReadPool | None = None
         self._is_live = False
@@ -260,6 +263,8 @@ class TreeCache:
                 self._readings.fail(LocalProtocolError(f"{self.path}: the cache's scope was left"))
                 self._readings = None
             self._finish_entry(ClientClosed())
+            if on_close := self._on_close:
+                call_listener(lambda _: on_close(), None, self.path)
 
     async def _notice_interruptions(self, states: Mailbox[SessionState]) -> None:
         async for state in states:

@@ -730,7 +730,8 @@ class TreeCache:
 
     `client` is an open client, and `path` is the root of the subtree. `depth`: number of levels below `path` to
     include; None: all. `on_change` is called for each change before the readers of `changes` receive it. `on_change`
-    runs in the cache's own task, so it must not block. Its exceptions are logged."""
+    runs in the cache's own task, so it must not block. Its exceptions are logged. `on_close` is called in the same way
+    after the last change, when the scope ends or the client closes."""
 
     path: str
     depth: int | None
@@ -742,6 +743,7 @@ class TreeCache:
         *,
         depth: int | None = None,
         on_change: Callable[[TreeChange], None] | None = None,
+        on_close: Callable[[], None] | None = None,
     ) -> None: ...
     def get(self, path: str) -> Znode | None:
         """Return the cached znode `path`, or None if it is not cached. Raises `NoAuth` if the znode is unreadable."""

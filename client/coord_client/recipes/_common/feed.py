@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from typing import Generic, TypeVar
 
+from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.event_loop import Mailbox
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import WatchOverflow
@@ -18,7 +19,8 @@ class Feed(Generic[T]):
     only the newest item is kept for a slow reader.
     """
 
-    def __init__(self, name: str, *, keeps_all: bool) -> None:
+    def __init__(self, client: BaseClient, name: str, *, keeps_all: bool) -> None:
+        self._client = client
         self._name = name
         self._keeps_all = keeps_all
         self._boxes: list[Mailbox[T]] = []
@@ -44,6 +46,8 @@ class Feed(Generic[T]):
         box: Mailbox[T] = Mailbox(size + len(beginning) if self._keeps_all else 1)
         for item in beginning:
             box.put_over_oldest(item)
+        if self._client.session.is_closed:
+            box.close()
         self._boxes.append(box)
         try:
             yield box

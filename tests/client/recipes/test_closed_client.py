@@ -1,0 +1,40 @@
+"""The stream of a cache ends when the client closes, even if the cache's scope is still open."""
+
+from contextlib import AsyncExitStack
+from functools import partial
+from typing import Any
+
+import anyio
+import pytest
+
+from coord_client.recipes import ConfigCache, KeyValueMap, ServiceRegistry, TreeCache
+from tests.client.backends import on_asyncio
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+
+
+async def read_to_end(stream: Any) -> None:
+    with anyio.fail_after(5):
+        async for _ in stream:
+            pass
+
+
+@pytest.mark.parametrize("recipe", [TreeCache, KeyValueMap, partial(ConfigCache, parse=int, default=7)])
+@on_asyncio
+async def test_changes_end_when_client_closes(recipe: Any) -> None:
+    async with AsyncExitStack() as stack:
+        async with client_of(InlineServer()) as client:
+            cache = await stack.enter_async_context(recipe(client, "/app"))
+            changes = await stack.enter_async_context(cache.changes())
+
+        await read_to_end(changes)
+        await read_to_end(await stack.enter_async_context(cache.changes()))
+
+
+@on_asyncio
+async def test_watch_of_a_service_ends_when_client_closes() -> None:
+    async with AsyncExitStack() as stack:
+        async with client_of(InlineServer()) as client:
+            changes = await stack.enter_async_context(ServiceRegistry(client, "/services").watch("web"))
+
+        await read_to_end(changes)
