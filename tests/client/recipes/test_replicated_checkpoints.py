@@ -96,6 +96,59 @@ async def test_snapshot_waits_for_the_vote_of_a_slow_replica() -> None:
 
 
 @on_both_backends
+async def test_writer_that_was_away_does_not_win_a_vote_that_is_over() -> None:
+    server = InlineServer()
+
+    class LeavingTill(WrongTill):
+        def apply(self, price: int) -> int:
+            if price == 13 and self is wrong.state:
+                server.cut_off.add("wrong")
+            return super().apply(price)
+
+    async with (
+        client_of(server) as client,
+        client_of(server, name="wrong") as other,
+        client.replicated(PATH, Till) as healthy,
+        other.replicated(PATH, LeavingTill, snapshot_bytes=0) as wrong,
+    ):
+        await healthy.submit(1)
+        await anyio.sleep(1)
+        await wrong.submit(13)
+        await anyio.sleep(0.1)
+        await healthy.snapshot()
+        await client.set(f"{PATH}/checkpoint", b"")  # as if the later verdict reached the wrong replica late
+        server.heal()
+        await anyio.sleep(20)
+
+        assert await healthy.submit(0) == 14
+        with pytest.raises(StateDiverged):
+            await wrong.wait(9, timeout=30)
+
+
+@on_both_backends
+async def test_many_replicas_can_ask_for_a_snapshot_at_once() -> None:
+    async with client_of(InlineServer()) as client, AsyncExitStack() as stack:
+        replicas = [await stack.enter_async_context(client.replicated(PATH, Till)) for _ in range(6)]
+        with anyio.fail_after(30):
+            async with anyio.create_task_group() as tasks:
+                for replica in replicas:
+                    tasks.start_soon(replica.snapshot)
+
+
+@on_both_backends
+async def test_damaged_snapshot_does_not_displace_the_last_intact_snapshot() -> None:
+    async with client_of(InlineServer()) as client, client.replicated(PATH, Till) as till:
+        await till.submit(1)
+        await till.snapshot()
+        for _ in range(2):
+            await till.snapshot()
+            newest = max(await client.get_children(f"{PATH}/snapshots"))
+            await client.set(f"{PATH}/snapshots/{newest}/0", b"damaged")
+
+        assert (await stored(client)).total == 1
+
+
+@on_both_backends
 async def test_silent_replica_does_not_prevent_snapshots() -> None:
     server = InlineServer()
     async with client_of(server, name="silent") as silent, silent.replicated(PATH, Till) as first:

@@ -169,3 +169,31 @@ async def test_union_may_grow_but_old_commands_may_not_fill_a_new_field() -> Non
             assert wider.state.accounts == {"ann": Account(5)}
         with pytest.raises(StateDiverged, match="gifts"):
             await client.replicated(PATH, CountingBank).__aenter__()
+
+
+@on_both_backends
+async def test_factory_that_reads_the_date_is_not_a_changed_default() -> None:
+    today = "Monday"
+
+    @dataclass
+    class Stamp:
+        day: str = field(default_factory=lambda: today)
+
+    @dataclass
+    class Note:
+        stamp: Stamp = field(default_factory=Stamp)
+
+    @dataclass
+    class Diary:
+        notes: list[Note] = field(default_factory=list)
+
+        def apply(self, note: Note) -> None:
+            self.notes.append(note)
+
+    async with client_of(InlineServer()) as client, client.replicated(PATH, Diary) as first:
+        await first.submit(Note())
+        await first.snapshot()
+        today = "Tuesday"
+
+        async with client.replicated(PATH, Diary) as second:
+            assert second.state.notes == [Note(Stamp("Monday"))]

@@ -50,6 +50,8 @@ class Request:
 
     forces_snapshot: bool
     is_done: bool = False
+    is_overtaken: bool = False
+    """Whether a later checkpoint has prevented the verdict, and so the snapshot."""
     error: CoordError | None = None
 
 
@@ -175,6 +177,9 @@ class Checkpoints:
         if request is None:
             return
         verdict = await self._votes.decide(self._patience)
+        if verdict is None:
+            request.is_overtaken = True
+            return
         try:
             await self._votes.publish(verdict)
         finally:

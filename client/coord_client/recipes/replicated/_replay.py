@@ -77,8 +77,8 @@ class Replay:
                 self._program.path,
                 position,
                 field,
-                "a replay of its own commands; change the state only in `apply`, and let `apply` depend only on the"
-                " state and the command",
+                "a replay of its own commands; change the state only in `apply`, let `apply` depend only on the"
+                " state and the command, and store only copies of global objects",
             )
         self.accept(Snapshot(position, state.data))
 

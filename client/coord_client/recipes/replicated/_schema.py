@@ -40,7 +40,7 @@ class Record:
     attributes: dict[str, str] = field(default_factory=dict)
     """Name of each field in the code, in the order of the class."""
     defaults: dict[str, Any] = field(default_factory=dict)
-    """The constant defaults. A factory such as `uuid4` is not a constant default."""
+    """The constant defaults. A factory such as `uuid4` or `date.today` is not a constant default."""
     classes: dict[str, set[type]] = field(default_factory=dict)
     """The dataclasses and enums in each field's annotation."""
     sorted_attributes: list[tuple[str, str]] = field(default_factory=list)
@@ -182,8 +182,20 @@ class Schema:
             one, two = (each.default, each.default) if factory is MISSING else (factory(), factory())
             mutables: list[Any] = []
             is_constant = self.is_same(one, two, mutables) and self.is_same(two, one, mutables)
-            if is_constant and len(set(map(id, mutables))) == len(mutables):
+            if is_constant and len(set(map(id, mutables))) == len(mutables) and not _may_vary(each, one):
                 record.defaults[name] = one
+
+
+def _may_vary(declared: dataclasses.Field[Any], default: Any) -> bool:
+    """Return whether a field's factory may read the clock or the host, even if two calls have given the same result.
+
+    A constant string, number or date needs no factory. Empty values, such as the result of `int`, are constant.
+    """
+    if declared.default_factory is MISSING:
+        return False
+    if dataclasses.is_dataclass(default):
+        return any(_may_vary(each, getattr(default, each.name)) for each in dataclasses.fields(default))
+    return (type(default) in SCALARS or type(default) in ATOMS) and bool(default)
 
 
 def items_of(container: Any) -> Iterable[Any]:

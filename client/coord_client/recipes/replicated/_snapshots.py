@@ -97,12 +97,11 @@ class Snapshots:
                 raise MarshallingError(self._path, "each snapshot is damaged; restore a backup")
             if not head.position:
                 return None
-            with suppress(NoNode, zlib.error):  # usually, newer snapshots have replaced this snapshot
-                download = partial(read_current, self._client, self._path, partial(self._download, head))
-                if (data := await retry_forever(download)) is not None:
-                    self._known, self._log_bytes = head, 0
-                    return Snapshot(head.position, data)
-            failed.append(head)
+            download = partial(read_current, self._client, self._path, partial(self._download, head))
+            if (data := await retry_forever(download)) is not None:
+                self._known, self._log_bytes = head, 0
+                return Snapshot(head.position, data)
+            failed.append(head)  # usually, newer snapshots have replaced this snapshot
 
     async def save(self, snapshot: Snapshot, batch: str, *, is_forced: bool) -> None:
         """Store the state after the batch with the id `batch`, and truncate the log. Raises `CoordError`.
@@ -129,6 +128,8 @@ class Snapshots:
         return dropped, self._listing([head for head in heads if head.position < position])
 
     async def _add(self, snapshot: Snapshot, heads: list[_Head], fence: Check) -> None:
+        while len(heads) > 1 and await self._download(heads[-1]) is None:
+            heads = heads[:-1]  # until the upload is complete, new processes depend on the newest intact snapshot
         cursors = await read_cursors(self._client, self._root)
         needed = min((cursor.position for cursor in cursors.values()), default=math.inf)
         oldest = max((index for index, head in enumerate(heads) if head.position < needed), default=0)
@@ -182,12 +183,15 @@ class Snapshots:
         return _Head(position, name, len(data), hashed.hexdigest())
 
     async def _download(self, head: _Head) -> bytes | None:
-        """Return the data of a snapshot; None if its hash is wrong."""
+        """Return the data of a snapshot; None if the snapshot is damaged or deleted."""
         chunks: list[bytes] = []
         size, hashed = 0, sha256()
         while size < head.size:
-            chunk = await retry_forever(partial(self._client.get, f"{self._path}/{head.name}/{len(chunks)}"))
-            chunks.append(zlib.decompressobj().decompress(chunk.data, CHUNK_BYTES))
+            try:
+                chunk = await retry_forever(partial(self._client.get, f"{self._path}/{head.name}/{len(chunks)}"))
+                chunks.append(zlib.decompressobj().decompress(chunk.data, CHUNK_BYTES))
+            except (NoNode, zlib.error):
+                return None
             hashed.update(chunks[-1])
             size += len(chunks[-1])
         return b"".join(chunks) if hashed.hexdigest() == head.sha256 else None

@@ -26,7 +26,7 @@ from coord_client._operations.transaction import Check
 from coord_client._runtime.blocks import Block, current_blocks, ended_block, on_behalf_of, refuse_write
 from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.logs import log
-from coord_client._runtime.retry import retry_forever
+from coord_client._runtime.retry import RETRY_PAUSE, retry_forever
 from coord_client._session.past import Past
 from coord_client.recipes._common.background import running
 from coord_client.recipes._common.signal import Signal
@@ -224,7 +224,9 @@ class Tasks:
             await self._wait_until(self._has_no_request)
             if error := batch.error or (batch.request and batch.request.error):
                 raise error
-            if batch.request and batch.request.is_done:
+            if batch.request and batch.request.is_overtaken:
+                await anyio.sleep(RETRY_PAUSE)  # or the next attempt would overtake the later checkpoint in turn
+            elif batch.request and batch.request.is_done:
                 return
 
     def _new_batch(self, blocks: tuple[Block, ...], fence: Check | None, *, forces_snapshot: bool = False) -> _OwnBatch:

@@ -109,10 +109,11 @@ class Votes:
         except CoordError as error:
             log.debug("%s: this replica has no vote at position %d: %s", self._path, vote.position, error)
 
-    async def decide(self, patience: float) -> Vote:
+    async def decide(self, patience: float) -> Vote | None:
         """Count the votes at the checkpoint of this replica's last vote, and return the winner. Raises `CoordError`.
 
-        A replica that needs more than `patience` seconds has no vote.
+        A replica that needs more than `patience` seconds has no vote. Return None if the result depends on votes that
+        the replicas have already replaced with their votes at a later checkpoint.
         """
         deadline, pause = anyio.current_time() + patience, FIRST_PAUSE
         own = self._last
@@ -121,8 +122,9 @@ class Votes:
             is_late = anyio.current_time() >= deadline
             votes = await read_current(self._client, self._path, partial(self._read_votes, votes, own.position))
             cast = [vote for vote in votes.values() if vote.batch == own.batch and vote.digest is not None]
-            missing = [vote for vote in votes.values() if vote.position < own.position]
-            if verdict := winner(cast, [] if is_late else missing):
+            missing = [vote for vote in votes.values() if vote.position < own.position and not is_late]
+            replaced = [vote for vote in votes.values() if vote.position > own.position and vote.batch]
+            if (verdict := winner(cast, missing + replaced)) or not missing:
                 return verdict
             await anyio.sleep(pause)
             pause = min(2 * pause, LONGEST_PAUSE)
