@@ -8,6 +8,7 @@ from typing import Final
 
 JARS: Final = Path("/usr/share/java")
 GO_PATH: Final = Path("/usr/share/gocode")
+HAPROXY: Final = Path("/usr/sbin/haproxy")
 POSTGRESQL: Final = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path("/usr/lib/postgresql"))
 
 
@@ -48,6 +49,7 @@ REQUIREMENTS: Final = {
         ("go",),
         (GO_PATH / "src/github.com/samuel/go-zookeeper",),
     ),
+    "haproxy": Requirement("apt-get install haproxy", files=(HAPROXY,)),
     "helm": Requirement("micromamba install -c conda-forge kubernetes-helm", ("helm",)),
     "java": Requirement("apt-get install default-jre-headless", ("java",)),
     # Tests with this requirement form a tier of their own, because installing it takes minutes.

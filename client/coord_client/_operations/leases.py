@@ -20,7 +20,7 @@ If the lease ends while the body runs, the body is stopped (`coord_client._runti
 If a server does not answer a keep-alive within a third of the shortest ttl, the client connects to another server, as
 it does for pings of the session. So the first third of the ttl passes before the keep-alive is due, the second while
 the client waits for the answer, and in the last third it asks the next server. Other requests in progress then raise
-`ConnectionLost`.
+`ConnectionLost`. A client with one address also reconnects, because that address may be a load balancer.
 
 Lost answers: requests for a lease and keep-alives are repeated. If a repeated request creates a second lease, the first
 lease has no znodes, and expires. A create is not repeated, as it may have been applied: it raises `ConnectionLost` with
@@ -243,6 +243,7 @@ class LeaseKeeper:
     async def _hold(self, take: Callable[[], Awaitable[Lease]]) -> AsyncIterator[Lease]:
         lease = await take()
         lost = None
+        self._session.lifetime.leases.append(lease._validity)
         try:
             self._held.append(lease)
             self._lease_added.set()
@@ -253,6 +254,7 @@ class LeaseKeeper:
                 yield lease
             lost = lease._validity.lost
         finally:
+            self._session.lifetime.leases.remove(lease._validity)
             lease._validity.give_up()
             await self._release(lease)
         if lost is not None:

@@ -25,6 +25,14 @@ if TYPE_CHECKING:
 SHORTEST_ATTEMPT: Final = 0.5
 LONGEST_ATTEMPT: Final = 5.0
 
+ASSUMED_SERVERS: Final = 3
+"""Least number of servers that the first attempt leaves time for, because one address may be a load balancer.
+
+The number falls with each failed attempt, so that a single slow server gets more time."""
+
+ATTEMPTS_BEFORE_DEADLINE: Final = 4
+"""Number of attempts that share the time which the session or a lease has left when a connection ends."""
+
 LONGEST_PAUSE_SHARE: Final = 1 / 3
 """Share of a round's time that one pause may take. A longer pause could outlast a short session."""
 
@@ -59,8 +67,6 @@ class Connector:
         self.host_provider = host_provider
         self._options = options
         self._rng = rng
-        self._routes = 0
-        """Number of IP addresses of the host that was tried last."""
         self._closed_because: str | None = None
         """Reason why the last connection has ended; None until a connection ends."""
         self._failures: dict[Address, dict[str, _Failure]] = {}
@@ -85,11 +91,6 @@ class Connector:
         """Whether a server has not answered an attempt, which is how a server without a quorum behaves."""
         return any(failure.may_lack_quorum for failures in self._failures.values() for failure in failures.values())
 
-    @property
-    def has_other_server(self) -> bool:
-        """Whether the list has more than one server, or the last host name had more than one IP address."""
-        return len(self.host_provider.addresses) > 1 or self._routes > 1
-
     def start_look_ups(self) -> list[Name]:
         """Look up the names of all servers at the same time. Return the names whose first look-up is not finished."""
         if self._options.dial is dial_tcp:
@@ -98,23 +99,29 @@ class Connector:
         return list(self._new_names.values())
 
     async def connect(
-        self, do_handshake: Callable[[Address, ByteStream], Awaitable[Transport]], round_timeout: float
+        self,
+        do_handshake: Callable[[Address, ByteStream], Awaitable[Transport]],
+        round_timeout: float,
+        next_deadline: Callable[[float], float],
     ) -> Transport:
         """Try servers until `do_handshake` succeeds with one, and return its result.
 
         `round_timeout`: seconds in which each server should be tried once. The attempts share this time equally.
+        `next_deadline`: returns the first time after its argument at which the session or a lease may end, or inf.
         """
         self.start_look_ups()
+        began_at, failed = anyio.current_time(), 0
         while True:
             address = await self._next_server(round_timeout * LONGEST_PAUSE_SHARE)
             ips = await self._ips_of(address)
             self._rng.shuffle(ips)
-            self._routes = len(ips)
             for ip in ips:
-                share = round_timeout / len(self.host_provider.addresses) / len(ips)
-                timeout = max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, share))
+                servers = max(len(self.host_provider.addresses) * len(ips), ASSUMED_SERVERS - failed)
+                urgent = (next_deadline(anyio.current_time()) - began_at) / ATTEMPTS_BEFORE_DEADLINE
+                timeout = max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, round_timeout / servers, urgent))
                 if transport := await self._attempt(address, ip, do_handshake, timeout):
                     return transport
+                failed += 1
 
     def on_disconnected(self, reason: str) -> None:
         """Record why a connection has ended, and forget the failed attempts before that connection."""

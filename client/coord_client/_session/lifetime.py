@@ -29,6 +29,8 @@ class SessionLifetime:
         self._drift = drift
         self._guarded: list[ValidityScope] = []
         """Scopes of the locks and other grants that end with the session."""
+        self.leases: list[ValidityScope] = []
+        """Scopes of the leases that the client holds. They outlast the session, but need a connection in time."""
         self.claims: dict[tuple[str, object], list[object]] = {}
         """Claims of locks that are not released yet, by the lock's path and by the task or thread that made them."""
 
@@ -36,6 +38,11 @@ class SessionLifetime:
     def deadline(self) -> float:
         """Latest time at which the session is known to be alive."""
         return self.confirmed_at + self.timeout * (1 - self._drift)
+
+    def next_deadline(self, now: float) -> float:
+        """Return the first deadline of the session or of a lease after `now`, or inf if all have passed."""
+        deadlines = (self.deadline, *(lease.deadline for lease in self.leases))
+        return min((deadline for deadline in deadlines if deadline > now), default=inf)
 
     def on_connected(self, handshake: Connected) -> None:
         """Record the session that a server has created or resumed."""

@@ -314,9 +314,10 @@ class Session:
             await self.call(Request(OpCode.REMOVE_WATCHES, RemoveWatchesRequest(full, kind).encode(), full))
 
     async def leave_server(self, reason: str) -> None:
-        """Close the connection, as if it had broken, if there is another server to connect to."""
-        if self.connector.has_other_server:
-            await self._disconnect(reason)
+        """Close the connection, as if it had broken. Even the same address may lead to another server next time."""
+        if self.transport is not None:
+            self.transport.abort(reason)
+            await self.states.wait_changed()
 
     async def leave_if_unanswered(self, request: Request, reason: str) -> None:
         """Call `leave_server` unless the reply to a request has arrived, even if that reply was not read yet."""
@@ -328,12 +329,7 @@ class Session:
     async def move_to(self, address: Address) -> None:
         """Close the connection, and try the server at `address` first for the next connection."""
         self.connector.host_provider.prefer(address)
-        await self._disconnect(f"another server is needed: {address}")
-
-    async def _disconnect(self, reason: str) -> None:
-        if self.transport is not None:
-            self.transport.abort(reason)
-            await self.states.wait_changed()
+        await self.leave_server(f"another server is needed: {address}")
 
     async def close(self) -> None:
         """End the session. If there is a connection, the server deletes the session's ephemeral znodes at once.
@@ -403,7 +399,9 @@ class Session:
         `RequestTooLarge` if the credentials are above its limit.
         """
         while not self.is_closed:
-            transport = await self.connector.connect(self._do_handshake, self._round_timeout())
+            transport = await self.connector.connect(
+                self._do_handshake, self._round_timeout(), self.lifetime.next_deadline
+            )
             log.info("connected to %s: session %#x, timeout %g s", transport.address, self.session_id, self.timeout)
             connection, connected_at = transport.connection, anyio.current_time()
             try:
