@@ -127,7 +127,8 @@ async def test_client_follows_a_leader_hint_out_of_its_list_only_without_credent
         async with connect(hostile.address, auth=AUTH, retry_timeout=0.05) as client:
             with pytest.raises(NotLeader):
                 await client.reads("leader").exists("/missing")
-            assert client.session.connections == 1
+            await client.session.wait_connected()
+            assert hostile.address in client.session.last_error
 
         async with connect(hostile.address) as client:
             assert (await client.reads("leader").exists("/missing")).value is None

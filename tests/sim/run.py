@@ -297,13 +297,20 @@ class Simulation:
 
     def _begin(self, number: int, name: str, workload: Workload | None = None) -> Host:
         """Start a client with one of `PROGRAMS`, or with this workload."""
-        profile, host = self.profile, self.cluster.simulated.add_host(number, self.scheduler, self.cluster.member_at)
+        is_balanced = name not in ("probe", "operator") and number % 5 == 0
+        resolve = self._balance if is_balanced else self.cluster.member_at
+        profile, host = self.profile, self.cluster.simulated.add_host(number, self.scheduler, resolve)
         has_one_server = name == "probe" or (name != "operator" and self.rng.random() < 0.2)
         count = profile.members + (2 if self._has_moves else 0)
-        members = [number % profile.members + 1] if has_one_server else range(1, count + 1)
+        members = [number % profile.members + 1] if has_one_server or is_balanced else range(1, count + 1)
         self.working[number] = name
         self.scheduler.start_soon(self._run_client, host, members, name, workload)
         return host
+
+    def _balance(self, _address: int) -> MemberId:
+        """Choose any member for a connection, as a load balancer without health checks does."""
+        self.trace.mark("one address for all servers")
+        return self.rng.choice(self.cluster.configuration.members)
 
     async def _run_client(self, host: Host, members: Sequence[int], name: str, workload: Workload | None) -> None:
         """Run a workload. Its session remains after that."""
