@@ -60,7 +60,7 @@ async def test_all_tools_explain_a_cluster_that_never_had_a_leader(tmp_path: Pat
     for ended in status, top, doctor, members:
         assert LOST in ended.text
         assert "member 1: candidate in term 0, last index 0" in ended.text
-        assert "start at least 1 of members 2 and 3" in ended.text
+        assert "start members 2 and 3" in ended.text
     assert (status.code, doctor.code, get.code) == (1, 1, 3)
     assert (document["quorum"]["summary"], document["servers"][0]["status"]["member"]) == (LOST, 1)
     assert LOST in get.stderr

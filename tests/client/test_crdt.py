@@ -171,10 +171,10 @@ async def test_set_and_max_register_merge_after_a_partition(coord_world: Simulat
 
 
 @pytest.mark.ci
-async def test_new_cluster_accepts_a_policy_before_all_members_have_run(tmp_path: Path) -> None:
+async def test_new_cluster_accepts_a_policy_at_once(tmp_path: Path) -> None:
     ports = free_ports(6)
     async with LocalCluster(tmp_path, ports[:3], ports[3:]) as cluster:
-        await cluster.start(1, 2)
+        await cluster.start(1, 2, 3)
         async with connect(cluster.address(1)) as client:
             await client.set_policy("/totals", COUNTER, timeout=30)
 

@@ -26,6 +26,7 @@ from tests.sim.faults.kinds import (
     KillAll,
     LoseWrites,
     SlowDisk,
+    Split,
     Upgrade,
 )
 from tests.sim.faults.moves import Add, Mistype, Remove, Replace, ReplaceAll, Return, Wipe
@@ -304,6 +305,13 @@ UPGRADE_WITH_SNAPSHOTS = scenario(
 
 WIPE = scenario("queue", 2.5, Wipe(1.5, 2, 0.1))
 WIPE_WITHOUT_QUORUM = scenario("queue", 3.0, cut(1.4, 3, 1.2), Wipe(1.5, 2, 0.05), kill(2.0, 2, 0.1))
+FOUNDERS_ARE_WIPED = scenario(
+    "queue",
+    4.0,
+    Add(0.6, 2, False, 0.0),
+    Split(2.4, 1.2, (1, 2), None, holds=False),
+    *[Wipe(2.5, member, 0.05) for member in (1, 2)],
+)
 SLOW_RECOVERY = scenario(
     "queue",
     2.5,

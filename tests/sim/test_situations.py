@@ -33,6 +33,10 @@ def test_all_kinds_of_subtrees_break_no_rule(mixed: Scenario, situation: str) ->
     mixed.but(has_chain=True, think=0.2).reach(situation)
 
 
+def test_emptied_majority_of_the_founders_rejoins() -> None:
+    scenarios.FOUNDERS_ARE_WIPED.reach("data restored")
+
+
 @pytest.mark.ci
 def test_copy_of_a_damaged_disk_is_put_back() -> None:
     """The copy lacks entries that its member had confirmed. The checks must not blame the recovery for that."""

@@ -213,18 +213,18 @@ def _with_leader(cluster: _Cluster) -> Diagnosis:
 def _without_leader(cluster: _Cluster) -> Diagnosis:
     stopped, intact = cluster.voters - cluster.running, cluster.running - cluster.recovering
     summary = f"no leader: {cluster.count_running()}, but none is elected"
+    if (missing := -cluster.margin(cluster.running)) > 0:
+        summary = f"quorum lost: {cluster.count_running()}"
     remedies = []
     if any(link_problems(status).keys() & cluster.running for status in cluster.statuses.values()):
         remedies.append("repair the links between the running members; each line with 'has no link' has the reason")
-    if stopped and cluster.margin(intact) < 0:
-        if (missing := -cluster.margin(cluster.running)) > 0:
-            summary = f"quorum lost: {cluster.count_running()}"
+    if stopped and not any(status.last_index for status in cluster.statuses.values()):
+        remedies.append(f"start {_named(stopped)}: founding a cluster needs all initial members")
+        remedies.append("in a new cluster, give each member the same --members, and its own --id")
+    elif stopped and cluster.margin(intact) < 0:
         is_any_enough = 0 < missing < len(stopped) and not (cluster.recovering or cluster.newest.outgoing_voters)
         remedies.append(f"start {f'at least {missing} of ' if is_any_enough else ''}{_named(stopped)}")
-        if any(status.last_index for status in cluster.statuses.values()):
-            remedies.append(f"only if a majority is permanently lost: {_RECOVER}")
-        else:
-            remedies.append("in a new cluster, give each member the same --members, and its own --id")
+        remedies.append(f"only if a majority is permanently lost: {_RECOVER}")
     elif not remedies and 2 * len(cluster.recovering) > len(cluster.voters):
         remedies.append(f"most members have lost data: restore a backup with `coord restore`, or {_RECOVER}")
     elif not remedies:

@@ -7,12 +7,16 @@
 A pre-vote without a majority is repeated after a short wait. An election without a majority goes back to pre-votes,
 each time after a longer wait: a split vote is resolved quickly, and a disk that is slower than the first wait gets
 enough time.
+
+A candidate with an empty log would found the cluster, so it needs the votes of all voters. An empty disk cannot tell a
+first start from lost data, but a voter that has any entry refuses its vote.
 """
 
 from typing import TYPE_CHECKING
 
 from coord.core.raft.messages import Message, PreVoteReply, RecoveringReply, RequestPreVote, RequestVote, VoteReply
 from coord.core.raft.quorum import is_quorum
+from coord.core.raft.ready import FoundingDelayed
 from coord.core.raft.types import Integrity, MemberId, Term
 
 if TYPE_CHECKING:
@@ -87,8 +91,8 @@ class Candidate:
     def _count(self, raft: "Raft", member: MemberId, now: float) -> None:
         """Count a granted vote or pre-vote. With a quorum, start the election or become the leader."""
         self._votes[member] = self._integrities.get(member, Integrity.INTACT)
-        majorities = raft.configuration.majorities
-        if not all(is_quorum(voters, self._votes, raft.integrity) for voters in majorities):
+        candidate = Integrity.UNSURE if raft.is_founding else raft.integrity
+        if not all(is_quorum(voters, self._votes, candidate) for voters in raft.configuration.majorities):
             return
         if self.pre:
             raft.become_candidate(now, pre=False, attempt=self.attempt)
@@ -126,13 +130,16 @@ class Candidate:
         if not self.has_asked(raft):
             self.deadline = now + self._wait(raft)  # the disk is so slow that no vote request was sent yet
         else:
+            missing = tuple(voter for voter in raft.configuration.voters if voter not in self._votes)
+            if raft.is_founding and missing:
+                raft.emit(FoundingDelayed(missing))
             raft.become_candidate(now, pre=True, attempt=self.attempt if self.pre else self.attempt + 1)
 
     def on_peer_lost(self, raft: "Raft", member: MemberId, now: float) -> None:
         """Do nothing: a vote that the peer granted still counts."""
 
     def on_peer_up(self, raft: "Raft", member: MemberId, now: float) -> None:
-        """Repeat the request, which the peer may have missed. So a starting cluster elects a leader when the second
+        """Repeat the request, which the peer may have missed. So a starting cluster elects a leader when the last
         member is up. A member with priority 0 lets the peer try first."""
         has_vote = raft.configuration.has_vote(member)
         if has_vote and self.pre and not raft.config.priority:

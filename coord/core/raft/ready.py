@@ -72,6 +72,12 @@ class Voted(msgspec.Struct, frozen=True, gc=False):
     candidate: MemberId
 
 
+class FoundingDelayed(msgspec.Struct, frozen=True, gc=False):
+    """This member has no data, and lacks the votes of these members to found the cluster."""
+
+    missing: tuple[MemberId, ...]
+
+
 class QuorumLost(msgspec.Struct, frozen=True, gc=False):
     """This leader had no answers from a majority for an election timeout, and steps down (Ongaro's thesis, section
     6.2)."""
@@ -134,6 +140,7 @@ RaftEvent: TypeAlias = (
     | BecameFollower
     | ElectionStarted
     | Voted
+    | FoundingDelayed
     | QuorumLost
     | Truncated
     | DiskStalled

@@ -169,6 +169,11 @@ class Raft:
         return log.may_have_vote(self.member, self.commit_index) and log.is_up_to_date(log.last_index, log.last_term)
 
     @property
+    def is_founding(self) -> bool:
+        """Whether this member has no entries and no snapshot. Only all voters together can elect it (`candidate`)."""
+        return self.log.last_index == BEFORE_FIRST
+
+    @property
     def last_index(self) -> Index:
         """Last index of the log, durable or not."""
         return self.log.last_index

@@ -16,6 +16,7 @@ from coord.core.raft.ready import (
     BecameLeader,
     DiskStalled,
     ElectionStarted,
+    FoundingDelayed,
     IntegrityChanged,
     PeerRecovers,
     QuorumLost,
@@ -60,6 +61,8 @@ class EventLines:
         self._membership_log = MembershipLog(settings)
         self._leader_term: Term | None = None
         """Term in which this member is the leader, according to the events so far; None if it is not the leader."""
+        self._missing_founders: tuple[int, ...] = ()
+        """Members that the last line about a delayed founding has named."""
 
     def write(self, event: Event) -> None:
         """Write the lines for an event, if it has any. Raises the `ConfigError` of `MembershipLog`."""
@@ -81,6 +84,13 @@ class EventLines:
                     log.info("no leader known at term %d", term)
                 else:
                     log.info("following member %d at term %d", leader, term)
+            case FoundingDelayed(missing) if missing != self._missing_founders:
+                self._missing_founders = missing
+                log.info(
+                    "this member has no data and waits for members %s: founding a cluster needs all initial members;"
+                    " start them with the same --members, or use --join if the cluster exists without them",
+                    ", ".join(map(str, missing)),
+                )
             case QuorumLost(term):
                 self._leader_term = None
                 log.warning("quorum lost at term %d: stopped leading, no majority answered in time", term)

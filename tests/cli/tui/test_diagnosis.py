@@ -30,7 +30,12 @@ def status(member: int, others: Mapping[int, MemberStatus], leader: int | None =
         ([status(1, {2: DOWN, 3: DOWN})], "quorum lost: 1 of 3 members runs", "start at least 1 of members 2 and 3"),
         ([status(1, {2: DOWN, 3: DOWN})], "quorum lost: 1 of 3 members runs", "coord recover"),
         ([status(1, {2: DOWN, 3: DOWN}, leader=1)], "quorum lost: 1 of 3 members runs", "coord recover"),
-        ([status(1, {2: DOWN, 3: DOWN}, last_index=0)], "quorum lost: 1 of 3 members runs", "same --members"),
+        ([status(1, {2: DOWN, 3: DOWN}, last_index=0)], "quorum lost: 1 of 3 members runs", "start members 2 and 3"),
+        (
+            [status(1, {2: LINKED, 3: DOWN}, last_index=0)],
+            "no leader: 2 of 3 members run, but none is elected",
+            "start member 3",
+        ),
         ([status(1, {2: FROZEN, 3: DOWN})], "quorum lost: 1 of 3 members runs", "member 2 keeps its links"),
         ([status(1, {2: DOWN, 3: DOWN, 4: LEARNER})], "quorum lost: 1 of 3 members runs", "member 4 is a learner"),
         ([status(1, {2: LINKED, 3: DOWN, 4: DOWN, 5: DOWN})], "quorum lost: 2 of 5 members run", "member 2 runs"),

@@ -15,7 +15,7 @@ from coord.core.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from coord.core.raft.ready import BecameFollower, BecameLeader, QuorumLost, Voted
+from coord.core.raft.ready import BecameFollower, BecameLeader, FoundingDelayed, QuorumLost, Voted
 from coord.core.raft.types import BEFORE_FIRST, Index, Round, Term
 from tests.core.raft.texts import (
     append,
@@ -88,11 +88,38 @@ def test_candidate_with_majority_becomes_leader() -> None:
     assert BecameLeader(Term(2)) in ready.events
 
 
+@pytest.mark.parametrize("size", [3, 4, 5])
+@pytest.mark.parametrize("term", [0, 4], ids=["first start", "after failed elections"])
+@pytest.mark.parametrize("last_grants", [False, True])
+def test_candidate_with_empty_log_needs_all_votes(size: int, term: int, last_grants: bool) -> None:
+    """The last voter may be the only one that still has the cluster's data."""
+    raft = member(term=term, voters=tuple(range(1, size + 1)))
+    raft.become_candidate(0.0, pre=False)
+    save(raft)
+
+    for peer in range(2, size):
+        raft.step(MemberId(peer), VoteReply(raft.term, granted=True), 0.0)
+    raft.step(MemberId(size), VoteReply(raft.term, granted=last_grants), 0.0)
+
+    assert raft.is_leader == last_grants
+
+
+def test_candidate_with_empty_log_reports_missing_members() -> None:
+    raft = member()
+    raft.advance_time(0.08)
+    raft.step(TWO, PreVoteReply(Term(1), granted=True), 0.08)
+
+    raft.advance_time(raft.next_deadline())
+
+    assert FoundingDelayed((THREE,)) in raft.take_ready().events
+
+
 def test_candidate_follows_leader_of_its_term() -> None:
     """Another candidate won the election (Raft paper, section 5.2)."""
     raft = member()
     raft.advance_time(0.08)
     raft.step(TWO, PreVoteReply(Term(1), granted=True), 0.08)
+    raft.step(THREE, PreVoteReply(Term(1), granted=True), 0.08)
     save(raft)
 
     raft.step(THREE, append(term=1, entries="1/1"), 0.09)
@@ -109,6 +136,7 @@ def test_losing_candidate_returns_to_pre_votes_with_longer_waits() -> None:
     for term in range(1, 6):
         now = raft.next_deadline()
         raft.step(TWO, PreVoteReply(Term(term), granted=True), now)
+        raft.step(THREE, PreVoteReply(Term(term), granted=True), now)
         save(raft, now)
         waits.append(raft.next_deadline() - now)
         assert raft.term == term
@@ -127,6 +155,7 @@ def test_candidate_waits_for_slow_disk() -> None:
     raft = member()
     raft.advance_time(0.08)
     raft.step(TWO, PreVoteReply(Term(1), granted=True), 0.08)
+    raft.step(THREE, PreVoteReply(Term(1), granted=True), 0.08)
     ready = raft.take_ready()
     assert ready.persist is not None
 
@@ -146,6 +175,7 @@ def test_first_attempt_lasts_for_a_round_trip_between_regions() -> None:
     save(raft, 1.002)
 
     raft.step(TWO, VoteReply(Term(1), granted=True), 1.094)
+    raft.step(THREE, VoteReply(Term(1), granted=True), 1.094)
 
     assert raft.is_leader
 
@@ -166,6 +196,7 @@ def test_candidate_asks_no_member_before_its_own_vote_is_durable() -> None:
     raft = member()
     raft.advance_time(0.08)
     raft.step(TWO, PreVoteReply(Term(1), granted=True), 0.08)
+    raft.step(THREE, PreVoteReply(Term(1), granted=True), 0.08)
 
     raft.peer_up(THREE, 0.08)
 

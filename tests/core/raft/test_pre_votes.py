@@ -25,9 +25,9 @@ def test_candidate_repeats_pre_votes_soon() -> None:
 
 def test_repeated_pre_votes_are_reported_once() -> None:
     """The events are written to the log of the server, which operators read."""
-    raft = member()
+    raft = member("1/1")
     raft.advance_time(0.08)
-    assert raft.take_ready().events == [ElectionStarted(Term(1), pre=True, silence=None)]
+    assert raft.take_ready().events == [ElectionStarted(Term(2), pre=True, silence=None)]
 
     raft.advance_time(raft.next_deadline())
 
@@ -37,18 +37,18 @@ def test_repeated_pre_votes_are_reported_once() -> None:
 def test_majority_of_pre_votes_starts_election() -> None:
     """Only then does it enter the next term, and it requests votes when its own vote is durable (Ongaro's thesis,
     section 9.6)."""
-    raft = member()
+    raft = member("1/1")
     raft.advance_time(0.08)
     take_messages(raft)
 
-    raft.step(TWO, PreVoteReply(Term(1), granted=True), 0.08)
+    raft.step(TWO, PreVoteReply(Term(2), granted=True), 0.08)
     ready = raft.take_ready()
 
-    assert (raft.term, raft.voted_for) == (1, ONE)
+    assert (raft.term, raft.voted_for) == (2, ONE)
     assert ready.messages == []
     assert ready.persist is not None
     raft.persisted(ready.persist.token, 0.081)
-    assert take_messages(raft) == ["2: vote? t1 0/0", "3: vote? t1 0/0"]
+    assert take_messages(raft) == ["2: vote? t2 1/1", "3: vote? t2 1/1"]
 
 
 def test_candidate_counts_each_pre_vote_once() -> None:

@@ -171,10 +171,11 @@ def elect(raft: Raft, now: float = 0.0) -> None:
     term = Term(raft.term + 1)
     raft.role.on_time(raft, now)
     peers = [voter for voter in raft.configuration.voters if voter != raft.member]
-    for peer in peers[: len(peers) // 2 + len(peers) % 2]:
+    needed = peers if raft.is_founding else peers[: (len(peers) + 1) // 2]
+    for peer in needed:
         raft.step(peer, PreVoteReply(term, granted=True), now)
     save(raft, now)
-    for peer in peers[: len(peers) // 2 + len(peers) % 2]:
+    for peer in needed:
         raft.step(peer, VoteReply(term, granted=True), now)
     assert raft.is_leader
 

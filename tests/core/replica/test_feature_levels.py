@@ -116,25 +116,21 @@ def create_at(world: World, member: int, mode: CreateMode) -> int:
     return client.ask(opcode, CreateRequest(f"/{member}", b"", OPEN_ACL_UNSAFE, mode))[0]
 
 
-def test_first_client_of_two_founders_has_all_features(next_level: int) -> None:
-    world = World(3, levels=dict.fromkeys((1, 2, 3), next_level), cut_off=[3], max_state_bytes=2_000_000)
+def test_first_client_has_all_features(next_level: int) -> None:
+    world = World(3, levels=dict.fromkeys((1, 2, 3), next_level), max_state_bytes=2_000_000)
     while not world.leader.machine.members.membership.index:  # no client is accepted before the first configuration
         world.pass_time(0.001)
 
     assert create_at(world, 2, CreateMode.CONTAINER) == Code.OK
     assert world.leader.status().max_state_bytes == 2_000_000
 
-    world.cut_off.clear()
     world.pass_time(1.0)
     assert active(world) == {next_level}
 
 
-@pytest.mark.parametrize("cut_off", [(), (3,)])
 @pytest.mark.parametrize("newer", [(1,), (2,), (1, 3), (2, 3)])
-def test_founders_of_mixed_releases_use_their_common_level(
-    newer: tuple[int, ...], cut_off: tuple[int, ...], next_level: int
-) -> None:
-    world = World(3, levels=dict.fromkeys(newer, next_level), cut_off=cut_off)
+def test_founders_of_mixed_releases_use_their_common_level(newer: tuple[int, ...], next_level: int) -> None:
+    world = World(3, levels=dict.fromkeys(newer, next_level))
 
     world.pass_time(1.0)
 
@@ -155,18 +151,6 @@ def test_running_founder_is_awaited_until_it_announces_itself(next_level: int, m
     world.pass_time(1.0)
 
     assert active(world) == {LATEST_FEATURE_LEVEL}
-
-
-def test_late_member_of_previous_release_stops_and_founders_continue(next_level: int) -> None:
-    world = World(3, levels={1: next_level, 2: next_level}, cut_off=[3])
-    world.pass_time(0.3)
-
-    world.cut_off.clear()
-    with pytest.raises(NewerFeatureLevel):
-        world.pass_time(2.0)
-    del world.replicas[THREE]
-
-    assert create_at(world, 2, CreateMode.CONTAINER) == Code.OK
 
 
 def test_member_that_has_run_is_awaited_while_it_is_down(next_level: int) -> None:

@@ -35,6 +35,12 @@ def member_is_not_told_that_it_lost_data(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(handshake, "_check", overlook)
 
 
+@bug(scenarios.FOUNDERS_ARE_WIPED, "founding needs all voters", "Election Safety")
+def majority_founds_a_cluster(patch: pytest.MonkeyPatch) -> None:
+    """Two emptied members found a second cluster."""
+    patch.setattr(Raft, "is_founding", False)
+
+
 @bug(scenarios.WIPE_WITHOUT_QUORUM, "Election Safety")
 def vote_of_recovering_member_counts(patch: pytest.MonkeyPatch) -> None:
     """A member that may have forgotten its vote decides elections."""

@@ -279,6 +279,8 @@ class InvariantChecker:
             intact = [member for member, integrity in votes.items() if integrity is Integrity.INTACT]
             if not _is_quorum(voters, intact) and not set(votes) >= {*voters.voters, *voters.outgoing}:
                 raise Violation("Election Safety", f"{raft.member} leads, and only {votes} voted for it")
+            if start == 1 and not set(votes) >= set(voters.voters):
+                raise Violation("founding needs all voters", f"only {votes} voted for {raft.member}")
         for progress in raft.role.progress.values():
             assert progress.match_index <= progress.sent_index <= raft.last_index
 
