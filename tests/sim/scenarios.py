@@ -310,7 +310,7 @@ FOUNDERS_ARE_WIPED = scenario(
     4.0,
     Add(0.6, 2, False, 0.0),
     Split(2.4, 1.2, (1, 2), None, holds=False),
-    *[Wipe(2.5, member, 0.05) for member in (1, 2)],
+    Wipe(2.5, 1, 0.05, others=(2,)),
 )
 SLOW_RECOVERY = scenario(
     "queue",

@@ -111,15 +111,16 @@ class FaultInjector:
     # -- lost data
 
     def _lose_disk(self, fault: Wipe) -> None:
-        member = self._cluster.member_at(fault.member)
-        if not self._cluster.may_lose(member):
+        members = [self._cluster.member_at(member) for member in (fault.member, *fault.others)]
+        if not all(map(self._cluster.may_lose, members)):
             return
-        server = self._servers[member]
-        # A server that bootstrapped the cluster alone would bootstrap another one: its operator must let it join.
-        has_grown = server.initial_members == (member,) != self._cluster.configuration.members
-        self._cluster.change_disk(server, () if has_grown else server.initial_members, is_lost=True)
-        self._trace.mark("member wiped")
-        self._timeline.after(fault.lasts, server.start)
+        for member in members:
+            server = self._servers[member]
+            # A server that bootstrapped the cluster alone would bootstrap another one: its operator must let it join.
+            has_grown = server.initial_members == (member,) != self._cluster.configuration.members
+            self._cluster.change_disk(server, () if has_grown else server.initial_members, is_lost=True)
+            self._trace.mark("member wiped")
+            self._timeline.after(fault.lasts, server.start)
 
     def _copy_disk(self, fault: PutBack) -> None:
         server = self._server(fault.member)

@@ -81,6 +81,8 @@ class Wipe:
     member: int
     lasts: float
     """Seconds for which the member is down."""
+    others: tuple[int, ...] = ()
+    """Members that lose their disks at the same time. The scenario must leave a majority intact."""
 
 
 @dataclass(frozen=True, slots=True)
