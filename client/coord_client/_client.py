@@ -24,8 +24,8 @@ from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.leases import DEFAULT_TTL, Lease, LeaseKeeper, revoke
 from coord_client._operations.pages import add_older_znodes, read_lease, read_leases
 from coord_client._operations.policies import DEFAULT_POLICY_TIMEOUT, clear_policy, get_policy, set_policy
-from coord_client._operations.server_status import read_status
 from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
 from coord_client.crdt import Additions, CrdtCounter, CrdtMaxRegister, CrdtRegister, CrdtSet
 from coord_client.recipes._common.queueing import Layout

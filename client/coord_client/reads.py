@@ -20,6 +20,7 @@ from typing import Final, Generic, Literal, NamedTuple, TypeVar, get_args
 import anyio
 
 from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
 from coord_client._znode import Znode
 from coord_protocol.address import Address
@@ -47,6 +48,7 @@ _CHECKS: Final = {"linearizable": ConsistencyCheck.LINEARIZABLE, "leader": Consi
 _ANY_AGE: Final = -1  # `FreshnessRequest` without a limit for the age
 
 PAUSE: Final = 0.1  # seconds before a read is repeated if the client cannot move to the leader
+SAME_MEMBER_LIMIT: Final = 8  # connections that all reach one member, after which an address counts as one server
 
 
 class Answer(NamedTuple, Generic[T]):
@@ -115,6 +117,7 @@ class Reads:
         request = Request(opcode, record(full, False).encode(), full, is_repeatable=True)
         check = Request(OpCode.FRESHNESS, self._check)
         give_up_at = anyio.current_time() + self._session.options.retry_timeout
+        left_members: list[int] = []
         while True:
             try:
                 await self._session.call_extension(request, check)
@@ -124,18 +127,26 @@ class Reads:
             except NotLeader as error:
                 if anyio.current_time() > give_up_at:
                     raise
-                await self._look_for_leader(error)
+                await self._look_for_leader(error, left_members)
                 continue
             checked = Freshness.decode(check.frame, ANSWER_OFFSET)
             return Answer(request, request.zxid, None if checked.age_ms < 0 else checked.age_ms, checked.member)
 
-    async def _look_for_leader(self, error: NotLeader) -> None:
-        """Move to the leader that a server has named. Credentials are sent only to the servers in the client's list."""
+    async def _look_for_leader(self, error: NotLeader, left_members: list[int]) -> None:
+        """Move to the leader that a server has named. Credentials are sent only to the servers in the client's list.
+
+        `left_members`: ids of the members that this read has left so far. This method adds to the list.
+        """
         session, listed = self._session, self._session.connector.host_provider.addresses
         leader = Address.parse(error.leader_hint) if error.leader_hint else None
         if leader is not None and (leader in listed or not session.credentials):
             await session.move_to(leader)
             return
-        if leader is not None:
-            await session.leave_server("the leader is needed, and may be in the list under another name")
+        if leader is not None and (len(left_members) < SAME_MEMBER_LIMIT or len(set(left_members)) > 1):
+            status = await read_status(session)
+            own = status.members.get(status.member)
+            # The address that a member advertises leads to no other member.
+            if own is None or any(str(address) != own.client for address in listed):
+                left_members.append(status.member)
+                await session.leave_server("the leader is needed, and may be in the list under another name")
         await anyio.sleep(PAUSE)

@@ -21,13 +21,13 @@ from anyio import TypedAttributeProvider
 from anyio.abc import SocketAttribute
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.server_status import read_status
 from coord_client._runtime.platform import connect_unix
 from coord_client._session.chroot import Chroot
 from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
 from coord_client._session.dialing import ByteStream
 from coord_client._session.host_provider import DEFAULT_PORT, HostProvider
 from coord_client._session.options import SessionOptions
+from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, NoAuth, QuotaExceeded

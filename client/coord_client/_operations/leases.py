@@ -331,7 +331,11 @@ class LeaseKeeper:
                 answer = await self._session.call_extension(request)
             remaining_ms = LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET).remaining_ms
         except TimeoutError:
-            await self._session.leave_if_unanswered(request, f"no answer to a keep-alive of leases for {timeout:g} s")
+            # If a new connection would come too late, only a late answer on this connection can save the leases.
+            left = min(lease.remaining() - least_margin(lease.ttl) for lease in due)
+            if left <= 0 or self._session.connector.may_connect_within(left):
+                reason = f"no answer to a keep-alive of leases for {timeout:g} s"
+                await self._session.leave_if_unanswered(request, reason)
             return
         except (ConnectionLost, SessionExpired, ClientClosed):
             return  # the leases are still due, and are sent on the next connection, also in a new session

@@ -21,11 +21,11 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.pages import ChildPages
-from coord_client._operations.server_status import read_status
 from coord_client._runtime.blocks import outside_of_blocks
 from coord_client._runtime.retry import until_answered
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
 from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
 from coord_protocol.arguments import require_seconds, require_type
 from coord_protocol.errors import (

@@ -1,19 +1,29 @@
-"""Connection attempts: try the servers one after the other, and remember why each attempt has failed."""
+"""Connection attempts: try the servers one after the other, and remember why each attempt has failed.
+
+A client cannot tell a frozen server from a slow one, and one address may be a load balancer with both behind it. So if
+an attempt gets no answer, the next attempt starts beside it. The first answer cancels the other attempts.
+
+The handshake of a cancelled attempt may still reach a server, and move the session there. The client then loses its new
+connection. It knows by then how long an attempt takes, and waits long enough before it starts a second one.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from enum import Enum
+from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import anyio
+import anyio.lowlevel
 
 from coord_client._runtime.logs import log
 from coord_client._session.dialing import ByteStream, close_now, dial_tcp, start_tls
-from coord_client._session.host_provider import HostProvider
+from coord_client._session.host_provider import FIRST_PAUSE, HostProvider
 from coord_client._session.options import SessionOptions
 from coord_client._session.sasl import awaits_ticket
-from coord_client._session.transport import Transport
+from coord_client._session.transport import OnAnswer, Transport
 from coord_protocol.address import Address
 from coord_protocol.dns import POLL, Answer, Name, describe, look_up
 from coord_protocol.errors import ConnectionLost
@@ -25,13 +35,15 @@ if TYPE_CHECKING:
 SHORTEST_ATTEMPT: Final = 0.5
 LONGEST_ATTEMPT: Final = 5.0
 
+SHORTEST_HEAD_START: Final = 0.1
+"""Least number of seconds that an attempt runs before the next attempt starts beside it, as in RFC 8305."""
+
 ASSUMED_SERVERS: Final = 3
-"""Least number of servers that the first attempt leaves time for, because one address may be a load balancer.
+"""Least number of attempts that start in one round's time if the client has no deadline to meet."""
 
-The number falls with each failed attempt, so that a single slow server gets more time."""
-
-ATTEMPTS_BEFORE_DEADLINE: Final = 4
-"""Number of attempts that share the time which the session or a lease has left when a connection ends."""
+# Shares of the time that the session or a lease has left when a connection ends.
+HEAD_START_SHARE: Final = 1 / 8
+URGENT_PAUSE_SHARE: Final = 1 / 16
 
 LONGEST_PAUSE_SHARE: Final = 1 / 3
 """Share of a round's time that one pause may take. A longer pause could outlast a short session."""
@@ -60,6 +72,60 @@ class _Failure(NamedTuple):
         return f"{self.text}; it may have no quorum" if self.may_lack_quorum else self.text
 
 
+_Handshake = Callable[[Address, ByteStream, OnAnswer], Awaitable[Transport]]
+
+
+class _Race:
+    """Attempts that run at the same time. Only one attempt at a time continues after its server's first answer."""
+
+    def __init__(self) -> None:
+        self.tasks = anyio.create_task_group()
+        self.outcome: Transport | Exception | None = None
+        """Connection or error that has ended the race; None until then."""
+        self._running: list[anyio.CancelScope] = []
+        self._answered: anyio.Event | None = None
+        """Event for the end of the latest attempt that got an answer."""
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether no attempt is running."""
+        return not self._running
+
+    async def add(self, attempt: Callable[[OnAnswer], Awaitable[Transport | None]], head_start: float) -> None:
+        """Start an attempt. Wait until it has failed, or has got no answer for `head_start` seconds."""
+        scope, ended = anyio.CancelScope(), anyio.Event()
+
+        async def cancel_others() -> None:
+            await anyio.lowlevel.checkpoint_if_cancelled()  # two answers may arrive in one turn of the event loop
+            self._answered = ended
+            for other in self._running:
+                if other is not scope:
+                    other.cancel()
+
+        async def run() -> None:
+            with scope:
+                try:
+                    self.outcome = await attempt(cancel_others) or self.outcome
+                except Exception as error:  # `connect` raises it, without an exception group
+                    self.outcome = self.outcome or error
+            if self.outcome is not None:
+                self.tasks.cancel_scope.cancel()
+            self._running.remove(scope)
+            ended.set()
+
+        await self._wait_for_answered()
+        self._running.append(scope)
+        self.tasks.start_soon(run)
+        with anyio.move_on_after(head_start):
+            await ended.wait()
+        await self._wait_for_answered()
+
+    async def _wait_for_answered(self) -> None:
+        if self._answered is not None and not self._answered.is_set():
+            await self._answered.wait()
+        await anyio.lowlevel.checkpoint_if_cancelled()
+
+
 class Connector:
     """Finds a server that accepts the session's handshake."""
 
@@ -67,6 +133,11 @@ class Connector:
         self.host_provider = host_provider
         self._options = options
         self._rng = rng
+        self._connected_at = -inf
+        self._latest_duration = 0.0
+        """Seconds that the latest successful attempt took."""
+        self._shortest_duration = inf
+        """Seconds that the fastest successful attempt took."""
         self._closed_because: str | None = None
         """Reason why the last connection has ended; None until a connection ends."""
         self._failures: dict[Address, dict[str, _Failure]] = {}
@@ -91,6 +162,10 @@ class Connector:
         """Whether a server has not answered an attempt, which is how a server without a quorum behaves."""
         return any(failure.may_lack_quorum for failures in self._failures.values() for failure in failures.values())
 
+    def may_connect_within(self, seconds: float) -> bool:
+        """Return False if the client has one address, and each connection to it took longer than `seconds`."""
+        return len(self.host_provider.addresses) > 1 or self._shortest_duration <= seconds
+
     def start_look_ups(self) -> list[Name]:
         """Look up the names of all servers at the same time. Return the names whose first look-up is not finished."""
         if self._options.dial is dial_tcp:
@@ -100,7 +175,7 @@ class Connector:
 
     async def connect(
         self,
-        do_handshake: Callable[[Address, ByteStream], Awaitable[Transport]],
+        do_handshake: _Handshake,
         round_timeout: float,
         next_deadline: Callable[[float], float],
     ) -> Transport:
@@ -110,18 +185,37 @@ class Connector:
         `next_deadline`: returns the first time after its argument at which the session or a lease may end, or inf.
         """
         self.start_look_ups()
-        began_at, failed = anyio.current_time(), 0
-        while True:
-            address = await self._next_server(round_timeout * LONGEST_PAUSE_SHARE)
-            ips = await self._ips_of(address)
-            self._rng.shuffle(ips)
-            for ip in ips:
-                servers = max(len(self.host_provider.addresses) * len(ips), ASSUMED_SERVERS - failed)
-                urgent = (next_deadline(anyio.current_time()) - began_at) / ATTEMPTS_BEFORE_DEADLINE
-                timeout = max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, round_timeout / servers, urgent))
-                if transport := await self._attempt(address, ip, do_handshake, timeout):
-                    return transport
-                failed += 1
+        began_at, race = anyio.current_time(), _Race()
+        # One slow attempt, as during an election, says little about much later attempts.
+        is_recent = began_at < self._connected_at + round_timeout
+        expected = self._latest_duration if is_recent else min(self._latest_duration, self._shortest_duration)
+        try:
+            async with race.tasks:
+                while race.outcome is None:
+                    deadline = next_deadline(anyio.current_time())
+                    longest_pause = max(FIRST_PAUSE, (deadline - began_at) * URGENT_PAUSE_SHARE)
+                    address = await self._next_server(min(longest_pause, round_timeout * LONGEST_PAUSE_SHARE))
+                    ips = await self._ips_of(address)
+                    self._rng.shuffle(ips)
+                    for ip in ips:
+                        servers = len(self.host_provider.addresses) * len(ips)
+                        timeout = max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, round_timeout / servers))
+                        if deadline == inf:
+                            share = round_timeout / ASSUMED_SERVERS
+                        elif race.is_empty:  # a slower server could not answer both a handshake and a keep-alive
+                            share = (deadline - anyio.current_time()) / 2
+                        else:
+                            share = (deadline - began_at) * HEAD_START_SHARE
+                        head_start = max(SHORTEST_HEAD_START, share, expected * 1.5)
+                        await race.add(partial(self._attempt, address, ip, do_handshake, timeout), head_start)
+        except BaseException:
+            if isinstance(race.outcome, Transport):
+                await close_now(race.outcome.stream)
+            raise
+        if isinstance(race.outcome, Exception):
+            raise race.outcome
+        assert race.outcome is not None, "only an outcome ends the race"
+        return race.outcome
 
     def on_disconnected(self, reason: str) -> None:
         """Record why a connection has ended, and forget the failed attempts before that connection."""
@@ -158,8 +252,9 @@ class Connector:
         self,
         address: Address,
         ip: str,
-        do_handshake: Callable[[Address, ByteStream], Awaitable[Transport]],
+        do_handshake: _Handshake,
         timeout: float,
+        on_answer: OnAnswer,
     ) -> Transport | None:
         """Try one IP address of a server. If that fails, record the step and the reason, and return None."""
         failures = self._failures.setdefault(address, {})
@@ -170,7 +265,7 @@ class Connector:
                 failures[ip] = _Failure(f"{step.value}no answer yet", step is _Step.HANDSHAKE)
             return step
 
-        step = begin(_Step.CONNECTION)
+        began_at, step = anyio.current_time(), begin(_Step.CONNECTION)
         try:
             with anyio.fail_after(timeout):
                 stream = await self._options.dial(Address(ip, address.port))
@@ -179,7 +274,7 @@ class Connector:
                         step = begin(_Step.TLS)
                         stream = await start_tls(stream, self._options.tls, address.host)
                     step = begin(_Step.HANDSHAKE)
-                    return await do_handshake(address, stream)
+                    transport = await do_handshake(address, stream, on_answer)
                 except BaseException:
                     await close_now(stream)
                     raise
@@ -194,6 +289,11 @@ class Connector:
             failure = _Failure(f"{step.value}the connection broke during the handshake")
         except (OSError, ValueError, ConnectionLost) as error:
             failure = _Failure(f"{step.value}{describe(error)}")
+        else:
+            self._connected_at = anyio.current_time()
+            self._latest_duration = self._connected_at - began_at
+            self._shortest_duration = min(self._shortest_duration, self._latest_duration)
+            return transport
         self._record(address, ip, failure)
         return None
 

@@ -58,7 +58,7 @@ from coord_client._session.past import NO_CLUSTER, ExpiredWithPast, Past, requir
 from coord_client._session.poison_requests import PoisonRequests
 from coord_client._session.sasl import SASL_SCHEMES, NoTicket, credentials_of, log_in
 from coord_client._session.session_state import SessionState, StateBroadcast
-from coord_client._session.transport import Transport
+from coord_client._session.transport import OnAnswer, Transport
 from coord_client._session.watch_registration import WatchRegistration
 from coord_client._session.watches import Watches
 from coord_client.renewal import renewed
@@ -423,9 +423,10 @@ class Session:
         seconds = self.timeout * 2 / 3
         return seconds if self.connections else min(seconds, self.options.connect_timeout)
 
-    async def _do_handshake(self, address: Address, stream: ByteStream) -> Transport:
+    async def _do_handshake(self, address: Address, stream: ByteStream, cancel_others: OnAnswer) -> Transport:
         if self._accepts_read_only and self.session_id != NO_SESSION and anyio.current_time() > self.deadline:
             # Only a quorum can tell whether the session is alive, and a server without one accepts only new sessions.
+            await cancel_others()  # an earlier attempt must not resume the session after this
             self.expire()
         hello = Hello(
             timeout=self.options.session_timeout,
@@ -436,7 +437,7 @@ class Session:
             is_status_only=self.options.is_status_only,
         )
         transport = Transport(address, stream, Connection(hello, anyio.current_time()), self._on_events)
-        await transport.do_handshake()
+        await transport.do_handshake(cancel_others)
         if transport is not self.transport and transport.connection.phase is Phase.OPEN:
             await self._log_in(transport)
             self._submit_credentials(transport)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 import anyio
@@ -17,6 +17,9 @@ RECEIVE_BYTES: Final = 1 << 16
 READ_TURNS: Final = 20  # turns of the event loop for the reader to get bytes from the socket; it needs only a few
 MAX_ARRIVED_READS: Final = 1000  # limit for a server that never stops sending; 16 MB with TLS, more than a socket holds
 _STREAM_ERRORS: Final = (OSError, anyio.BrokenResourceError, anyio.ClosedResourceError)
+
+OnAnswer = Callable[[], Awaitable[None]]
+"""Function that is called when a server's first bytes have arrived. If it raises, these bytes cause no events."""
 
 
 class Transport:
@@ -52,9 +55,12 @@ class Transport:
         self.connection.close(reason)
         self._serving.cancel()
 
-    async def do_handshake(self) -> None:
+    async def do_handshake(self, on_answer: OnAnswer) -> None:
         """Send the handshake, and wait until it is answered or the connection is closed. Raises the stream's errors."""
         await self.stream.send(self.connection.take_bytes())
+        data = await self.stream.receive(RECEIVE_BYTES)
+        await on_answer()
+        self._on_events(self, self.connection.receive(data, anyio.current_time()))
         await self._receive_during(Phase.HANDSHAKE)
 
     async def ask(self, request: Request) -> None:

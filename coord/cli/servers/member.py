@@ -182,10 +182,13 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
         return
     # Prefer an address that the user has named, because the user's operator rights always hold there. These addresses
     # come first in `answers`.
-    reached = (answer.address for answer in answers if answer.status is not None and answer.status.member == leader)
-    address = next(reached, None) or member_addresses(statuses_of(answers))[leader]
+    addresses = [answer.address for answer in answers if answer.status is not None and answer.status.member == leader]
+    if advertised := member_addresses(statuses_of(answers)).get(leader):
+        addresses.append(advertised)
 
-    async def hand_over(client: Client) -> int:
+    async def hand_over(client: Client) -> int | None:
+        if (await client.status()).member != leader:
+            return None  # a load balancer has chosen another member this time
         await client.transfer_leadership(to or 0)
         while True:
             status = await client.status()
@@ -200,7 +203,11 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
                 )
             await trio.sleep(POLL_INTERVAL)
 
-    now_leads = cluster.at(address).run(hand_over, writes=True)
+    for address in addresses:
+        if now_leads := cluster.at(address).run(hand_over, writes=True):
+            break
+    else:
+        raise Failure(f"the leader, member {leader}, was not reached; name it in --servers", ExitCode.UNREACHABLE)
     click.echo(f"member {now_leads} leads")
     if preferred := describe_preferred(statuses_of(answers), now_leads):
         click.echo(f"{preferred}; to prevent that, change the setting `priority`", err=True)

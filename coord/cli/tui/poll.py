@@ -229,6 +229,8 @@ class ClusterPoller:
             for source in self.sources:
                 source.needs_operator_rights = True
         answers = list(map(_with_history, self.sources, self.answers))
+        if len(self._servers.addresses) == 1:
+            answers = _without_repeats(answers)
         return Sample(trio.current_time(), answers, leases, self._reader.details, is_cut_short)
 
     @property
@@ -278,6 +280,16 @@ def _with_history(source: ServerPoller, answer: StatusAnswer) -> ServerAnswer:
         return ServerAnswer(str(answer.address), answer.status)
     last_status = None if answer.why_no_status == OTHER_CLUSTER else source.last_status
     return ServerAnswer(str(answer.address), last_status, answer.why_no_status, source.silent_since)
+
+
+def _without_repeats(answers: list[ServerAnswer]) -> list[ServerAnswer]:
+    """Return one answer for each member. A load balancer may lead to a member that also has its own poller."""
+    best: dict[int | str, ServerAnswer] = {}
+    for answer in answers:
+        key = answer.address if answer.status is None else answer.status.member
+        if key not in best or not answer.why_silent:
+            best[key] = answer
+    return list(best.values())
 
 
 async def _read_leases_in_time(client: Client) -> tuple[list[LeaseInfo] | None, bool]:

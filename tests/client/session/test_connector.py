@@ -1,43 +1,126 @@
-"""Timeouts of the connection attempts of a client that has one address."""
+"""A client with one address keeps its grants if connections are silent, slow or closed. The time is virtual."""
 
+from collections.abc import Iterator
+from contextlib import AbstractAsyncContextManager
+from itertools import repeat
 from math import inf
-from random import Random
-from typing import NoReturn
+from typing import NamedTuple
 
+import anyio
 import pytest
-import trio
-from trio.testing import MockClock
 
-from coord_client._session.connector import Connector
-from coord_client._session.host_provider import HostProvider
-from coord_client._session.options import SessionOptions
+from coord_client import Client, connect
 from coord_protocol.address import Address
+from coord_protocol.requests import OpCode
+from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.inline_server import Action, InlineServer, Link, Once
 
 
-class Reached(Exception):
-    """A server has answered before the attempt's timeout."""
+class Route(NamedTuple):
+    """Behaviour of one connection."""
+
+    setup: float = 0
+    """Seconds before the client can send its handshake, as for TLS."""
+    answer: float = 0
+    """Seconds by which each answer is late. The server moves the session at once."""
+    is_closed: bool = False
+
+
+SILENT, CLOSED = Route(answer=inf), Route(is_closed=True)
+
+
+class SlowLink:
+    def __init__(self, link: Link, delay: float) -> None:
+        self._link, self._delay = link, delay
+        self.send, self.aclose = link.send, link.aclose
+
+    async def receive(self, max_bytes: int = 65536) -> bytes:
+        data = await self._link.receive(max_bytes)
+        await anyio.sleep(self._delay)
+        return data
+
+
+class Balancer:
+    """Gives each connection the next of `routes`, and a route without faults after the last one."""
+
+    def __init__(self) -> None:
+        self.server = InlineServer()
+        self.routes: Iterator[Route] = iter(())
+
+    def client(self, timeout: float = 30) -> AbstractAsyncContextManager[Client]:
+        return connect("balancer", session_timeout=timeout, dial=self._dial, rng=self.server.rng)
+
+    async def _dial(self, address: Address) -> SlowLink:
+        route = next(self.routes, Route())
+        await anyio.sleep(route.setup)
+        link = await self.server.dial(address)
+        if route.is_closed:
+            link.cut()
+        return SlowLink(link, route.answer)
 
 
 @pytest.mark.parametrize(
-    ("delays", "deadline", "within"),
+    "routes",
     [
-        pytest.param([inf, 0.1], 0, 3, id="first server is silent"),
-        pytest.param([inf, inf, 0.1], 3, 2, id="two silent servers before a deadline"),
-        pytest.param([4] * 20, 0, 10, id="slow server"),
-        pytest.param([4] * 20, 3, 10, id="slow server after a deadline"),
+        pytest.param([SILENT] * 3, id="silent servers"),
+        pytest.param([CLOSED] * 12, id="closed connections"),
+        pytest.param([CLOSED, SILENT, CLOSED, SILENT], id="both"),
+        pytest.param([Route(setup=3)] * 20, id="slow setup"),
+        pytest.param([Route(answer=1.5)] * 20, id="slow answers"),
     ],
 )
-def test_server_is_reached_in_time(delays: list[float], deadline: float, within: float) -> None:
-    remaining, rng = iter(delays), Random(0)
+@on_asyncio
+async def test_lease_survives_reconnection(routes: list[Route]) -> None:
+    balancer = Balancer()
+    async with balancer.client() as client, client.lease(ttl=6):
+        await anyio.sleep(1.9)
+        balancer.routes = iter(routes)
+        balancer.server.cut_all()
+        await anyio.sleep(12)
 
-    async def answer(*_: object) -> NoReturn:
-        await trio.sleep(next(remaining))
-        raise Reached
+        assert client.session.connections == 2
+        assert sum(link.is_open for link in balancer.server.links) == 1
 
-    async def connect() -> None:
-        hosts = HostProvider([Address("balancer", 2181)], shuffle=rng.shuffle, jitter=rng.random)
-        connector = Connector(hosts, SessionOptions(dial=answer), rng)
-        with trio.fail_after(within), pytest.raises(Reached):
-            await connector.connect(answer, 6, lambda now: deadline if now < deadline else inf)
 
-    trio.run(connect, clock=MockClock(autojump_threshold=0))
+@on_both_backends
+async def test_client_settles_after_a_cancelled_attempt_has_moved_its_session() -> None:
+    balancer = Balancer()
+    async with balancer.client(timeout=10) as client:
+        session = client.session_id
+        await anyio.sleep(3.3)
+        balancer.routes = repeat(Route(answer=3.5))
+        balancer.server.cut_all()
+        await anyio.sleep(60)
+
+        assert (client.session_id, client.session.connections) == (session, 3)
+
+
+@on_both_backends
+async def test_simultaneous_answers_open_one_connection() -> None:
+    balancer = Balancer()
+    balancer.server.is_silent = True
+
+    async def elect() -> None:
+        await anyio.sleep(3)
+        balancer.server.heal()
+
+    async with anyio.create_task_group() as tasks:
+        tasks.start_soon(elect)
+        async with balancer.client(timeout=6) as client:
+            await client.create("/a")
+
+            assert len(balancer.server.handshakes) > 1
+            assert client.session.connections == 1
+
+
+@on_both_backends
+async def test_client_waits_for_a_stalled_server_if_a_new_connection_would_be_too_late() -> None:
+    balancer = Balancer()
+    balancer.routes = repeat(Route(setup=2))
+    balancer.server.on_request = Once(Action.HOLD, OpCode.LEASE_KEEP_ALIVE)
+    async with balancer.client() as client, client.lease(ttl=6):
+        await anyio.sleep(4.5)
+        balancer.server.links[0].release()
+        await anyio.sleep(12)
+
+        assert client.session.connections == 1

@@ -11,6 +11,7 @@ import trio
 
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.diagnosis import describe_preferred, diagnose, lag_of, leader_status, max_silence_ms
+from coord.cli.common.member_addresses import member_addresses
 from coord.cli.common.survey import (
     LOGIN_NEEDED,
     NOT_COORD,
@@ -107,11 +108,24 @@ async def _explain(cluster: ClusterOptions, answer: StatusAnswer) -> Finding:
     )
 
 
+async def _direct_address(cluster: ClusterOptions, probe: Probe) -> Address:
+    """Return the advertised address if the member answers there, because `probe.address` may be a load balancer."""
+    if (known := probe.status) is not None:
+        advertised = member_addresses([known]).get(known.member, probe.address)
+        if advertised != probe.address:
+            with suppress(CoordError):
+                found = await cluster.status_of(advertised, awaits_election=False)
+                if (found.cluster_id, found.member) == (known.cluster_id, known.member):
+                    return advertised
+    return probe.address
+
+
 async def _measure(cluster: ClusterOptions, probe: Probe) -> None:
+    direct = await _direct_address(cluster, probe)
     with suppress(CoordError):  # if the server has failed since the survey, the session below fails too
-        await _measure_clock_and_links(cluster, probe)
+        await _measure_clock_and_links(cluster.at(direct), probe)
     with suppress(OSError):
-        probe.mntr = await cluster.monitor(probe.address, PROBE_TIMEOUT)
+        probe.mntr = await cluster.monitor(direct, PROBE_TIMEOUT)
     if probe.status is not None and probe.status.leader is None:
         return
     # A new session takes up to two writes, each with up to two round trips between the members.
@@ -122,7 +136,8 @@ async def _measure(cluster: ClusterOptions, probe: Probe) -> None:
             probe.round_trip = await _round_trip(client)
             if probe.status is not None:  # the new session has made even an idle server sync its log
                 with trio.fail_after(PROBE_TIMEOUT):
-                    probe.status = replace(probe.status, disk=(await client.status()).disk)
+                    if (status := await client.status()).member == probe.status.member:
+                        probe.status = replace(probe.status, disk=status.disk)
     except (CoordError, trio.TooSlowError):
         probe.failure = bad(
             f"server {probe.address}",
@@ -131,10 +146,10 @@ async def _measure(cluster: ClusterOptions, probe: Probe) -> None:
         )
 
 
-async def _measure_clock_and_links(cluster: ClusterOptions, probe: Probe) -> None:
+async def _measure_clock_and_links(server: ClusterOptions, probe: Probe) -> None:
     if probe.status is None:
         return
-    async with cluster.at(probe.address).connect(status_only=True, connect_timeout=PROBE_TIMEOUT) as client:
+    async with server.connect(status_only=True, connect_timeout=PROBE_TIMEOUT) as client:
         with trio.move_on_after(PROBE_TIMEOUT):
             before = time.time()
             wall_ms = (await client.status()).wall_ms
