@@ -12,8 +12,9 @@ import pytest
 
 from coord_client import Client, CommandAborted, QuotaExceeded, StateDiverged, UnsupportedState
 from coord_client.recipes import Codec, Log
+from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
-from tests.client.inline_server import InlineServer
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
 
 PATH = "/till"
@@ -340,3 +341,40 @@ async def test_commands_of_all_replicas_wait_while_a_large_state_is_encoded() ->
 
         assert len((await stored(client, Names)).names) == 30_020
     assert gc.get_threshold() == thresholds
+
+
+@on_both_backends
+async def test_vote_is_repeated_after_a_lost_connection() -> None:
+    server = InlineServer()
+    async with (
+        client_of(server, name="healthy") as other,
+        client_of(server) as client,
+        other.replicated(PATH, Till) as healthy,
+        client.replicated(PATH, WrongTill) as wrong,
+    ):
+        await healthy.submit(1)
+        await anyio.sleep(1)
+        server.cut_off.add("healthy")
+        await wrong.submit(13)
+        await anyio.sleep(1)
+        server.on_request = Once(Action.CUT_BEFORE, OpCode.SET_DATA)
+        server.heal()
+
+        with pytest.raises(StateDiverged):
+            await wrong.wait(3, timeout=30)
+        assert await healthy.submit(1) == 15
+
+
+@on_both_backends
+async def test_concurrent_requests_for_a_snapshot_all_end() -> None:
+    async def save(replica: Any) -> None:
+        await replica.submit(1)
+        await replica.snapshot(timeout=30)
+
+    async with client_of(InlineServer()) as client, AsyncExitStack() as stack:
+        replicas = [await stack.enter_async_context(client.replicated(PATH, Till)) for _ in range(5)]
+        async with anyio.create_task_group() as tasks:
+            for replica in replicas:
+                tasks.start_soon(save, replica)
+
+        assert replicas[0].position < 50

@@ -49,9 +49,8 @@ class Request:
     """A checkpoint that this replica has asked for."""
 
     forces_snapshot: bool
-    is_done: bool = False
-    is_overtaken: bool = False
-    """Whether a later checkpoint has prevented the verdict, and so the snapshot."""
+    is_saved: bool = False
+    """Whether a snapshot has all entries up to the checkpoint. Valid only with `forces_snapshot`."""
     error: CoordError | None = None
 
 
@@ -158,7 +157,6 @@ class Checkpoints:
                 request.error = error
                 self._snapshots.postpone()
                 log.warning("%s: the log grows until a later snapshot succeeds: %s", self._path, error)
-            request.is_done = True
             self._unchecked.popleft()
             self._changed.notify()
 
@@ -178,7 +176,6 @@ class Checkpoints:
             return
         verdict = await self._votes.decide(self._patience)
         if verdict is None:
-            request.is_overtaken = True
             return
         try:
             await self._votes.publish(verdict)
@@ -188,6 +185,7 @@ class Checkpoints:
             await self._replay.check_snapshot(vote.position, state)
             snapshot = Snapshot(vote.position, state.data)
             await self._snapshots.save(snapshot, vote.batch, is_forced=request.forces_snapshot)
+            request.is_saved = True
 
     async def _encode(self, machine: Machine) -> Encoded | UnsupportedState:
         try:

@@ -26,17 +26,17 @@ from coord_client._operations.transaction import Check
 from coord_client._runtime.blocks import Block, current_blocks, ended_block, on_behalf_of, refuse_write
 from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.logs import log
-from coord_client._runtime.retry import RETRY_PAUSE, retry_forever
+from coord_client._runtime.retry import retry_forever
 from coord_client._session.past import Past
 from coord_client.recipes._common.background import running
 from coord_client.recipes._common.signal import Signal
 from coord_client.recipes.log._log import Log
 from coord_client.recipes.log._reader import LogEntry, LogReader, log_deleted
 from coord_client.recipes.replicated._batches import FOREIGN, ID_BYTES, Batch, decode_batch
-from coord_client.recipes.replicated._checkpoints import Checkpoints, Request
+from coord_client.recipes.replicated._checkpoints import PATIENCE, Checkpoints, Request
 from coord_client.recipes.replicated._machine import Machine, Program, Raised
 from coord_client.recipes.replicated._snapshots import Snapshots
-from coord_client.recipes.replicated._votes import Vote, Votes
+from coord_client.recipes.replicated._votes import FIRST_PAUSE, Vote, Votes
 from coord_protocol.errors import ClientClosed, CoordError, HistoryChanged, LogTruncated, ReplicaStopped, ResultLost
 from coord_protocol.paths import join
 
@@ -215,6 +215,7 @@ class Tasks:
 
     async def save_snapshot(self) -> None:
         """Append empty entries until one of them becomes a checkpoint, and wait for its snapshot."""
+        pause = FIRST_PAUSE
         while True:
             await self.wait_loaded()
             batch = self._new_batch(current_blocks(), None, forces_snapshot=True)
@@ -222,12 +223,14 @@ class Tasks:
             self._changed.notify()
             await batch.done.wait()
             await self._wait_until(self._has_no_request)
-            if error := batch.error or (batch.request and batch.request.error):
+            error = batch.error or (batch.request and batch.request.error)
+            if error and not isinstance(error, ResultLost):
                 raise error
-            if batch.request and batch.request.is_overtaken:
-                await anyio.sleep(RETRY_PAUSE)  # or the next attempt would overtake the later checkpoint in turn
-            elif batch.request and batch.request.is_done:
+            if batch.request and batch.request.is_saved:
                 return
+            # Without a random pause, concurrent callers could replace each other's checkpoints for ever.
+            await anyio.sleep(self.client.session.rng.uniform(0, pause))
+            pause = min(2 * pause, PATIENCE)
 
     def _new_batch(self, blocks: tuple[Block, ...], fence: Check | None, *, forces_snapshot: bool = False) -> _OwnBatch:
         session = self.client.session

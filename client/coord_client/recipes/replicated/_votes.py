@@ -17,7 +17,7 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.logs import log
-from coord_client._runtime.retry import RETRY_PAUSE, retry_forever
+from coord_client._runtime.retry import RETRY_PAUSE, retry_forever, until_answered
 from coord_client.recipes._common.recovery import clean_up, read_current
 from coord_client.recipes.replicated._formats import Digest
 from coord_protocol.errors import CoordError, NoAuth, NodeExists, NoNode
@@ -99,15 +99,20 @@ class Votes:
     async def cast(self, vote: Vote) -> None:
         """Store this replica's vote. A replica that may not write has no vote, and only follows the verdicts."""
         self._last = vote._replace(version=self.version, first_write=self.first_write)
-        path, data = f"{self._path}/{self._name}", self._last.encode()
         try:
-            try:
-                await self._client.set(path, data)
-            except NoNode:
-                with suppress(NodeExists):
-                    await self._client.create(path, data, ephemeral=True)
+            await until_answered(self._store)
         except CoordError as error:
             log.debug("%s: this replica has no vote at position %d: %s", self._path, vote.position, error)
+
+    async def _store(self) -> None:
+        path = f"{self._path}/{self._name}"
+        while True:  # `watch` may create the znode at the same time, with an older vote
+            with suppress(NoNode):
+                await self._client.set(path, self._last.encode())
+                return
+            with suppress(NodeExists):
+                await self._client.create(path, self._last.encode(), ephemeral=True)
+                return
 
     async def decide(self, patience: float) -> Vote | None:
         """Count the votes at the checkpoint of this replica's last vote, and return the winner. Raises `CoordError`.
