@@ -4,10 +4,12 @@ A *writer* grows a state to 500,000 small records, and then saves a snapshot whi
 *follower* runs all the time. A *newcomer* loads the snapshot at the end. Each replica has a process of its own, and
 holds a lock. The command fails if a process loses its lock or its session.
 
-The processor time of a wait is the part that the replica causes. It is meaningful on a busy machine too.
+The processor time of a wait is the part that the replica causes. It is meaningful on a busy machine too. The
+longest waits are the full collections of Python's garbage collector, which visit each record.
 """
 
 import asyncio
+import gc
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack
@@ -115,11 +117,13 @@ class Process:
         assert len(self._bank.state.accounts) == self._records
 
 
-def serve(pipe: Connection, address: str, name: str, records: int) -> None:
+def serve(pipe: Connection, address: str, name: str, records: int, full_collections: bool) -> None:
+    if not full_collections:
+        gc.set_threshold(700, 10, 1_000_000)
     asyncio.run(Process(records).serve(pipe, address, name))
 
 
-def measure(records: int) -> Iterator[Row]:
+def measure(records: int, *, full_collections: bool = True) -> Iterator[Row]:
     """Run all phases. Raises `EOFError` or `OSError` if a process fails."""
 
     def run(name: str, phase: str) -> Row:
@@ -131,7 +135,8 @@ def measure(records: int) -> Iterator[Row]:
     names = "writer", "follower", "newcomer"
     with Ensemble(Coord(), 1) as ensemble:
         ensemble.start()
-        with replicas(serve, [(str(ensemble.addresses[0]), name, records) for name in names]) as pipes:
+        arguments = [(str(ensemble.addresses[0]), name, records, full_collections) for name in names]
+        with replicas(serve, arguments) as pipes:
             run("writer", "load")
             run("follower", "load")
             for phase in ("grow", "save"):
@@ -144,11 +149,12 @@ def measure(records: int) -> Iterator[Row]:
 
 @click.command()
 @click.option("--records", type=click.IntRange(1), default=500_000, show_default=True, help="Size of the state.")
-def main(*, records: int) -> None:
+@click.option("--full-collections/--no-full-collections", default=True, help="Setting of the garbage collector.")
+def main(*, records: int, full_collections: bool) -> None:
     """Measure how long a large replicated state delays other tasks."""
     click.echo("| phase | replica | duration | longest wait of another task | its processor time | longest submit |")
     click.echo("|---|---|---|---|---|---|")
-    for phase, replica, seconds, longest in measure(records):
+    for phase, replica, seconds, longest in measure(records, full_collections=full_collections):
         wait = f"{longest.wait:.3f} s{' (missed)' if longest.wait > GOAL else ''}"
         submit = f"{longest.submit:.2f} s" if longest.submit else "–"
         click.echo(f"| {phase} | {replica} | {seconds:.1f} s | {wait} | {longest.processor_time:.3f} s | {submit} |")

@@ -27,7 +27,7 @@ LARGE_STATE_BYTES: Final = 1024 * 1024
 class _FullCollections:
     """Postpones the full collections of Python's garbage collector, while any replica has a large copy of its state.
 
-    A full collection stops all threads. With 500,000 records it takes 0.12 s, and with their copy 0.35 s.
+    A full collection stops all threads. With 500,000 records it takes 0.1 to 0.4 s, and a copy doubles that time.
     """
 
     def __init__(self) -> None:
