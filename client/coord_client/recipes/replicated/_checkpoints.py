@@ -25,14 +25,20 @@ from coord_client.recipes.replicated._snapshots import ENTRY_OVERHEAD_BYTES, Sna
 from coord_client.recipes.replicated._votes import Vote, Votes
 from coord_protocol.errors import CoordError, LockTimeout, ReplicaStopped, StateDiverged, UnsupportedState
 
-ENTRIES_BETWEEN: Final = 128
-"""Small entries between two checkpoints of a small state. A short log has more checkpoints, for the sake of tests."""
+ENTRIES_BETWEEN: Final = 512
+"""Entries between two checkpoints of a small state. A checkpoint costs as many requests as about seven entries.
+
+A short log has a checkpoint whenever its length has doubled, for the sake of tests.
+"""
+
+IDLE_ENTRIES_PER_SECOND: Final = 128
+"""Entries that each second counts as, so that a state with few commands is checked too."""
 
 LOG_PER_STATE: Final = 8
 """Growth of the log between two checkpoints, as a multiple of the state's size. This limits their share of the time."""
 
 IDLE_BYTES_PER_SECOND: Final = 32 * 1024
-"""Growth that each second counts as, so that a state with few commands is checked too."""
+"""Growth that each second counts as."""
 
 PATIENCE: Final = 5.0
 """Seconds that a writer waits for the votes on a small state."""
@@ -74,7 +80,7 @@ class Checkpoints:
         """Position of the last checkpoint."""
         self._cost = len(base.data)
         """Bytes that the last check had to process."""
-        self._log_bytes = 0
+        self._entries = self._log_bytes = 0
         """Growth of the log since the last checkpoint."""
         self._taken_at = anyio.current_time()
         self._unchecked: deque[_Checkpoint] = deque()
@@ -100,18 +106,20 @@ class Checkpoints:
         if self._unchecked or (not is_decided and age < 2 * self._patience):
             return NO_CHECKPOINT
         growth = self._log_bytes + ENTRY_OVERHEAD_BYTES + entry_bytes + age * IDLE_BYTES_PER_SECOND
-        distance = min(self._position // 4, ENTRIES_BETWEEN) * ENTRY_OVERHEAD_BYTES
-        is_due = growth >= max(distance, LOG_PER_STATE * (self._cost - ENTRY_OVERHEAD_BYTES))
+        entries = self._entries + 1 + age * IDLE_ENTRIES_PER_SECOND
+        is_affordable = growth >= LOG_PER_STATE * (self._cost - ENTRY_OVERHEAD_BYTES)
+        is_due = is_affordable and entries >= min(self._position, ENTRIES_BETWEEN)
         return self._position if is_due or self._snapshots.is_due(entry_bytes) else NO_CHECKPOINT
 
     def count(self, position: int, batch: Batch, entry_bytes: int) -> bool:
         """Record an applied entry, and return whether it is a checkpoint. Of concurrent requests, the first counts."""
         self._replay.batches.append(batch)
         self._snapshots.count(entry_bytes)
+        self._entries += 1
         self._log_bytes += ENTRY_OVERHEAD_BYTES + entry_bytes
         if batch.follows != self._position:
             return False
-        self._position, self._log_bytes = position, 0
+        self._position, self._entries, self._log_bytes = position, 0, 0
         return True
 
     async def check_start(self, machine: Machine, verdict: Vote) -> None:

@@ -53,7 +53,7 @@ _CONTAINERS: Final[dict[Any, Builder]] = {
 
 
 def from_line(line: bytes) -> Any:
-    return _from_json(line.decode(errors="surrogatepass"))[0]
+    return _from_json(line.decode("utf-8", "surrogatepass"))[0]
 
 
 class Decoder:
@@ -111,6 +111,12 @@ def _bounded_deque(tag: str) -> Builder:
 
 def decode_at_once(builders: dict[Any, Builder], tokens: list[Any]) -> Any:
     """Return a small value."""
+    if len(tokens) == 1:  # most commands and defaults; a `Decoder` would take 35 to 60 % longer
+        token = tokens[0]
+        if type(token) is not list:
+            return token
+        if (builder := builders.get(token[0])) and token[1] == len(token) - 2:
+            return builder.fill(builder.create(), token[2:])
     decoder = Decoder(builders)
     decoder.feed(tokens)
     return decoder.finish()

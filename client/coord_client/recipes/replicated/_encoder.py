@@ -63,7 +63,7 @@ class Header(TypedDict, total=False):
 
 def to_line(value: Any) -> bytes:
     """Return a value as JSON. Escapes would join two surrogates to one character, so the text has none."""
-    return _to_json(value).encode(errors="surrogatepass")
+    return _to_json(value).encode("utf-8", "surrogatepass")
 
 
 def describe_classes(schema: Schema, only: Collection[type] | None = None) -> Header:

@@ -21,6 +21,7 @@ from coord_client.recipes.replicated._encoder import (
     to_line,
 )
 from coord_client.recipes.replicated._schema import Schema, annotations_of, members_of, stored_name
+from coord_client.recipes.replicated._values import SCALARS
 from coord_protocol.arguments import require_type
 
 HASH_BYTES: Final = 8
@@ -169,7 +170,7 @@ def typed_commands(kind: Any) -> Codec[Any]:
     @lru_cache
     def builders_for(line: bytes) -> dict[Any, Builder]:
         header = from_line(line)
-        return Binding(header, schema).builders(header["shapes"])
+        return Binding(header, schema).builders(header.get("shapes", []))
 
     def checked(command: Any) -> Any:
         if problem := schema.check(command):
@@ -177,7 +178,9 @@ def typed_commands(kind: Any) -> Codec[Any]:
         return command
 
     def encode(command: Any) -> bytes:
-        shapes, tokens = encode_at_once(schema, checked(command))
+        if type(checked(command)) in SCALARS:  # an `Encoder` would double the time
+            return b"{}\n" + to_line([command])
+        shapes, tokens = encode_at_once(schema, command)
         return b"%b\n%b" % (header_of(command.__class__, *shapes), to_line(tokens))
 
     def decode(data: bytes) -> Any:

@@ -34,7 +34,7 @@ def readable(data: bytes) -> Any:
         lines = map(from_line, BytesIO(data))
         header = next(lines)
         converter = _Converter(header, MAX_GROWTH * len(data))
-        return converter.convert(converter.decode(header["shapes"], *lines), ())
+        return converter.convert(converter.decode(header.get("shapes", []), *lines), ())
     except Exception:  # invalid tokens may cause any exception
         return text_or_base64(data)
 
