@@ -74,6 +74,44 @@ async def test_replica_with_wrong_code_stops_alone(classes: list[type[Till]], wr
 
 
 @on_both_backends
+async def test_new_readers_do_not_outvote_a_running_writer() -> None:
+    async with client_of(InlineServer()) as client, client.replicated(PATH, Till) as writer:
+        await writer.submit(1)
+        async with client.replicated(PATH, WrongTill) as one, client.replicated(PATH, WrongTill) as two:
+            await writer.submit(13)
+            await writer.snapshot()
+
+            for reader in (one, two):
+                with pytest.raises(StateDiverged):
+                    await reader.wait(99, timeout=5)
+
+
+@on_asyncio
+async def test_wrong_release_is_refused_soon_after_a_snapshot() -> None:
+    async with client_of(InlineServer()) as client:
+        async with client.replicated(PATH, Till) as till:
+            for _ in range(200):
+                await till.submit(1)
+            await till.snapshot()
+            for _ in range(20):
+                await till.submit(13)
+
+        with pytest.raises(StateDiverged):
+            await stored(client, WrongTill)
+
+
+@on_asyncio
+async def test_log_of_many_writers_is_truncated() -> None:
+    async with client_of(InlineServer()) as client, AsyncExitStack() as stack:
+        opening = [client.replicated(PATH, Till, snapshot_bytes=3000) for _ in range(12)]
+        for writer in [await stack.enter_async_context(each) for each in opening]:
+            await writer.submit(1)
+            await anyio.sleep(1)
+
+        assert await Log(client, f"{PATH}/log").first() > 1
+
+
+@on_both_backends
 async def test_snapshot_waits_for_the_vote_of_a_slow_replica() -> None:
     server = InlineServer()
     async with (

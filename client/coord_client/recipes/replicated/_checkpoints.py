@@ -34,6 +34,9 @@ A short log has a checkpoint whenever its length has doubled, for the sake of te
 IDLE_ENTRIES_PER_SECOND: Final = 128
 """Entries that each second counts as, so that a state with few commands is checked too."""
 
+ENTRIES_AFTER_SNAPSHOT: Final = 16
+"""Small entries from a snapshot to the next checkpoint. Only a later verdict tests a new process's code."""
+
 LOG_PER_STATE: Final = 8
 """Growth of the log between two checkpoints, as a multiple of the state's size. This limits their share of the time."""
 
@@ -108,7 +111,8 @@ class Checkpoints:
         growth = self._log_bytes + ENTRY_OVERHEAD_BYTES + entry_bytes + age * IDLE_BYTES_PER_SECOND
         entries = self._entries + 1 + age * IDLE_ENTRIES_PER_SECOND
         is_affordable = growth >= LOG_PER_STATE * (self._cost - ENTRY_OVERHEAD_BYTES)
-        is_due = is_affordable and entries >= min(self._position, ENTRIES_BETWEEN)
+        distance = ENTRIES_AFTER_SNAPSHOT if self._position == self._snapshots.position else ENTRIES_BETWEEN
+        is_due = is_affordable and entries >= min(self._position, distance)
         return self._position if is_due or self._snapshots.is_due(entry_bytes) else NO_CHECKPOINT
 
     def count(self, position: int, batch: Batch, entry_bytes: int) -> bool:
@@ -180,6 +184,8 @@ class Checkpoints:
             await self._votes.cast(vote._replace(digest=None))
             raise
         await self._votes.cast(vote)
+        if self._snapshots.is_due():
+            await self._snapshots.refresh()
         if request is None:
             return
         verdict = await self._votes.decide(self._patience)

@@ -69,6 +69,11 @@ class Snapshots:
         self._log_bytes = 0
         """Bytes of the entries that this replica has applied since it last loaded or tried to save a snapshot."""
 
+    @property
+    def position(self) -> int:
+        """Position of the newest snapshot that this replica has heard of."""
+        return self._known.position
+
     def is_due(self, next_entry_bytes: int | None = None) -> bool:
         """Return whether a snapshot is due now, or after one more entry."""
         more = 0 if next_entry_bytes is None else ENTRY_OVERHEAD_BYTES + next_entry_bytes
@@ -82,6 +87,11 @@ class Snapshots:
         """Begin a new count if a snapshot is due."""
         if self.is_due():
             self._log_bytes = 0
+
+    async def refresh(self) -> None:
+        """Begin a new count if another replica has saved a snapshot."""
+        if (newest := (await self._read_heads())[-1]) != self._known:
+            self._known, self._log_bytes = newest, 0
 
     async def load(self, before: float = math.inf) -> Snapshot | None:
         """Return the newest snapshot before a position; None stands for the initial state.
@@ -106,14 +116,12 @@ class Snapshots:
     async def save(self, snapshot: Snapshot, batch: str, *, is_forced: bool) -> None:
         """Store the state after the batch with the id `batch`, and truncate the log. Raises `CoordError`.
 
-        Unless `is_forced`, do nothing if another replica has saved a snapshot recently, and raise `LockTimeout` if
-        another replica is saving a snapshot.
+        Unless `is_forced`, raise `LockTimeout` if another replica is saving a snapshot.
         """
         self._log_bytes = 0
         async with Lock(self._client, join(self._root, "snapshot-lock"), timeout=None if is_forced else 0) as held:
             heads = await self._read_heads()
-            is_recent, self._known = heads[-1] != self._known, heads[-1]
-            if snapshot.position <= self._known.position or (is_recent and not is_forced):
+            if snapshot.position <= heads[-1].position:
                 return
             entry = await self._client.get(Layout(self._log.path).entry_at(snapshot.position))
             if decode_batch(entry.data).id.hex() != batch:

@@ -3,7 +3,9 @@
     /bank/checkpoint         data: the *verdict*, which is the winning vote at the last checkpoint
     /bank/checkpoint/NAME    ephemeral; the last vote of a running replica
 
-The largest group of agreeing replicas wins. In a tie, the group wins whose member began to write first.
+The largest group of agreeing replicas wins. In a tie, the group wins whose member began to write first. A group without
+a writer counts only its replicas that are older than each writer's first entry. So new processes that only read cannot
+stop a running writer.
 """
 
 import json
@@ -38,6 +40,8 @@ class Vote(NamedTuple):
     version: int = 0
     first_write: int = 0
     """Position of the replica's first entry; 0 if the replica has only read."""
+    opened_at: int = 0
+    """Position of the log when the replica caught up with it."""
 
     def encode(self) -> bytes:
         return json.dumps(self._asdict(), separators=(",", ":")).encode()
@@ -47,9 +51,9 @@ def decode_vote(data: bytes) -> Vote | None:
     """Return the vote in a znode; None for any other data."""
     with suppress(ValueError, TypeError, RecursionError):
         match Vote(**json.loads(data)):
-            case Vote(int(), str(), None, int(), int()) as vote:
+            case Vote(int(), str(), None, int(), int(), int()) as vote:
                 return vote
-            case Vote(int(), str(), [dict() as fields, dict() as details], int(), int()) as vote:
+            case Vote(int(), str(), [dict() as fields, dict() as details], int(), int(), int()) as vote:
                 return vote._replace(digest=Digest(fields, details))
     return None
 
@@ -57,8 +61,14 @@ def decode_vote(data: bytes) -> Vote | None:
 def winner(cast: list[Vote], missing: list[Vote]) -> Vote | None:
     """Return the winning vote; None if the replicas that have not voted yet can change the result."""
 
+    def first_write(votes: list[Vote]) -> float:
+        return min((vote.first_write for vote in votes if vote.first_write), default=math.inf)
+
     def strength(group: list[Vote]) -> tuple[int, float]:
-        return len(group), -min((vote.first_write for vote in group if vote.first_write), default=math.inf)
+        if first_write(group) < math.inf:
+            return len(group), -first_write(group)
+        oldest = first_write(cast + missing)
+        return sum(vote.opened_at < oldest for vote in group), -math.inf
 
     def agree(one: Digest | None, other: Digest | None) -> bool:
         return one is not None and other is not None and one.difference(other) is None
@@ -81,6 +91,7 @@ class Votes:
         self.version = version
         self.first_write = 0
         """See `Vote.first_write`."""
+        self._opened_at = 0
         self._last = Vote(0)
         self._client = client
         self._path = join(path, "checkpoint")
@@ -89,6 +100,7 @@ class Votes:
     async def enter(self, position: int) -> None:
         """Make the other replicas wait for this replica's votes after `position`."""
         self._name = self._client.session.unique_name()  # `leave` may still try to delete the previous znode
+        self._opened_at = position
         with suppress(CoordError):  # `cast` logs the consequence
             await self._client.ensure_path(self._path)
         await self.cast(Vote(position))
@@ -98,7 +110,7 @@ class Votes:
 
     async def cast(self, vote: Vote) -> None:
         """Store this replica's vote. A replica that may not write has no vote, and only follows the verdicts."""
-        self._last = vote._replace(version=self.version, first_write=self.first_write)
+        self._last = vote._replace(version=self.version, first_write=self.first_write, opened_at=self._opened_at)
         try:
             await until_answered(self._store)
         except CoordError as error:
