@@ -23,7 +23,7 @@ _COMMAND: Final = Struct(">?I")
 
 
 class Batch(NamedTuple):
-    """See the module's docstring."""
+    """One entry of the log. The module's docstring describes its fields."""
 
     id: bytes
     follows: int

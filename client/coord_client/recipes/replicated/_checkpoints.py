@@ -28,7 +28,7 @@ from coord_protocol.errors import CoordError, LockTimeout, ReplicaStopped, State
 ENTRIES_BETWEEN: Final = 512
 """Entries between two checkpoints of a small state. A checkpoint costs as many requests as about seven entries.
 
-A short log has a checkpoint whenever its length has doubled, for the sake of tests.
+A short log has a checkpoint whenever its length has doubled, so that an application's short tests find a wrong state.
 """
 
 IDLE_ENTRIES_PER_SECOND: Final = 128

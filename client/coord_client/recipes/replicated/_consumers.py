@@ -26,7 +26,7 @@ def consumer_path(path: str, name: str) -> str:
 
 
 async def read_cursor(client: BaseClient, znode: str) -> Cursor:
-    """Raises `NoNode`, `MarshallingError`."""
+    """Return the cursor in a consumer's znode. Raises `NoNode`, `MarshallingError`."""
     match (await client.get(znode)).data.split():
         case [position, offset] if position.isdigit() and offset.isdigit():
             return Cursor(int(position), int(offset))

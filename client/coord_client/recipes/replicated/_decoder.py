@@ -29,7 +29,7 @@ class Builder(NamedTuple):
     """Whether `fill` can be called several times."""
 
 
-def _fill_sequence(sequence: Any, items: list[Any]) -> Any:
+def fill_sequence(sequence: Any, items: list[Any]) -> Any:
     sequence.extend(items)
     return sequence
 
@@ -47,7 +47,7 @@ def _constant(value: Any) -> Builder:
 _ATOMS: Final = {kind.__name__: atom.decode for kind, atom in ATOMS.items()}
 _CONTAINERS: Final[dict[Any, Builder]] = {
     "tuple": Builder(tuple, lambda _, items: tuple(items), is_mutable=False),
-    **{kind.__name__: Builder(kind, _fill_sequence, takes_parts=True) for kind in (list, deque)},
+    **{kind.__name__: Builder(kind, fill_sequence, takes_parts=True) for kind in (list, deque)},
     **{kind.__name__: Builder(kind, _fill_mapping, takes_parts=True) for kind in MAPPINGS},
 }
 
@@ -106,7 +106,7 @@ class Decoder:
 
 
 def _bounded_deque(tag: str) -> Builder:
-    return Builder(partial(deque, maxlen=int(tag.removeprefix("deque:"))), _fill_sequence, takes_parts=True)
+    return Builder(partial(deque, maxlen=int(tag.removeprefix("deque:"))), fill_sequence, takes_parts=True)
 
 
 def decode_at_once(builders: dict[Any, Builder], tokens: list[Any]) -> Any:

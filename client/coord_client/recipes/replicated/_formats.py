@@ -52,7 +52,7 @@ class Encoded(NamedTuple):
 
 
 class StateFormat(Protocol):
-    """Both methods may raise any exception, and may let other tasks run."""
+    """Converts states to bytes and back. Both methods may raise any exception, and may let other tasks run."""
 
     async def encode(self, state: Any, *, is_strict: bool) -> Encoded:
         """Encode a state, which must not change meanwhile. `is_strict`: see `Encoder`."""

@@ -1,4 +1,4 @@
-"""A state and the program that changes it, without I/O. Only this module calls the application's code."""
+"""A state and the program that changes it, without I/O."""
 
 from collections.abc import Callable, Iterable
 from inspect import iscoroutinefunction

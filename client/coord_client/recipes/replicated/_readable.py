@@ -12,7 +12,7 @@ from functools import partial
 from io import BytesIO
 from typing import Any, Final
 
-from coord_client.recipes.replicated._decoder import Builder, Decoder, from_line
+from coord_client.recipes.replicated._decoder import Builder, Decoder, fill_sequence, from_line
 from coord_client.recipes.replicated._encoder import Header, Shape
 from coord_client.recipes.replicated._values import ATOMS, MAPPINGS, SCALARS, SEQUENCES
 
@@ -61,13 +61,8 @@ class _Object:
         self.items += items
 
 
-def _fill(value: Any, items: list[Any]) -> Any:
-    value.extend(items)
-    return value
-
-
 _CONTAINERS: Final[dict[Any, Builder]] = {
-    kind.__name__: Builder(_Object if kind in MAPPINGS else list, _fill, is_mutable=kind is not tuple)
+    kind.__name__: Builder(_Object if kind in MAPPINGS else list, fill_sequence, is_mutable=kind is not tuple)
     for kind in MAPPINGS | SEQUENCES
 }
 
@@ -86,7 +81,7 @@ class _Converter:
     def decode(self, shapes: list[Shape], *lines: list[Any]) -> Any:
         self._spend(len(shapes) + sum(map(len, lines)))
         builders = {
-            number: Builder(partial(_Object, shape), _fill, is_mutable=shape[0] not in self._immutable)
+            number: Builder(partial(_Object, shape), fill_sequence, is_mutable=shape[0] not in self._immutable)
             for number, shape in enumerate(shapes)
         }
         decoder = Decoder(_CONTAINERS | builders)

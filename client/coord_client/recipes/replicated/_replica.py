@@ -14,10 +14,7 @@ from coord_client.recipes.replicated._machine import Program, Raised
 from coord_client.recipes.replicated._stream import CommandStream
 from coord_client.recipes.replicated._tasks import WITHDRAWN, Submission, Tasks
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import (
-    LocalProtocolError,
-    OperationTimeout,
-)
+from coord_protocol.errors import LocalProtocolError, OperationTimeout
 
 C = TypeVar("C")
 R = TypeVar("R")

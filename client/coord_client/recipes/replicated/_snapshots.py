@@ -172,9 +172,8 @@ class Snapshots:
         try:
             data, _ = await read_current(self._client, self._path, partial(self._client.get, self._path))
             lines = [line.split() for line in data.decode().splitlines()]
-            return [_Head(int(position), name, int(size), hashed) for position, name, size, hashed in lines] or [
-                _Head()
-            ]
+            heads = [_Head(int(position), name, int(size), hashed) for position, name, size, hashed in lines]
+            return heads or [_Head()]
         except NoNode:
             return [_Head()]
         except ValueError:

@@ -51,8 +51,10 @@ class CommandStream(Generic[C, R]):
         self._znode = None if name is None else consumer_path(tasks.program.path, name)
         self._fence = fence
         self._past = tasks.past
-        self._cursor = self._stored = Cursor(after + 1, 0)
+        self._cursor = Cursor(after + 1, 0)
         """The first command that the stream has not returned."""
+        self._stored = self._cursor
+        """The cursor in the consumer's znode."""
         self._machine: Machine | None = None
         self._reader = tasks.log.follow()
         self._ready: deque[Applied[Any, Any]] = deque()
@@ -89,6 +91,7 @@ class CommandStream(Generic[C, R]):
         return applied
 
     async def _read_cursor(self) -> None:
+        """Read the stored cursor of a stream that has a name. Create its znode if that znode does not exist."""
         while self._znode is not None:
             with suppress(NoNode):
                 read = partial(read_cursor, self._client, self._znode)

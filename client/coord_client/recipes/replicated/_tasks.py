@@ -169,14 +169,14 @@ class Tasks:
 
     async def wait_loaded(self) -> None:
         """Wait until the replica follows the log of the current past. Raises the replica's failure."""
-        await self._wait_until(partial(self._has_applied, 0))
+        await self._wait_until(self._is_loaded)
 
     async def wait_for(self, position: int, past: Past) -> None:
         """Wait until the replica has applied the entry at `position` of `past`. Raises the replica's failure.
 
         If that past is lost, raises `HistoryChanged` as soon as the replica has reloaded.
         """
-        await self._wait_until(lambda: self._has_applied(0 if past.is_lost else position))
+        await self._wait_until(lambda: self._is_loaded() if past.is_lost else self._has_applied(position))
         past.require(self._path)
 
     async def catch_up(self) -> None:
@@ -240,9 +240,11 @@ class Tasks:
         await self._changed.wait_until(lambda: self._failure is not None or condition())
         self.raise_if_stopped()
 
+    def _is_loaded(self) -> bool:
+        return self._copy is not None and self._copy.is_live and not self._copy.past.is_lost
+
     def _has_applied(self, position: int) -> bool:
-        copy = self._copy
-        return copy is not None and copy.is_live and not copy.past.is_lost and copy.machine.position >= position
+        return self._is_loaded() and self.machine.position >= position
 
     def _has_no_request(self) -> bool:
         copy = self._copy
@@ -268,7 +270,7 @@ class Tasks:
     async def _write(self) -> None:
         try:
             while self._failure is None:
-                await self._changed.wait_until(lambda: bool(self._batches) and self._has_applied(0))
+                await self._changed.wait_until(lambda: bool(self._batches) and self._is_loaded())
                 batch = self._batches[0]
                 batch.is_sent = True
                 if batch.submissions or batch.forces_snapshot:

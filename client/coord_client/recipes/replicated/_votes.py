@@ -155,7 +155,7 @@ class Votes:
         return votes
 
     async def publish(self, verdict: Vote) -> None:
-        """Raises `CoordError`."""
+        """Store the verdict for all replicas. Raises `CoordError`."""
         await self._client.put(self._path, verdict.encode())
 
     async def read_verdict(self) -> Vote | None:
