@@ -64,7 +64,7 @@ class ValidityScope:
         assert self._scope is None, "a grant has one block"
         trio, watching = running_trio(), anyio.CancelScope()
         scope = self._scope = anyio.CancelScope() if trio else AsyncioScope(self, is_inside)
-        if trio:  # it has no timers without a task, and the block may outlive the client's tasks
+        if trio:  # trio has no timers without a task, and the block may outlive the client's tasks
             trio.lowlevel.spawn_system_task(self._watch, watching, context=copy_context())
         try:
             with scope:

@@ -174,10 +174,7 @@ class Connector:
         return list(self._new_names.values())
 
     async def connect(
-        self,
-        do_handshake: _Handshake,
-        round_timeout: float,
-        next_deadline: Callable[[float], float],
+        self, do_handshake: _Handshake, round_timeout: float, next_deadline: Callable[[float], float]
     ) -> Transport:
         """Try servers until `do_handshake` succeeds with one, and return its result.
 

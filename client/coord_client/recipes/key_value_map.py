@@ -331,10 +331,8 @@ class KeyValueMap(Generic[V]):
         try:
             if found is None:
                 return data is ABSENT or await self._create(path, data, fence)
-            if data is ABSENT:
-                await fenced.write(self._client, Delete(path, found.stat.version), fence)
-            else:
-                await fenced.write(self._client, Set(path, data, found.stat.version), fence)
+            operation = Delete(path, found.stat.version) if data is ABSENT else Set(path, data, found.stat.version)
+            await fenced.write(self._client, operation, fence)
         except (BadVersion, NoNode):
             return False
         return True

@@ -161,7 +161,7 @@ class Item:
 
 
 def _free_among(entries: list[str], taken: list[str]) -> dict[str, list[str]]:
-    """Return the free items in order, each with the fences of consumers from which another client has taken it."""
+    """Return the free items in order, each with the fences that its former consumers have left in `taken`."""
     free: dict[str, list[str]] = {name: [] for name in in_order(list(set(entries).difference(taken)))}
     for name in taken:
         if (item := name.rpartition(".")[0]) in free:
