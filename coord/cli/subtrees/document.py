@@ -35,10 +35,10 @@ from coord_protocol.paths import MAX_SEQUENCE, parent_of, validate_path
 
 
 class Content(NamedTuple):
-    """What a file says about one znode."""
+    """One znode as a file describes it."""
 
     data: bytes | None
-    """None for null, which ZooKeeper's clients tell from empty data."""
+    """None for null, which ZooKeeper's clients distinguish from empty data."""
 
     acl: tuple[ACL, ...] | None
     """None if the file names no ACL."""

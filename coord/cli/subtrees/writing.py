@@ -23,7 +23,7 @@ OVERHEAD_BYTES: Final = 100
 
 
 class _Write(NamedTuple):
-    """Operations on one znode that belong into the same transaction."""
+    """Operations on one znode that belong in the same transaction."""
 
     path: str
     operations: list[Operation]

@@ -363,8 +363,8 @@ def set_acl(session: int, epoch: int, path: str, acl: Sequence[tuple[int, str, s
 
 
 def multi(session: int, epoch: int, operations: Sequence[tuple[int, bytes]]) -> bytes:
-    """Return a multi: either all of `operations` (create, delete, set_data, check) are applied, or none. Each operation
-    is a pair of the opcode of the client's request and the command. The opcode determines the form of the result."""
+    """Return a multi: either all of `operations` are applied, or none. Each operation is a pair of the opcode
+    of the client's request and the command. The opcode determines the form of the result."""
     assert all(operation[0] in _KINDS_IN_MULTI for _, operation in operations), (
         "a multi contains only create, delete, set_data, check and raise_counters"
     )

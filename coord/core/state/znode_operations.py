@@ -261,7 +261,7 @@ def raise_counters(tree: Tree, session: Session, path: str, version: int, create
     if creates > MAX_SEQUENCE or is_system_path(path) or (tree.policies is not None and tree.policies.is_crdt(path)):
         return Code.BAD_ARGUMENTS
     # A negative version has overflowed. Raising it would return to a version that an old fence accepts.
-    if (version != -1 and not 0 <= old.version <= version) or -1 != creates < old.creates:
+    if (version != -1 and not 0 <= old.version <= version) or (creates != -1 and creates < old.creates):
         return Code.BAD_VERSION
     version = old.version if version == -1 else version
     znode = replace(old, version=version, creates=max(creates, old.creates), mzxid=zxid, body=None)

@@ -226,16 +226,13 @@ class MembershipChanges:
 
     def _absent(self, target: TargetMembers, new_members: list[MemberId], now: float) -> list[MemberId]:
         """Return the new members that have not started, if a `reconfig` may complete without them now."""
-        if not target.is_reconfig or not self._has_waited(now):
+        # Each running member answers within an election timeout.
+        if not target.is_reconfig or now - self._change_since < self._raft.config.election_timeout:
             return []
         running = list(filter(self.is_running, new_members))
         if not self._are_ready(running, now) or not self._has_quorum(target.voters):
             return []
         return [member for member in new_members if member not in running]
-
-    def _has_waited(self, now: float) -> bool:
-        """Return whether each running member has had the time to answer since the change began."""
-        return now - self._change_since >= self._raft.config.election_timeout
 
     def _complete(self, target: TargetMembers, present: Configuration, now: float, guard: ChangeGuard) -> bytes | None:
         """Take the last step of a change. Return the command that gives up the change, or None."""
