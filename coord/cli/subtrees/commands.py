@@ -93,6 +93,8 @@ def load(
     counters = find_counters(stored, wanted, prunes=prune, can_raise=is_coord)
     deletions = find_deletions(stored, wanted)
     changes = find_changes(stored, wanted, counters) + (deletions if prune else [])
+    if changes:
+        cluster.run(lambda client: check_changes(client, changes), is_list=True)
     if changes and not dry_run:
         with progress_bar("writing", writing.read):
             _write(cluster, changes, writing, missing_root=None if stored else root)
@@ -127,7 +129,6 @@ def _write(cluster: ClusterOptions, changes: list[Difference], tally: Tally, *, 
     """Write the changes. An error says how many of them were written."""
 
     async def write(client: Client) -> None:
-        await check_changes(client, changes)
         if missing_root not in (None, "/"):  # the parent of a chroot has no path
             await client.ensure_path(parent_of(missing_root))
         await write_changes(client, changes, tally)

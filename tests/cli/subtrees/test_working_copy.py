@@ -198,7 +198,7 @@ def test_large_load_with_a_crdt_znode_changes_nothing(coord_address: str) -> Non
         client.create("/old/a", b"x" * 600_000, make_parents=True)
         client.create("/old/z/hits", b"2", make_parents=True)
 
-        assert copy(shell).code != 0
+        assert copy(shell, "--dry-run").code == copy(shell).code != 0
         assert client.exists("/new/a") is None
 
 
