@@ -232,3 +232,14 @@ async def test_decoding_runs_no_code_of_the_class() -> None:
     command = Pay(2)
 
     assert (await program_for(command=Pay)).encode_command(command)[1] == command
+
+
+class Alarm(Enum):
+    RED = auto()
+
+
+async def test_members_of_two_enums_have_different_digests() -> None:
+    kind = make_dataclass("State", [("light", Colour | Alarm)])
+    one, other = [await TypedStates(kind).encode(kind(light), is_strict=True) for light in (Colour.RED, Alarm.RED)]
+
+    assert one.digest.difference(other.digest)

@@ -101,7 +101,7 @@ class TypedStates:
                     _without_classes(shapes) + to_line(tokens)
                 )
             for classes in record.classes.values():
-                if sum(map(is_dataclass, classes)) > 1:
+                if len(classes) > 1:
                     self._variants.update(map(stored_name, classes))
 
     async def encode(self, state: Any, *, is_strict: bool) -> Encoded:
