@@ -147,8 +147,8 @@ class CheckedCluster:
         members = self.configuration.members
         return [self.servers[member] for member in members if member in self.servers]
 
-    def may_lose(self, member: MemberId) -> bool:
-        """Return whether the cluster survives the loss of this member's disk.
+    def may_lose(self, member: MemberId, others: Sequence[MemberId] = ()) -> bool:
+        """Return whether the cluster survives the loss of this member's disk, together with the disks of `others`.
 
         This requires that enough other voters keep their disks, both in the current configuration and in the one it is
         being changed to. It also requires that every other server would notice the loss: it either knows the member's
@@ -163,7 +163,7 @@ class CheckedCluster:
         for configuration in configurations:
             majorities += [configuration.voters, configuration.outgoing]
         for voters in filter(None, majorities):
-            if member in voters and not _survives(voters, {member, *self.lost(voters)}):
+            if member in voters and not _survives(voters, {member, *others, *self.lost(voters)} & set(voters)):
                 return False
         return all(self._would_notice(server, member) for server in self.servers.values() if server.member != member)
 

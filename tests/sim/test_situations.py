@@ -34,7 +34,7 @@ def test_all_kinds_of_subtrees_break_no_rule(mixed: Scenario, situation: str) ->
 
 
 def test_emptied_majority_of_the_founders_rejoins() -> None:
-    scenarios.FOUNDERS_ARE_WIPED.reach("data restored")
+    assert scenarios.FOUNDERS_ARE_WIPED.reach("data restored").reached["several members wiped"]
 
 
 @pytest.mark.ci

@@ -111,9 +111,12 @@ class FaultInjector:
     # -- lost data
 
     def _lose_disk(self, fault: Wipe) -> None:
-        members = [self._cluster.member_at(member) for member in (fault.member, *fault.others)]
-        if not all(map(self._cluster.may_lose, members)):
-            return
+        members: list[MemberId] = []
+        for member in map(self._cluster.member_at, (fault.member, *fault.others)):
+            if member not in members and self._cluster.may_lose(member, members):
+                members.append(member)
+        if len(members) > 1:
+            self._trace.mark("several members wiped")
         for member in members:
             server = self._servers[member]
             # A server that bootstrapped the cluster alone would bootstrap another one: its operator must let it join.

@@ -82,7 +82,7 @@ class Wipe:
     lasts: float
     """Seconds for which the member is down."""
     others: tuple[int, ...] = ()
-    """Members that lose their disks at the same time. The scenario must leave a majority intact."""
+    """Members that lose their disks at the same time, as long as a majority stays intact."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,12 @@ def _member(rng: Random) -> int:
     return LEADER if rng.random() < 0.4 else rng.randint(1, MAX_MEMBER)
 
 
+def _wipe(rng: Random, at: float) -> Wipe:
+    separate = Random(f"wipe {at}")  # so that the rest of the run does not depend on the number of members
+    others = tuple(_member(separate) for _ in range(separate.choice((0, 2, 3))))
+    return Wipe(at, _member(rng), rng.uniform(0.1, 1.5), others)
+
+
 MAKERS: dict[str, Callable[[Random, float], Move]] = {
     "add": lambda rng, at: Add(at, rng.choice((1, 1, 2)), rng.random() < 0.3, rng.choice((0.0, 0.0, 0.5))),
     "mistype": lambda rng, at: Mistype(at),
@@ -35,7 +41,7 @@ MAKERS: dict[str, Callable[[Random, float], Move]] = {
     "replace": lambda rng, at: Replace(at, _member(rng), rng.random() < 0.5, rng.choice((None, _member(rng)))),
     "replace all": lambda rng, at: ReplaceAll(at),
     "return": lambda rng, at: Return(at, rng.random() < 0.6),
-    "wipe": lambda rng, at: Wipe(at, _member(rng), rng.uniform(0.1, 1.5)),
+    "wipe": _wipe,
     "put back": lambda rng, at: PutBack(at, _member(rng), rng.uniform(0.1, 1.0), rng.uniform(0.5, 4.0)),
     "damage log": lambda rng, at: DamageLog(at, _member(rng), rng.uniform(0.1, 1.5)),
     "outage": lambda rng, at: Outage(at, rng.uniform(2.0, 6.0)),
