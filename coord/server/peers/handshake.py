@@ -95,6 +95,10 @@ class LocalRemoved(LinkRefused):
     """The other member reports that this member was removed from the cluster."""
 
 
+class SecondCluster(LinkRefused):
+    """This server is a cluster of its own, but another cluster counts it as a member. The server must stop."""
+
+
 _SENT_REFUSALS: dict[type[LinkRefused], bytes] = {PeerDataLost: LOSS_MAGIC, PeerRemoved: REMOVAL_MAGIC}
 _RECEIVED_REFUSALS = {REFUSAL_MAGIC: LinkRefused, LOSS_MAGIC: LocalDataLost, REMOVAL_MAGIC: LocalRemoved}
 
@@ -349,7 +353,25 @@ def check_dialler(hello: LinkHello, me: HandshakeState) -> None:
             f"member {me.member} was dialled by a member {sender}: another server runs with this id, or has this "
             "member's address configured for another member"
         )
+    if _is_second_cluster(hello, me):
+        raise SecondCluster(
+            f"member {me.member} has founded a cluster of its own, but member {sender} of cluster {hello.cluster:016x} "
+            f"counts it as a member: start member {me.member} with an empty data directory and --join, or remove it "
+            "from that cluster"
+        )
     _check(hello, me)
+
+
+def _is_second_cluster(hello: LinkHello, me: HandshakeState) -> bool:
+    """Return whether this server is alone, and the dialler's configuration has it as a member of another cluster.
+
+    The sole founder of a cluster that has grown is in this state after the loss of its disk. A server that `coord
+    recover` has made is not: its configuration is newer than each configuration of the old cluster.
+    """
+    if me.membership.configuration.members != (hello.receiver,) or hello.configuration <= me.membership.index:
+        return False
+    is_joining = me.cluster == UNKNOWN_CLUSTER and me.membership.index > BEFORE_FIRST
+    return not is_joining and hello.cluster not in (UNKNOWN_CLUSTER, me.cluster)
 
 
 def check_acceptor(hello: LinkHello, me: HandshakeState, peer: MemberId) -> None:

@@ -40,6 +40,7 @@ from coord.server.peers.handshake import (
     LocalDataLost,
     LocalRemoved,
     PeerNotAuthenticated,
+    SecondCluster,
     check_acceptor,
     check_dialler,
     encode_verdict,
@@ -192,7 +193,7 @@ class Links:
 
     async def run(self, listener: trio.abc.Listener[trio.SocketStream]) -> None:
         """Keep a link to every other member, until cancelled. `listener` accepts connections to this member's peer
-        address."""
+        address. Raises `SecondCluster`."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_accepting, listener, nursery)
             if self._join:
@@ -300,6 +301,8 @@ class Links:
             # The log folds lines with the same format. A stranger's lines must not displace the lines about members.
             log.warning("refused %s, which is not authenticated: %s", host, refusal)
             await stream.send_all(encode_verdict(refusal))
+        except SecondCluster:
+            raise  # ends the server
         except LinkRefused as refusal:
             level = logging.DEBUG if isinstance(refusal, _AlreadyLinked) else logging.WARNING
             log.log(level, "refused %s: %s", host, refusal)
