@@ -6,9 +6,9 @@ time, or empty. The vote of such a member could elect a leader that lacks commit
 term. (Alagappan et al., Protocol-Aware Recovery for Consensus-Based Storage, FAST 2018, section 3, describes such
 failures.)
 
-    detected    by the member itself when it reads its disk (`Stored.integrity`); by a peer that knows a later state of
-                the member (`Raft.lose_data`); or by the leader, if the member rejects an entry that it has acknowledged
-                (`SetIntegrity`)
+    detected    by the member itself when it reads its disk (`Stored.integrity`), or when its log is empty and a
+                candidate's log is not; by a peer that knows a later state of the member (`Raft.lose_data`); or by the
+                leader, if the member rejects an entry that it has acknowledged (`SetIntegrity`)
     recovering  The member follows the leader as usual, but its replies say that it recovers (`RecoveringReply`). They
                 do not count for a majority (`quorum`). The leader forgets what the member acknowledged before.
     intact      when the leader says so (`SetIntegrity`)

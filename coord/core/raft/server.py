@@ -447,6 +447,12 @@ class Raft:
         entries."""
         return bool(self.configuration.voters)
 
+    def _suspect_loss(self, candidate_last_index: Index, now: float) -> None:
+        """Become unsure if the cluster exists, but this member has no entries. Its disk may have been emptied, and a
+        candidate that lags behind may not know its former data directory."""
+        if self.is_founding and candidate_last_index > BEFORE_FIRST:
+            self.lose_data(Integrity.UNSURE, now)
+
     def _on_request_pre_vote(self, sender: MemberId, message: RequestPreVote, now: float) -> None:
         role = self.role
         if (
@@ -456,6 +462,7 @@ class Raft:
             and self.log.is_up_to_date(message.last_index, message.last_term)
             and not (isinstance(role, Candidate) and role.goes_before(self, sender, message))
         ):
+            self._suspect_loss(message.last_index, now)
             self.send(sender, PreVoteReply(message.term, granted=True))
         else:
             self.send(sender, PreVoteReply(self.term, granted=False))
@@ -469,6 +476,7 @@ class Raft:
         ):
             self.send(sender, VoteReply(self.term, granted=False))
             return
+        self._suspect_loss(message.last_index, now)
         if self.voted_for is None:
             self._set_hard_state(self.term, sender)
             self.emit(Voted(self.term, sender))

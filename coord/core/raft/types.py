@@ -83,7 +83,8 @@ class Integrity(IntEnum):
     INTACT = 0
 
     UNSURE = 1
-    """The member's data directory was copied, and the copy may be older than the original."""
+    """The member's data directory is a copy that may be older than the original, or is empty in a cluster that has
+    entries."""
 
     LOST = 2
     """The member has lost votes or entries that it acknowledged."""

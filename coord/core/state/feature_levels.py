@@ -12,10 +12,11 @@ level is not active, and members of the previous release because they do not kno
 can read every log and snapshot as long as one member runs it. After the level is raised, the previous release refuses
 the log and the snapshots (`NewerFeatureLevel`).
 
-A new cluster begins with all features of its founders, which are the members that run at its start. The leader does not
-wait for a member that has never run, if the other members are a quorum (`may_activate`). Such a member must start with
-a release that knows the active level, like a member that is added later. A restore, a recovery and an import also make
-a new cluster. The first leader's release cannot decide alone, because the other founders may run the previous release.
+A new cluster begins with all features of its founders, which are the members that run at its start. These are all
+initial members, except after a restore, a recovery or an import. The leader does not wait for a member that has never
+announced itself, if the other members are a quorum (`may_activate`). Such a member must start with a release that knows
+the active level, like a member that is added later. The first leader's release cannot decide alone, because the other
+founders may run the previous release.
 
 Version numbers, and when to increase them:
 

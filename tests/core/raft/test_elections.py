@@ -16,7 +16,7 @@ from coord.core.raft.messages import (
     VoteReply,
 )
 from coord.core.raft.ready import BecameFollower, BecameLeader, FoundingDelayed, QuorumLost, Voted
-from coord.core.raft.types import BEFORE_FIRST, Index, Round, Term
+from coord.core.raft.types import BEFORE_FIRST, Index, Integrity, Round, Term
 from tests.core.raft.texts import (
     append,
     elect,
@@ -102,6 +102,22 @@ def test_candidate_with_empty_log_needs_all_votes(size: int, term: int, last_gra
     raft.step(MemberId(size), VoteReply(raft.term, granted=last_grants), 0.0)
 
     assert raft.is_leader == last_grants
+
+
+@pytest.mark.parametrize("pre", [False, True])
+def test_empty_member_does_not_complete_a_majority(pre: bool) -> None:
+    """The candidate has only the first entry. Members 2 and 3 went on without it, and then 2 lost its disk."""
+    candidate, emptied = member("1/1"), member(me=2)
+    candidate.become_candidate(0.0, pre=pre)
+    role = candidate.role
+
+    for sender, receiver in (candidate, emptied), (emptied, candidate):
+        for to, message in save(sender).messages + sender.take_ready().messages:
+            if to == receiver.member:
+                receiver.step(sender.member, message, 0.0)
+
+    assert candidate.role is role
+    assert emptied.integrity is Integrity.UNSURE
 
 
 def test_candidate_with_empty_log_reports_missing_members() -> None:

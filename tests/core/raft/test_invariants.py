@@ -21,7 +21,9 @@ def watching(*members: Raft) -> InvariantChecker:
     for raft in members:
         witness.started(raft)
         if raft.is_leader:
-            witness.sent(THREE, raft.member, VoteReply(raft.term, granted=True), disk(term=raft.term, vote=raft.member))
+            vote = VoteReply(raft.term, granted=True)
+            for voter in {ONE, TWO, THREE} - {raft.member}:
+                witness.sent(voter, raft.member, vote, disk(term=raft.term, vote=raft.member))
     return witness
 
 

@@ -165,9 +165,8 @@ def test_member_that_has_run_is_awaited_while_it_is_down(next_level: int) -> Non
     assert active(world) == {LATEST_FEATURE_LEVEL}
 
 
-@pytest.mark.parametrize("is_final", [False, True], ids=["restore or recovery", "import"])
-def test_cluster_from_a_saved_state_gets_the_level_of_its_founders(is_final: bool, next_level: int) -> None:
-    """Member 3 has run in the old cluster, but not in the new cluster."""
+def restored_by_two(next_level: int, *, is_final: bool) -> World:
+    """Return a restored cluster. Member 3 has the previous release, and has run only in the old cluster."""
     old = World(3)
     old.pass_time(0.3)
     machine = old.leader.machine
@@ -182,5 +181,22 @@ def test_cluster_from_a_saved_state_gets_the_level_of_its_founders(is_final: boo
 
     world = Restored(3, levels={1: next_level, 2: next_level}, cut_off=[3])
     world.pass_time(2.0)
+    return world
+
+
+@pytest.mark.parametrize("is_final", [False, True], ids=["restore or recovery", "import"])
+def test_cluster_from_a_saved_state_gets_the_level_of_its_founders(is_final: bool, next_level: int) -> None:
+    world = restored_by_two(next_level, is_final=is_final)
+
+    assert create_at(world, 2, CreateMode.CONTAINER) == Code.OK
+
+
+def test_late_member_of_previous_release_stops_and_founders_continue(next_level: int) -> None:
+    world = restored_by_two(next_level, is_final=False)
+
+    world.cut_off.clear()
+    with pytest.raises(NewerFeatureLevel):
+        world.pass_time(2.0)
+    del world.replicas[THREE]
 
     assert create_at(world, 2, CreateMode.CONTAINER) == Code.OK
