@@ -558,7 +558,7 @@ class LogTruncated(CoordError):
     def __init__(self, path: str, position: int, first: int) -> None:
         super().__init__(
             f"{path}: the entry at position {position} was deleted, because the log was truncated before {first};"
-            " continue from a snapshot of your state"
+            " read the current state, and follow from its position"
         )
         self.position = position
         """Position that the reader needs."""

@@ -43,7 +43,9 @@ grep -q '"leader": 3' list.json
 has_kept 6011
 coord create /queue/n- --sequence --servers 127.0.0.1:6011 > third
 [[ $(cat first) < $(cat second) && $(cat second) < $(cat third) ]]
+coord rm -r --yes /queue
 """,
+    ("backup", "Undo a deletion"): 'coord stat "$(cat first)"\n',
     ("backup", "Restore a cluster"): "has_kept 6031; has_two_followers 127.0.0.1:6031\n",
     ("history", "Store a head and check it later"): """
 coord prove "$(cat next-head)" --zxid "$(coord stat /kept --json | grep -o '"mzxid": [0-9]*' | cut -d' ' -f2)"

@@ -108,7 +108,7 @@ class Transport:
         except anyio.EndOfStream:
             self.connection.close("the server closed the connection")
         except _STREAM_ERRORS as error:
-            self.connection.close(f"the connection broke: {error}")
+            self.connection.close(f"the connection broke: {error.__cause__ or error!r}")
 
     async def _write(self) -> None:
         try:
