@@ -23,7 +23,14 @@ from coord_client.recipes.replicated._machine import Machine, Program, Snapshot
 from coord_client.recipes.replicated._replay import Replay
 from coord_client.recipes.replicated._snapshots import ENTRY_OVERHEAD_BYTES, Snapshots
 from coord_client.recipes.replicated._votes import Vote, Votes
-from coord_protocol.errors import CoordError, LockTimeout, ReplicaStopped, StateDiverged, UnsupportedState
+from coord_protocol.errors import (
+    CoordError,
+    HistoryChanged,
+    LockTimeout,
+    ReplicaStopped,
+    StateDiverged,
+    UnsupportedState,
+)
 
 ENTRIES_BETWEEN: Final = 512
 """Entries between two checkpoints of a small state. A checkpoint costs as many requests as about seven entries.
@@ -161,7 +168,7 @@ class Checkpoints:
             request = checkpoint.request or Request(forces_snapshot=False)
             try:
                 await self._check(checkpoint)
-            except ReplicaStopped:
+            except (ReplicaStopped, HistoryChanged):
                 raise
             except LockTimeout:
                 pass  # another replica saves a snapshot
@@ -217,8 +224,9 @@ class Checkpoints:
                 self._path,
                 own.position,
                 field,
-                "the state that the other replicas have agreed on; correct this program, or, to change the effect of"
-                f" earlier commands, stop all processes and start them with `version={verdict.version + 1}`",
+                "the state that the other replicas have agreed on; run their release, or correct this program; to"
+                " change the effect of earlier commands, stop all processes and start them with"
+                f" `version={verdict.version + 1}`",
             )
 
 

@@ -24,6 +24,7 @@ from typing import Final, NamedTuple
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, Delete, Set
+from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client.recipes._common.recovery import read_current
 from coord_client.recipes.lock import Lock
@@ -105,6 +106,8 @@ class Snapshots:
             head = next((head for head in reversed(heads) if head not in failed), None)
             if head is None:
                 raise MarshallingError(self._path, "each snapshot is damaged; restore a backup")
+            if head != heads[-1]:
+                log.warning("%s/%s is damaged; call `snapshot()` to replace it", self._path, failed[-1].name)
             if not head.position:
                 return None
             download = partial(read_current, self._client, self._path, partial(self._download, head))
