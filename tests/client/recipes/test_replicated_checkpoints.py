@@ -366,7 +366,6 @@ async def test_commands_of_all_replicas_wait_while_a_large_state_is_encoded() ->
         for count in (15_000, *[1] * 10):
             await replica.submit(count)
 
-    thresholds = gc.get_threshold()
     async with client_of(InlineServer()) as client:
         async with (
             client.replicated(PATH, Names) as one,
@@ -378,7 +377,7 @@ async def test_commands_of_all_replicas_wait_while_a_large_state_is_encoded() ->
                 tasks.start_soon(replica.snapshot)
 
         assert len((await stored(client, Names)).names) == 30_020
-    assert gc.get_threshold() == thresholds
+    assert gc.isenabled()
 
 
 @on_both_backends

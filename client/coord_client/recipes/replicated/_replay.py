@@ -24,34 +24,34 @@ LARGE_STATE_BYTES: Final = 1024 * 1024
 """Size of an encoded state above which its copy prolongs the pauses of the garbage collector."""
 
 
-class _FullCollections:
-    """Postpones the full collections of Python's garbage collector, while any replica has a large copy of its state.
+class _Collector:
+    """Pauses Python's collector of cycles while any replica has a large copy of its state.
 
-    A full collection stops all threads. With 500,000 records it takes 0.1 to 0.4 s, and a copy doubles that time.
+    Otherwise the copy would cause full collections, which stop all threads, and it would double their duration.
     """
 
     def __init__(self) -> None:
         self._lock = Lock()
         self._copies = 0
-        self._thresholds = gc.get_threshold()
+        self._was_enabled = False
 
     @contextmanager
-    def postponed(self) -> Iterator[None]:
+    def paused(self) -> Iterator[None]:
         with self._lock:
             self._copies += 1
             if self._copies == 1:
-                self._thresholds = gc.get_threshold()
-                gc.set_threshold(*self._thresholds[:2], 1_000_000)
+                self._was_enabled = gc.isenabled()
+                gc.disable()
         try:
             yield
         finally:
             with self._lock:
                 self._copies -= 1
-                if not self._copies:
-                    gc.set_threshold(*self._thresholds)
+                if not self._copies and self._was_enabled:
+                    gc.enable()
 
 
-_full_collections: Final = _FullCollections()
+_collector: Final = _Collector()
 
 
 class Replay:
@@ -88,7 +88,7 @@ class Replay:
             raise UnsupportedState(self._program.path, position, f"decoding and encoding it again changes {field}")
 
     async def _difference(self, base: Snapshot, batches: list[Batch], expected: Encoded) -> str | None:
-        with _full_collections.postponed() if len(expected.data) > LARGE_STATE_BYTES else nullcontext():
+        with _collector.paused() if len(expected.data) > LARGE_STATE_BYTES else nullcontext():
             difference = (await self._replay(base, batches)).digest.difference(expected.digest)
             await anyio.lowlevel.checkpoint()  # freeing the copy was a long step
             return difference
