@@ -12,7 +12,7 @@ import anyio
 import pytest
 
 from coord_client import ClientClosed, ResultLost, UnknownCommand
-from coord_client.recipes import Codec
+from coord_client.recipes import Codec, Log
 from coord_client.recipes.replicated import _snapshots
 from coord_protocol.errors import DataInconsistency, MarshallingError, OperationTimeout, RequestTooLarge
 from coord_protocol.jute import Record
@@ -88,6 +88,33 @@ async def test_concurrent_submissions_share_an_entry() -> None:
 
         assert sorted(results) == list(range(1, 201))
         assert bank.position <= 2
+
+
+@on_both_backends
+async def test_only_writer_does_not_read_its_entries_but_notices_another_writer() -> None:
+    async def burst() -> None:
+        for _ in range(40):
+            await ours.submit(Deposit("ann", 1))
+
+    async def other_writes() -> None:
+        await Log(client, f"{PATH}/log").append(b"foreign")
+
+    server = InlineServer()
+    async with client_of(server) as client, client.replicated(PATH, Bank) as ours:
+        await burst()
+        assert server.count(OpCode.READ_CHANGES) <= 20
+
+        await other_writes()
+        assert await ours.submit(Deposit("ann", 1), timeout=0.01) == 41
+
+        await burst()
+        await other_writes()
+        await ours.sync(timeout=0.01)
+
+        await burst()
+        await other_writes()
+        await anyio.sleep(0.2)
+        assert ours.position == 124
 
 
 @at_every_write

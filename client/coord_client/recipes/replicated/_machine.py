@@ -1,6 +1,7 @@
 """A state and the program that changes it, without I/O."""
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from inspect import iscoroutinefunction
 from typing import Any, NamedTuple, Self
 
@@ -8,6 +9,7 @@ from coord_client._runtime.callbacks import call_application
 from coord_client.recipes.codec import Codec
 from coord_client.recipes.replicated._batches import Batch
 from coord_client.recipes.replicated._formats import CustomStates, Encoded, StateFormat, TypedStates, typed_commands
+from coord_client.recipes.replicated._values import SCALARS
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import CommandAborted, UnknownCommand, UnknownState, UnsupportedState
 
@@ -32,6 +34,8 @@ class Program(NamedTuple):
     states: StateFormat
     commands: Codec[Any]
     initial: Snapshot
+    has_exact_commands: bool
+    """Whether decoding gives an exact copy of a command. A codec of the program may change the command."""
 
     @classmethod
     async def read(
@@ -45,19 +49,19 @@ class Program(NamedTuple):
         if not callable(apply) or iscoroutinefunction(apply):
             raise TypeError(f"{path}: {kind.__name__} needs a method `def apply(self, command)`, without `async`")
         try:
-            commands = commands or typed_commands(kind)
+            codec = typed_commands(kind) if commands is None else _guarded(commands)
             states = TypedStates(kind) if snapshots is None else CustomStates(snapshots)
             encoded = await states.encode(state, is_strict=True)
         except TypeError as error:
             raise TypeError(f"{path}: {error}") from error
-        return cls(path, states, commands, Snapshot(0, encoded.data))
+        return cls(path, states, codec, Snapshot(0, encoded.data), has_exact_commands=commands is None)
 
     def encode_command(self, command: object) -> tuple[bytes, Any]:
         """Return a command's bytes, and the command as all replicas will decode it. Raises `TypeError`."""
         try:
             data = self.commands.encode(command)
-            require_type("the encoded command", data, bytes)
-            return data, self.commands.decode(data)
+            needs_no_copy = self.has_exact_commands and type(command) in SCALARS
+            return data, command if needs_no_copy else self.commands.decode(data)
         except Exception as error:  # a codec may raise anything
             raise TypeError(f"{self.path}: the command was not submitted: {describe(error)}") from error
 
@@ -67,7 +71,7 @@ class Program(NamedTuple):
         try:
             for offset, data in enumerate(batch.commands):
                 if offset not in batch.skipped:
-                    commands[offset] = call_application(decode, data)
+                    commands[offset] = decode(data)
         except Exception as error:  # a codec may raise anything
             raise UnknownCommand(self.path, position, offset, describe(error)) from error
         return commands
@@ -114,6 +118,17 @@ class Machine:
             return await self._program.states.encode(self.state, is_strict=is_strict)
         except Exception as error:  # a codec may raise anything
             raise UnsupportedState(self._program.path, self.position, describe(error)) from error
+
+
+def _guarded(codec: Codec[Any]) -> Codec[Any]:
+    """Return the program's own codec for commands, with checks of its results and exceptions."""
+
+    def encode(command: Any) -> bytes:
+        data = codec.encode(command)
+        require_type("the encoded command", data, bytes)
+        return data
+
+    return Codec(encode, partial(call_application, codec.decode))
 
 
 def describe(error: Exception) -> str:

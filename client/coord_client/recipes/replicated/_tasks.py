@@ -9,7 +9,8 @@ The last three tasks begin again if the replica's next entry was deleted, or if 
 requests are pinned to one past (`coord_client._session.past`), so no vote or snapshot of a lost state is stored.
 
 If a batch gets the next position that the replica needs, `write` applies it at once. So a command of the only active
-replica takes one round trip.
+replica takes one round trip. While such a replica writes without a pause, `follow` rests: the position of each new
+entry shows whether another replica has written.
 """
 
 from collections import deque
@@ -45,6 +46,12 @@ MAX_SUBMISSION_BYTES: Final = 128 * 1024
 
 COMMAND_OVERHEAD_BYTES: Final = 32
 """Bytes that each command counts as in addition to its data. This limits a batch to about 10 ms of applying."""
+
+OWN_ENTRIES_BEFORE_REST: Final = 16
+"""Own entries in a row after which a replica stops reading the log. That saves half of its requests."""
+
+REST_SECONDS: Final = 0.05
+"""Time without an own entry after which the replica reads the log again."""
 
 WITHDRAWN: Final = object()
 """The outcome of a command that was taken out of its batch before the batch was sent."""
@@ -112,6 +119,9 @@ class _Copy:
     """Whether the copy has caught up, and follows the log."""
     is_encoding: bool = False
     """Whether entries must wait, because the state is being encoded for a checkpoint."""
+    own_entries: int = 0
+    """Number of this replica's entries in a row, since the reader was last needed."""
+    reading: anyio.CancelScope = field(default_factory=anyio.CancelScope)
 
 
 class Tasks:
@@ -133,6 +143,7 @@ class Tasks:
         self._is_failure_reported = False
         self._following = anyio.CancelScope()
         self._changed = Signal()
+        self._reader_needed = Signal()
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -182,6 +193,7 @@ class Tasks:
     async def catch_up(self) -> None:
         self.raise_if_stopped()
         last = await retry_forever(self.log.last)
+        self._read_up_to(last)
         with suppress(HistoryChanged):  # the reload has caught up with the new log
             await self.wait_for(last, self.client.session.past)
 
@@ -285,7 +297,8 @@ class Tasks:
         copy = self._copy
         assert copy is not None
         follows = copy.checkpoints.propose(batch.size, is_forced=batch.forces_snapshot)
-        data = Batch(batch.id, follows, [one.data for one in batch.submissions]).encode()
+        content = Batch(batch.id, follows, [one.data for one in batch.submissions])
+        data = content.encode()
         applied = copy.machine.position
         try:
             with batch.appending, batch.past.pinned(self._path):
@@ -298,7 +311,8 @@ class Tasks:
         if position <= applied:
             raise log_deleted(self.log.path)
         if copy.is_live and not copy.is_encoding:
-            await self._apply(copy, LogEntry(position, data))
+            await self._apply(copy, LogEntry(position, data), content)
+        self._read_up_to(position)
         await self._changed.wait_until(lambda: batch.is_done or batch.past.is_lost or self._has_applied(position))
         if batch.past.is_lost:
             batch.fail(batch.past.error(self._path, definite=False))
@@ -348,7 +362,8 @@ class Tasks:
             async with self._running(copy.checkpoints.run), self._running(watch):
                 self._copy, copy.is_live = copy, True
                 self._changed.notify()
-                async for entry in copy.reader:
+                while True:
+                    entry = await self._next_entry(copy)
                     await self._changed.wait_until(lambda: not copy.is_encoding)
                     await self._apply(copy, entry)
         except ReplicaStopped as error:
@@ -358,12 +373,29 @@ class Tasks:
             self._changed.notify()
             await self._votes.leave()
 
-    async def _apply(self, copy: _Copy, entry: LogEntry) -> None:
-        """Apply an entry if it is the next entry that the copy needs."""
+    async def _next_entry(self, copy: _Copy) -> LogEntry:
+        while True:
+            while copy.own_entries >= OWN_ENTRIES_BEFORE_REST:
+                before = copy.own_entries
+                with anyio.move_on_after(REST_SECONDS):
+                    await self._reader_needed.wait_until(lambda: not copy.own_entries)
+                if copy.own_entries == before:
+                    copy.own_entries = 0
+            with anyio.CancelScope() as copy.reading:
+                return await anext(copy.reader)
+
+    def _read_up_to(self, position: int) -> None:
+        """End a rest of the task `follow` if the replica lacks an entry that exists."""
+        if self._copy is not None and self._copy.machine.position < position:
+            self._copy.own_entries = 0
+            self._reader_needed.notify()
+
+    async def _apply(self, copy: _Copy, entry: LogEntry, content: Batch | None = None) -> None:
+        """Apply an entry if it is the next entry that the copy needs. `content`: its batch, if the caller has it."""
         machine = copy.machine
         if entry.position != machine.position + 1 or copy.past.is_lost or self._failure is not None:
             return
-        batch = decode_batch(entry.data)
+        batch = content or decode_batch(entry.data)
         if batch is FOREIGN:
             log.warning("%s: passed over entry %d, which no replica has written", self.log.path, entry.position)
         own = self._batches[0] if self._batches and self._batches[0].id == batch.id else None
@@ -375,6 +407,9 @@ class Tasks:
             if copy.is_live:
                 own.finish(own.outcomes)
         copy.reader.skip_to(entry.position + 1)
+        copy.own_entries = 0 if own is None else copy.own_entries + 1
+        if copy.own_entries >= OWN_ENTRIES_BEFORE_REST:
+            copy.reading.cancel()
         self._changed.notify()
         if copy.checkpoints.count(entry.position, batch, len(entry.data)) and copy.is_live:
             request = None
