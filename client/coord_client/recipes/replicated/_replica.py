@@ -68,8 +68,8 @@ class Replicated(Generic[S_co]):
         sessions. After `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may
         still be applied, once. The same holds after a cancellation.
 
-        A command from the block of a lock is not sent after the loss of that lock. With `fence=held.fence()`, the
-        servers also refuse a command that is already on its way. The call then raises `LockLost`.
+        A command from the block of a lock is not sent after the loss of that lock. With a `fence` from
+        `held.fence()`, the servers also refuse a command that is already on its way. The call then raises `LockLost`.
 
         Raises `TypeError` if the command does not fit the annotations of `apply`, and `RequestTooLarge` if the command
         does not fit into a request. Raises `ResultLost` if the command was applied, but this replica was so far behind
