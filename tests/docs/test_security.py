@@ -78,7 +78,7 @@ CERTIFICATES = """
     for ca in clients-ca members-ca; do certificate $ca -addext keyUsage=critical,keyCertSign; done
     issue server clients-ca -addext subjectAltName=IP:127.0.0.1
     issue operator clients-ca
-    for n in 1 2; do issue member$n members-ca; done
+    for n in 1 2 3; do issue member$n members-ca; done
 """
 
 
@@ -87,7 +87,7 @@ CERTIFICATES = """
 @pytest.mark.needs("openssl")
 @pytest.mark.timeout(180)
 def test_guide_protects_members_and_clients(network: str, tmp_path: Path) -> None:
-    """Member 3 starts after the replacement of the secret, so it knows only the new secret."""
+    """Member 3 restarts after the replacement of the secret, so it knows only the new secret."""
     secret, with_secret, with_certificates, serve, connect, require, present, *replace = shell_blocks(
         "coord/docs/guides/tls.md"
     )
@@ -96,8 +96,9 @@ def test_guide_protects_members_and_clients(network: str, tmp_path: Path) -> Non
         {CERTIFICATES}
         {secret}
         old=$(cat peers)
-        for n in 1 2; do {in_background(with_secret)} done
+        for n in 1 2 3; do {in_background(with_secret)} done
         coord create /linked --servers 10.0.0.1:2181 --timeout 30
+        kill $!; wait $!
         {"sleep 3; ".join(replace)}
         [ "$(wc -l < peers)" = 1 ]
         [ "$(cat peers)" != "$old" ]
@@ -105,7 +106,7 @@ def test_guide_protects_members_and_clients(network: str, tmp_path: Path) -> Non
         {in_background(with_secret)}
         coord get /linked --servers 10.0.0.3:2181 --timeout 30
         stop
-        for n in 1 2; do {in_background(with_certificates)} done
+        for n in 1 2 3; do {in_background(with_certificates)} done
         coord create /linked --servers 10.0.0.1:2181 --timeout 30
         stop
         {in_background(serve)}
