@@ -385,8 +385,8 @@ def test_full_state_with_snapshots_fits_into_its_share_of_the_memory(tmp_path: P
                 with pytest.raises(NoNode if version else QuotaExceeded):
                     write_all(client, batches, bytes(50_000), are_new=not version)
         server = pods.servers[0]
+        server.until(lambda: server.log.read_text().count("snapshot saved") >= 2)
         status = Path(PROC, f"{server.process.pid}/status").read_text()
 
     (peak_kib,) = re.findall(r"VmHWM:\s*(\d+) kB", status)
-    assert server.log.read_text().count("snapshot saved") >= 2
     assert state_mib < int(peak_kib) >> 10 < 5 * state_mib + others_mib
