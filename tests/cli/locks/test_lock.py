@@ -12,18 +12,9 @@ from coord.testing.local.ports import free_ports
 from coord_client.sync import connect
 from tests.cli.commands import TEST_TIMEOUT, Shell, is_alive, numbers_in
 from tests.cli.holders import holding
-from tests.servers import SERVER_KINDS
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
-
-
-@pytest.fixture(params=SERVER_KINDS)
-def shell(request: pytest.FixtureRequest) -> Shell:
-    server = request.getfixturevalue(f"{request.param}_address")
-    root = f"/cli-{os.urandom(8).hex()}"
-    assert Shell(server).ask("create", root).code == 0
-    return Shell(f"{server}{root}")
 
 
 @pytest.fixture

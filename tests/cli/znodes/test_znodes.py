@@ -2,7 +2,6 @@
 
 import base64
 import json
-import os
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -16,18 +15,8 @@ from coord.testing.local.cluster import running
 from coord.testing.local.embedded import embedded
 from coord.testing.local.ports import free_ports
 from tests.cli.commands import TEST_TIMEOUT, Shell
-from tests.servers import SERVER_KINDS
 
 pytestmark = pytest.mark.e2e
-
-
-@pytest.fixture(params=SERVER_KINDS)
-def shell(request: pytest.FixtureRequest) -> Shell:
-    """A shell whose root is a new znode."""
-    server = request.getfixturevalue(f"{request.param}_address")
-    root = f"/cli-{os.urandom(8).hex()}"
-    assert Shell(server).ask("create", root).code == 0
-    return Shell(f"{server}{root}")
 
 
 def test_value_is_returned_byte_for_byte(shell: Shell) -> None:

@@ -1,0 +1,17 @@
+"""A shell for the commands that work on coord and on ZooKeeper."""
+
+import os
+
+import pytest
+
+from tests.cli.commands import Shell
+from tests.servers import SERVER_KINDS
+
+
+@pytest.fixture(params=SERVER_KINDS)
+def shell(request: pytest.FixtureRequest) -> Shell:
+    """A shell whose root is a new znode."""
+    server = request.getfixturevalue(f"{request.param}_address")
+    root = f"/cli-{os.urandom(8).hex()}"
+    assert Shell(server).ask("create", root).code == 0
+    return Shell(f"{server}{root}")
