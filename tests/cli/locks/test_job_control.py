@@ -85,8 +85,9 @@ def test_ctrl_z_does_not_suspend_a_pipeline(terminal: Terminal) -> None:
 
 
 def test_ctrl_c_ends_elect_while_its_command_has_the_terminal(terminal: Terminal) -> None:
-    terminal.type("coord elect /l -- sh -c 'sh ask; sleep 1000'; echo code $?\n")
+    terminal.type("coord elect /l -- sh -c 'sh ask; echo waiting | cat - /dev/tty'; echo code $?\n")
     answer(terminal, "yes")
+    terminal.until_shown("waiting")  # a shell can miss a SIGINT that arrives while it starts a program
 
     terminal.type("\x03")
 
