@@ -20,11 +20,13 @@ read-only znode EXTENSIONS_PATH.
     1021 transferLeadership TransferLeadershipRequest no body
     1022 readSnapshot      ReadSnapshotRequest      ReadSnapshotResponse
     1023 readLog           ReadLogRequest           ReadLogResponse
-    1024 history           HistoryRequest           HistoryProof
+    1024 prove             ProveRequest             HistoryProof
     1025 crdt              CrdtRequest              CrdtResponse
     1026 freshness         FreshnessRequest         Freshness
     1027 childrenPage      ChildrenPageRequest      ChildrenPage
     1028 raiseCounters     RaiseCountersRequest     no body; only in a multi
+    1029 readHistory       ReadHistoryRequest       HistoryPage
+    1030 eraseHistory      EraseHistoryRequest      no body
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 """
@@ -37,7 +39,15 @@ from zlib import crc32
 from coord_protocol.errors import CoordError, ExtensionError, MarshallingError, error_for
 from coord_protocol.jute import Custom, Record, boolean, buffer, int32, int64, pathname, ustring
 from coord_protocol.policies import DataType
-from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, RequestAclsField, StatField, decode_few_acls, encode_acls
+from coord_protocol.records import (
+    ACL,
+    OPEN_ACL_UNSAFE,
+    AclsField,
+    RequestAclsField,
+    StatField,
+    decode_few_acls,
+    encode_acls,
+)
 from coord_protocol.requests import OpCode
 
 EXTENSIONS_VERSION: Final = 1000
@@ -245,6 +255,126 @@ class ChangesPage(Record):
     is_partial: boolean
 
 
+class HistoryScope(IntEnum):
+    """The znodes whose changes a `ReadHistoryRequest` selects. Each scope includes the request's own znode."""
+
+    ZNODE = 0
+    CHILDREN = 1
+    SUBTREE = 2
+
+
+class DeletionReason(IntEnum):
+    """Reason why a znode was deleted."""
+
+    NONE = 0
+    """The change is no deletion."""
+
+    DELETED = 1
+    """A client has deleted the znode. If the znode was ephemeral, that client's session was not its owner."""
+
+    RELEASED = 2
+    """The znode's own session has deleted it, or the holder of the znode's lease has ended that lease."""
+
+    SESSION_CLOSED = 3
+    """The client has closed the znode's session."""
+
+    EXPIRED = 4
+    """The znode's session, lease or TTL has expired, or the znode was an empty container."""
+
+    REVOKED = 5
+    """An operator has ended the znode's session or lease."""
+
+
+class ReadHistoryRequest(Record):
+    """Read one page of the past changes at `path`, the newest first. A page can be empty although more pages follow.
+
+    `scope`: a `HistoryScope`. `only_ephemeral`: whether to select only the znodes that a session or lease owns.
+
+    `before`, `skip`: the position from the previous page, or a zxid and 0 to begin with the changes of that zxid. A
+    zxid that the server has not applied yet stands for the present.
+
+    `since_zxid`, `since_ms`: the pages end at the first change whose zxid or time is not above these values; 0 for no
+    limit. `until_ms`: changes with a later time are left out; 0 for no limit.
+
+    `max_data_bytes`: length to which the data in the reply is cut; -1 for no limit.
+    """
+
+    path: pathname
+    scope: int32
+    only_ephemeral: boolean
+    before: int64
+    skip: int32
+    since_zxid: int64
+    since_ms: int64
+    until_ms: int64
+    max_data_bytes: int32
+
+
+class Party(Record):
+    """A session or lease in the history. `kind` is "session", "lease", or "" for none. `name` and `address` are "" if
+    the client may not list the root."""
+
+    id: int64
+    kind: ustring
+    name: ustring
+    address: ustring
+
+
+class ZnodeVersion(Record):
+    """A znode at one moment. `stat.data_length` is the length of the data before it was cut."""
+
+    data: buffer
+    stat: StatField
+
+
+class HistoryRecord(Record):
+    """One past change of a znode.
+
+    `type`: CREATED, DATA_CHANGED or DELETED of `EventType`, or NONE for a new ACL. `time_ms`: the leader's wall clock.
+    `reason`: a `DeletionReason`.
+
+    `author`: the session that has sent the command. It has the kind "" for an expiry, and for a merge of CRDT writes.
+    `owner`: the session or lease that owns the znode.
+
+    `old`, `new`: the znode before and after the change, each as a list of at most one item. For a new ACL, both have
+    no data. `old_acl`: the ACL before the change, as getACL would have shown it.
+    """
+
+    zxid: int64
+    time_ms: int64
+    type: int32
+    path: ustring
+    reason: int32
+    author: Party
+    owner: Party
+    old: list[ZnodeVersion]
+    new: list[ZnodeVersion]
+    old_acl: AclsField
+
+
+class HistoryPage(Record):
+    """Past changes, the newest first, and the position for the next request. Positions are valid at all members.
+
+    `has_gap`: the server lacks older changes that the request selects. This is the last page. The server has all
+    changes after the zxid `reaches_zxid`, which was applied at the time `reaches_ms`. Another member may have more.
+
+    `is_filtered`: whether ACLs have hidden a change of this page.
+    """
+
+    changes: list[HistoryRecord]
+    before: int64
+    skip: int32
+    has_more: boolean
+    has_gap: boolean
+    reaches_zxid: int64
+    reaches_ms: int64
+    is_filtered: boolean
+
+
+class EraseHistoryRequest(Record):
+    """Erase the history of all members, up to this request. Requires operator rights (`NotOperator`)."""
+
+
 class CreateWithLeaseRequest(Record):
     """Create a znode that is deleted at the end of the lease."""
 
@@ -388,7 +518,7 @@ class ReadLogResponse(Record):
     batches: list[LoggedBatch]
 
 
-class HistoryRequest(Record):
+class ProveRequest(Record):
     """Prove that the log was only appended to (`coord_protocol.history`).
 
     `old_size`: size of an earlier head, which the proof extends; 0 for none. `zxid`: a write whose inclusion in the

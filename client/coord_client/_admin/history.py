@@ -12,7 +12,7 @@ from __future__ import annotations
 from coord_client._operations.base_client import BaseClient
 from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_protocol.errors import HistoryChanged, RemoteProtocolError
-from coord_protocol.extensions import HistoryProof, HistoryRequest
+from coord_protocol.extensions import HistoryProof, ProveRequest
 from coord_protocol.history import HASH_BYTES, Batch, HistoryHead, is_extension, is_included
 from coord_protocol.requests import OpCode
 
@@ -23,8 +23,8 @@ async def prove(client: BaseClient, old: HistoryHead | None, zxid: int) -> Histo
     If `old` is None or `zxid` is 0, that part of the proof is left out. Raises `HistoryChanged`, `ProofUnavailable`.
     """
     await client.sync()  # otherwise the server may not have the write or the old head yet
-    body = HistoryRequest(old.size if old else 0, zxid).encode()
-    answer = await client.session.call_extension(Request(OpCode.HISTORY, body, is_repeatable=True))
+    body = ProveRequest(old.size if old else 0, zxid).encode()
+    answer = await client.session.call_extension(Request(OpCode.PROVE, body, is_repeatable=True))
     proof = HistoryProof.decode(answer.frame, ANSWER_OFFSET)
     head = HistoryHead(proof.zxid, proof.tree_size, proof.root or b"")
     if not 0 < head.size <= head.zxid or len(head.hash) != HASH_BYTES:

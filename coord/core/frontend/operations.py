@@ -212,7 +212,7 @@ _ROWS: Final = (
         extensions.FreshnessRequest,
         works_without_quorum=True,
     ),
-    Operation(OpCode.HISTORY, Kind.CONTROL, extensions.HistoryRequest),
+    Operation(OpCode.PROVE, Kind.CONTROL, extensions.ProveRequest),
     # The handler of `reconfig` checks for an operator itself, because ZooKeeper reports other errors first.
     Operation(OpCode.RECONFIG, Kind.CONTROL, requests.ReconfigRequest, is_audited=True),
     _administration(OpCode.CHANGE_MEMBERS, extensions.ChangeMembersRequest),

@@ -99,7 +99,7 @@ class ReadLogHash(msgspec.Struct, frozen=True, gc=False):
 
 
 class ReadProof(msgspec.Struct, frozen=True, gc=False):
-    """Compute the proofs that a client has requested about the log up to `committed`. `HistoryRequest` describes
+    """Compute the proofs that a client has requested about the log up to `committed`. `ProveRequest` describes
     `old_size` and `zxid`."""
 
     answer: "Callable[[HistoryProof | Index], None]"

@@ -135,7 +135,7 @@ class HashChain:
         return LogSummary(self._hash_before(position), batches, self._tree.peaks(batches))
 
     def prove(self, committed: Index, old_size: int, zxid: int) -> HistoryProof | Index:
-        """Answer a `HistoryRequest` for the log up to the committed index. If a proof needs entry batches that are
+        """Answer a `ProveRequest` for the log up to the committed index. If a proof needs entry batches that are
         deleted, return the last deleted index instead."""
         tree = self._tree
         size = self._removed + self._position_of(committed + 1)

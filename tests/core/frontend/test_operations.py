@@ -28,7 +28,7 @@ NOT_AUDITED = {
     OpCode.SYNC: "it changes nothing",
     OpCode.STATUS: "it changes nothing",
     OpCode.FRESHNESS: "it changes nothing",
-    OpCode.HISTORY: "it changes nothing",
+    OpCode.PROVE: "it changes nothing",
 }
 """Requests that are no reads and have no audit record, with the reason."""
 

@@ -19,7 +19,7 @@ FOR_ALL: Final = {
     OpCode.LEASE_LIST,
     OpCode.CREATE_WITH_LEASE,
     OpCode.NAME_SESSION,
-    OpCode.HISTORY,
+    OpCode.PROVE,
     OpCode.CRDT,
     OpCode.FRESHNESS,
     OpCode.CHILDREN_PAGE,

@@ -3,11 +3,11 @@
 from coord.core.raft.types import Index, MemberId
 from coord.core.replica.handlers.proofs import MAX_WAITING
 from coord_protocol.errors import Code
-from coord_protocol.extensions import HistoryRequest
+from coord_protocol.extensions import ProveRequest
 from coord_protocol.requests import OpCode
 from tests.core.world import World
 
-PROOF = HistoryRequest(7, 0)
+PROOF = ProveRequest(7, 0)
 
 
 def test_deleted_log_is_named() -> None:
@@ -16,7 +16,7 @@ def test_deleted_log_is_named() -> None:
     client.connect()
     world.disks[MemberId(1)].deleted = Index(4711)
 
-    code, body = client.ask(OpCode.HISTORY, PROOF)
+    code, body = client.ask(OpCode.PROVE, PROOF)
 
     assert code == Code.PROOF_UNAVAILABLE
     assert b"has deleted its log up to zxid 4711" in body
@@ -29,8 +29,8 @@ def test_each_connection_waits_for_a_limited_number_of_proofs() -> None:
     greedy.connect()
     other.connect()
     for xid in range(MAX_WAITING + 1):
-        greedy.request(OpCode.HISTORY, PROOF, xid)
-    other.request(OpCode.HISTORY, PROOF)
+        greedy.request(OpCode.PROVE, PROOF, xid)
+    other.request(OpCode.PROVE, PROOF)
     world.take_turns(2)
     assert (len(greedy.frames), len(other.frames)) == (1, 0), "the disk computes one proof at a time"
     world.settle()
@@ -40,7 +40,7 @@ def test_each_connection_waits_for_a_limited_number_of_proofs() -> None:
     texts = [body for *_, body in answers]
     assert [b"waits for" in text for text in texts] == [False] * MAX_WAITING + [True]
     assert b"deleted" in other.take()[3]
-    assert greedy.ask(OpCode.HISTORY, PROOF)[0] == Code.PROOF_UNAVAILABLE
+    assert greedy.ask(OpCode.PROVE, PROOF)[0] == Code.PROOF_UNAVAILABLE
 
 
 def test_proofs_for_clients_that_left_are_dropped() -> None:
@@ -49,6 +49,6 @@ def test_proofs_for_clients_that_left_are_dropped() -> None:
     client.connect()
     other.connect()
     for xid in range(5):
-        client.request(OpCode.HISTORY, PROOF, xid)
+        client.request(OpCode.PROVE, PROOF, xid)
     client.leave()
-    assert other.ask(OpCode.HISTORY, PROOF)[0] == Code.PROOF_UNAVAILABLE
+    assert other.ask(OpCode.PROVE, PROOF)[0] == Code.PROOF_UNAVAILABLE

@@ -311,7 +311,7 @@ PROBES: Final[dict[str, Probe]] = {
     "leaseList": _asks((OpCode.LEASE_LIST, extensions.LeaseListRequest("lease", 0, False))),
     "last page of leaseList": _asks((OpCode.LEASE_LIST, extensions.LeaseListRequest("", 1 << 62, False))),
     "status": lambda scene: scene.ask([(OpCode.STATUS, b"")], times=3),
-    "history": _asks((OpCode.HISTORY, extensions.HistoryRequest(0, 0)), code=Code.PROOF_UNAVAILABLE),
+    "prove": _asks((OpCode.PROVE, extensions.ProveRequest(0, 0)), code=Code.PROOF_UNAVAILABLE),
     "readSnapshot": _read_snapshot,
     "readLog": _read_log,
     "snapshot": lambda scene: scene.ask([(OpCode.SNAPSHOT, b"")], scene.operator, times=1),

@@ -17,7 +17,7 @@ from coord.core.raft.types import Index
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import ReadProof
 from coord_protocol.errors import Code
-from coord_protocol.extensions import HistoryProof, HistoryRequest
+from coord_protocol.extensions import HistoryProof, ProveRequest
 from coord_protocol.requests import OpCode
 
 MAX_WAITING: Final[Annotated[int, Limit(smallest=1)]] = 20
@@ -26,7 +26,7 @@ MAX_WAITING: Final[Annotated[int, Limit(smallest=1)]] = 20
 
 class _Waiting(NamedTuple):
     connection: ConnectionId
-    asked: HistoryRequest
+    asked: ProveRequest
     reply: Reply
 
 
@@ -41,10 +41,10 @@ class ProofRequests:
         self._counts: Counter[ConnectionId] = Counter()
         """Number of proofs for which each connection waits, including the proof that the disk computes."""
         self._is_disk_busy = False
-        self.handlers: Mapping[int, Handler] = {OpCode.HISTORY: self._prove}
+        self.handlers: Mapping[int, Handler] = {OpCode.PROVE: self._prove}
 
     def _prove(self, request: Request, reply: Reply) -> None:
-        asked, connection = HistoryRequest.decode(request.frame, BODY), request.caller.connection
+        asked, connection = ProveRequest.decode(request.frame, BODY), request.caller.connection
         if self._counts[connection] >= MAX_WAITING:
             text = f"this connection waits for {MAX_WAITING} proofs already: request them in turn"
             raise RequestRefused(Code.PROOF_UNAVAILABLE, text)
