@@ -336,8 +336,8 @@ class HistoryRecord(Record):
     `author`: the session that has sent the command. It has the kind "" for an expiry, and for a merge of CRDT writes.
     `owner`: the session or lease that owns the znode.
 
-    `old`, `new`: the znode before and after the change, each as a list of at most one item. For a new ACL, both have
-    no data. `old_acl`: the ACL before the change, as getACL would have shown it.
+    `old_znode`, `new_znode`: the znode before and after the change, each as a list of at most one item. For a new ACL,
+    both have no data. `old_acl`: the ACL before the change, as getACL would have shown it.
     """
 
     zxid: int64
@@ -347,8 +347,8 @@ class HistoryRecord(Record):
     reason: int32
     author: Party
     owner: Party
-    old: list[ZnodeVersion]
-    new: list[ZnodeVersion]
+    old_znode: list[ZnodeVersion]
+    new_znode: list[ZnodeVersion]
     old_acl: AclsField
 
 
