@@ -232,6 +232,7 @@ class ChangeRecord(Record):
     """One change of a znode. `type` is an `EventType`. A deletion has no data, and its `stat` has no meaning."""
 
     zxid: int64
+    time_ms: int64
     type: int32
     path: ustring
     data: buffer

@@ -4,7 +4,7 @@ The frontend and the replica know features only through interfaces (coord/docs/c
 real server and the simulator both call `build_server`, so they run the same combination of parts.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
 
@@ -23,6 +23,7 @@ from coord.core.frontend.frontend import Features, Frontend, FrontendContext
 from coord.core.frontend.router import Mounts
 from coord.core.frontend.visibility import Viewer
 from coord.core.raft import Stored
+from coord.core.replica.archive import Archive
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.environment import Environment
 from coord.core.replica.handlers.backups import BackupRequests
@@ -37,6 +38,7 @@ from coord.core.replica.leadership.priorities import Priorities
 from coord.core.replica.leadership.tasks import LeaderTasks
 from coord.core.replica.replica import Replica
 from coord.core.replica.round_trips import RoundTrips
+from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
 from coord.core.state.policies import SubtreeKind
 from coord_protocol.requests import OpCode
@@ -66,15 +68,17 @@ def build_server(
     now: float,
     environment: Environment,
     state: Iterable[bytes] = (),
+    history: Sequence[FileHead] = (),
     *,
     mounts: Mapping[str, NewBackend] = MappingProxyType({}),
 ) -> ServerParts:
     """Build a server from what its disk has stored.
 
     `state` has the pieces of the snapshot at `stored.snapshot`.
+    `history` has the files of the history up to that snapshot, the newest first.
     `mounts` has additional backends by the path of their subtree.
     """
-    context = ReplicaContext(config, stored, now, environment, state)
+    context = ReplicaContext(config, stored, now, environment, state, history)
     machine, clock = context.machine, context.clock
     notifier = Notifier(machine)
 
@@ -127,6 +131,7 @@ def build_server(
             crdt_backend,
             members,
             freshness,
+            Archive(context),
             *([] if auditor is None else [auditor]),
         ],
         state_comparison=state_comparison,

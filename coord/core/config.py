@@ -1,7 +1,7 @@
 """Configuration of a replica. All durations are in seconds.
 
-`TimingSettings`, `Limits` and `SnapshotSettings` are also tables of the configuration file, so their fields have
-descriptions for operators. `coord.server.configuration.settings` has the other settings.
+`TimingSettings`, `Limits`, `SnapshotSettings` and `HistorySettings` are also tables of the configuration file, so their
+fields have descriptions for operators. `coord.server.configuration.settings` has the other settings.
 """
 
 from dataclasses import dataclass, field, replace
@@ -10,8 +10,8 @@ from typing import Annotated, Any, Final
 from coord.core.limits import Limit
 from coord.core.raft.config import Config as RaftConfig
 from coord.core.raft.types import BATCH_OVERHEAD_BYTES
-from coord.core.state.change_history import WATCH_HISTORY_BYTES
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
+from coord.core.state.history.change_history import MEMORY_BYTES
 from coord.core.state.tree import MAX_STATE_BYTES
 from coord.core.state.watches import MAX_WATCH_BYTES
 from coord_protocol.status import OperatorSocketAddress, SettingWarning
@@ -47,6 +47,9 @@ RETAINED_LOG_BYTES = 16 * 1024 * 1024
 
 PIECE_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024
 """Approximate size of a piece of a snapshot, and of the chunks that are read and sent: a millisecond of work."""
+
+MAX_HISTORY_BYTES: Final[Annotated[int, Limit(smallest=2000)]] = 1024**3
+"""Default size limit for the files of the history: about four million changes of small znodes."""
 
 
 Seconds = Annotated[float, "duration"]
@@ -152,12 +155,6 @@ class Limits:
         "Maximum memory in bytes for the watches of all clients.",
         "Above the limit, a client that has used its small reserve gets an error for each further watch.",
     )
-    watch_history_bytes: int = setting(
-        WATCH_HISTORY_BYTES,
-        "Maximum memory in bytes for the changes from which watches resume.",
-        "The server keeps the latest changes of znodes. A watch can resume from a zxid as long as the "
-        "changes after that zxid are kept.",
-    )
     max_state_bytes: int = setting(
         MAX_STATE_BYTES,
         "Maximum memory in bytes for all znodes and leases.",
@@ -189,6 +186,20 @@ class SnapshotSettings:
 
 
 @dataclass(frozen=True, slots=True)
+class HistorySettings:
+    """The past changes of all znodes. `coord history` and `--at` read the history, and watches resume from it."""
+
+    max_age: Seconds = setting(7 * 24 * 3600.0, "Seconds for which the history keeps a change.", default="7 days")
+    max_bytes: int = setting(
+        MAX_HISTORY_BYTES,
+        "Maximum size in bytes of the history on disk; 0 turns it off.",
+        "The server removes the oldest changes at this limit, and also before the disk is full. With 0, the server "
+        "removes its files, and the history has only the changes in memory.",
+    )
+    memory_bytes: int = setting(MEMORY_BYTES, "Memory in bytes for the newest changes of the history.")
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicaConfig:
     """Settings of one replica. They do not change while the replica runs."""
 
@@ -196,6 +207,7 @@ class ReplicaConfig:
     timing: TimingSettings = TimingSettings()
     limits: Limits = Limits()
     snapshots: SnapshotSettings = SnapshotSettings()
+    history: HistorySettings = HistorySettings()
 
     client_address: str = ""
     """`host:port` at which coord's tools connect to this server; shown in the status."""

@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 import anyio
 
-from coord.core.state.change_history import WATCH_HISTORY_BYTES
+from coord.core.config import HistorySettings
 from coord.core.state.leases import Lease
 from coord.core.state.members import ClusterIdentity
 from coord.core.state.znode import Znode
@@ -164,11 +164,12 @@ class InlineServer:
     """See the module docstring.
 
     Without `extensions`, the clients' offer of coord's extensions is removed from their handshakes. The server then
-    answers as a ZooKeeper does. With `has_operators`, all clients are operators.
+    answers as a ZooKeeper does. With `has_operators`, all clients are operators. With `history_bytes`, the history is
+    only in that much memory.
     """
 
     def __init__(
-        self, *, extensions: bool = True, has_operators: bool = False, history_bytes: int = WATCH_HISTORY_BYTES
+        self, *, extensions: bool = True, has_operators: bool = False, history_bytes: int | None = None
     ) -> None:
         self.on_request: Callable[[OpCode, Record | None], Action | Reply] = lambda opcode, record: Action.SERVE
         self.is_reachable = True
@@ -188,7 +189,10 @@ class InlineServer:
         """Source of randomness for the clients. They share it, so that their unique names differ."""
         self._extensions = extensions
         self._has_operators = has_operators
-        self._world = world.World(heartbeat=HEARTBEAT, tick=TICK, watch_history_bytes=history_bytes)
+        history = (
+            HistorySettings() if history_bytes is None else HistorySettings(max_bytes=0, memory_bytes=history_bytes)
+        )
+        self._world = world.World(heartbeat=HEARTBEAT, tick=TICK, history=history)
         self._world.now += LATENESS
         self._own_sessions: set[int] = set()
         """Sessions that `request` has opened."""

@@ -13,10 +13,12 @@ from coord.core.replica.disk_requests import (
     CutLog,
     DiskRequest,
     EndSnapshot,
+    HistoryAnswer,
     LogHashRead,
     PiecesRead,
     ProofRead,
     ReadChunk,
+    ReadHistory,
     ReadLogHash,
     ReadPieces,
     ReadProof,
@@ -24,9 +26,12 @@ from coord.core.replica.disk_requests import (
     SnapshotReceived,
     SnapshotSaved,
     SnapshotWritten,
+    WriteHistory,
     WritePiece,
     WriteReceived,
 )
+from coord.server.storage.history_files import HistoryFiles
+from coord.server.storage.memory import MemoryFiles
 
 KEPT = 2
 
@@ -44,13 +49,20 @@ class SnapshotDisk:
         """Hash of the log, the same at all positions."""
         self.deleted = Index(0)
         """Answer to requests for proofs: the index up to which the log is deleted."""
+        self.directory = MemoryFiles()
+        self.history = HistoryFiles(self.directory, 0)
+        """The real files of the history, in memory."""
         self._ids = count(member * 1000 + 1)
         self._pieces: list[bytes] = []
         self._place: LogId | None = None
         self._received: tuple[int, bytes] = (0, b"")
 
-    def work(self, item: DiskRequest) -> list[SnapshotAnswer]:
+    def work(self, item: DiskRequest) -> list[SnapshotAnswer | HistoryAnswer]:
         match item:
+            case WriteHistory():
+                return [self.history.write(item)]
+            case ReadHistory():
+                return [self.history.read(item)]
             case BeginSnapshot(place):
                 self._place, self._pieces = place, []
                 return []

@@ -9,6 +9,7 @@ import pytest
 from coord.core.config import RETAINED_LOG_BYTES, SNAPSHOT_LOG_BYTES, Limits
 from coord.core.raft.types import BATCH_OVERHEAD_BYTES
 from coord.core.state import acl, command_bodies, leases, system
+from coord.core.state.history.change_history import MEMORY_BYTES
 from coord.server.network.admission import MAX_HANDSHAKES
 from coord.testing.local.ports import free_ports
 from coord_protocol import multi, paths, policies, records
@@ -44,7 +45,7 @@ def test_sizes_of_the_log_in_memory_match_the_code() -> None:
         RETAINED_LOG_BYTES >> 20,
         BATCH_OVERHEAD_BYTES,
         (RETAINED_LOG_BYTES + SNAPSHOT_LOG_BYTES) >> 20,
-        Limits().watch_history_bytes >> 20,
+        MEMORY_BYTES >> 20,
     ]
 
 

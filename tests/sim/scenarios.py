@@ -175,7 +175,7 @@ CACHE_MISSES_CHANGES = scenario(
     "tree_cache " * 3, 3.0, CutClient(2.0, 1, 0, 9.0), *breaks(1, [2.0]), members=1, session_timeout=(4.0, 4.0)
 )
 
-_SHORT_HISTORY = {"core.state.change_history.WATCH_HISTORY_BYTES": 5000}
+_SHORT_HISTORY = {"core.state.history.change_history.MEMORY_BYTES": 5000, "core.config.MAX_HISTORY_BYTES": 2000}
 """With a long history, the reader of a log gets even the truncated entries from its watch."""
 
 _SMALL_LOG = {"recipes.log._layout.SEGMENT_ENTRIES": 4, "recipes.replicated._snapshots.CHUNK_BYTES": 50}
@@ -194,6 +194,7 @@ RESTORED_LOGS = scenario("log replicated", 1.5, members=1, is_lost=True)
 CHANGES = recipe("changes").but(duration=3.0, think=0.04)
 CHANGES_IN_SMALL_PAGES = CHANGES.but(limits={"core.frontend.handlers.changes.MAX_PAGE_WORK": 30})
 CHANGES_IN_SHORT_HISTORY = CHANGES.but(limits=_SHORT_HISTORY)
+CHANGES_IN_FILES = CHANGES.but(limits={"core.state.history.change_history.MEMORY_BYTES": 20_000})
 CHANGES_DURING_RESTARTS = recipe("changes", *[kill(at, 1, 0.05) for at in times(1.0, 0.8, 4)]).but(
     think=0.04, **SNAPSHOTS
 )

@@ -115,8 +115,14 @@ FAST: Final = Served.FAST
 SLOW: Final = Served.SLOW
 BLOCKED: Final = Served.BLOCKED
 
-ReplySteps = Generator[None, None, bytes]
-"""A read that takes long: it yields after each step, and returns the frame of its reply."""
+Wait = Callable[[Callable[[], None]], None]
+"""A step that has to wait yields this function. It gets the function that schedules the next step."""
+
+Steps = Iterator[Wait | None]
+"""A request that is served over several turns: it yields after each step. Its first step does not wait."""
+
+ReplySteps = Generator[Wait | None, None, bytes]
+"""The `Steps` of a read, which return the frame of its reply."""
 
 Answer = Callable[[Caller, int, bytes], bytes | ReplySteps]
 """Answers a request from the present state: (caller, xid, frame) → the frame of the reply, or steps that return it."""
@@ -176,7 +182,7 @@ class ClientInbox:
     needed: int = 0
     """Length that `unread` must have to contain a complete first frame."""
 
-    steps: Iterator[None] | None = None
+    steps: Steps | None = None
     """Remaining steps of a request that is served over several turns."""
 
     is_scheduled: bool = False

@@ -169,7 +169,7 @@ _ROWS: Final = (
     Operation(OpCode.MULTI, Kind.WRITE, is_audited=True),
     # The SDK's request for CRDT znodes also reads them. It counts as a write, so that it keeps its order with writes.
     Operation(OpCode.CRDT, Kind.WRITE, extensions.CrdtRequest, is_audited=True),
-    # Watches.
+    # Watches, and the history of changes.
     _read(OpCode.ADD_WATCH, requests.AddWatchRequest, reply_size=ReplySize.SMALL),
     _read(OpCode.REMOVE_WATCHES, requests.RemoveWatchesRequest, reply_size=ReplySize.SMALL),
     _read(OpCode.CHECK_WATCHES, requests.CheckWatchesRequest, reply_size=ReplySize.SMALL),
@@ -177,6 +177,8 @@ _ROWS: Final = (
     Operation(OpCode.SET_WATCHES2, Kind.CONTROL, requests.SetWatches2, runs_alone=True, works_without_quorum=True),
     # Without a quorum, a server cannot know which changes it may show (`coord.core.frontend.gates`).
     Operation(OpCode.READ_CHANGES, Kind.READ, extensions.ReadChangesRequest, _first_path, shows_other_subtrees=True),
+    Operation(OpCode.READ_HISTORY, Kind.READ, extensions.ReadHistoryRequest, _first_path, shows_other_subtrees=True),
+    Operation(OpCode.ERASE_HISTORY, Kind.WRITE, extensions.EraseHistoryRequest, is_audited=True, needs_operator=True),
     # The connection and its session.
     Operation(
         OpCode.PING, Kind.CONTROL, is_cheap=True, overtakes=True, works_without_quorum=True, works_without_session=True

@@ -5,6 +5,7 @@
     environment          the functions through which a member reaches the program that runs it
     command_sender       passes the commands of this member's clients to the leader
     applier              applies committed entries within the time budget of a turn
+    archive              keeps the history of changes on the disk
     subsystem            the interface for features that have timers, or messages of their own
     reporter             turns changes into events; `event_log` keeps the recent events for operators
     status               the document that `coord status` shows

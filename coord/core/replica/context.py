@@ -3,7 +3,7 @@
 `coord.core.assembly` builds the features on top of these parts.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
@@ -21,6 +21,7 @@ from coord.core.replica.reporter import Reporter
 from coord.core.replica.snapshots.installer import SnapshotInstaller
 from coord.core.replica.snapshots.writer import SnapshotWriter
 from coord.core.replica.subsystem import Outbox, Schedule
+from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
 from coord.core.state.snapshots import Loader
 from coord.core.state.watches import Watches
@@ -36,15 +37,17 @@ class ReplicaContext:
         now: float,
         environment: Environment,
         state: Iterable[bytes],
+        history: Sequence[FileHead],
     ) -> None:
-        """`state` has the pieces of the snapshot at `stored.snapshot`."""
+        """`state` has the pieces of the snapshot at `stored.snapshot`. `history` has the files of the history up to
+        that snapshot, the newest first."""
         on_event = environment.on_event
         self.config = config
         self.environment = environment
         self.clock = clock = TurnClock(now)
         self.started_at = now
         self.budget = Budget(environment.stopwatch, config.turn_budget)
-        self.machine = machine = Machine(Watches(), config.feature_level, config.limits.watch_history_bytes)
+        self.machine = machine = Machine(Watches(), config.feature_level, config.history.memory_bytes)
         if stored.snapshot != BEGINNING:
             loader = Loader(config.feature_level)
             for piece in state:
@@ -52,6 +55,10 @@ class ReplicaContext:
             machine.adopt(loader.finish())
             assert machine.applied_index == stored.snapshot.index, "the pieces belong to the stored snapshot"
             stored = replace(stored, membership=machine.members.membership)
+        if config.history.max_bytes:
+            machine.history.use_files(history)
+        else:
+            machine.history.obsolete += history
         self.raft = raft = Raft(config.raft, stored, now, environment.jitter)
         self.command_queue = queue = CommandQueue(raft.member, config.raft.incarnation, config.max_outstanding_bytes)
         self.read_index = ReadIndexWaiters()

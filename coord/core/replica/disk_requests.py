@@ -15,17 +15,21 @@ delay the log. The disk executes them in order. Its answers come back as inputs 
   CutLog             none; deletes log segments that are older than all snapshots
   ReadLogHash        LogHashRead: the log's hash chain at a position; no answer if the log does not have it
   ReadProof          ProofRead: proofs about the history of the log, for a client
+  WriteHistory       HistoryWritten, when the files of the history of changes are durable, or after an error
+  ReadHistory        HistoryRead: the content of such a file
 
 A snapshot file is identified by its log position (index and term) and by `id`, a random number chosen by the member
 that wrote it. The id is needed because two members' snapshots of the same log position contain the same state, but not
 the same bytes.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import msgspec
 
 from coord.core.raft.types import Index, LogId, MemberId
+from coord.core.state.history.changes import Segment
+from coord.core.state.history.files import FileHead
 from coord_protocol.extensions import HistoryProof
 
 
@@ -109,6 +113,26 @@ class ReadProof(msgspec.Struct, frozen=True, gc=False):
     zxid: int
 
 
+class HistoryFile(msgspec.Struct, frozen=True, gc=False):
+    """A file of the history of changes."""
+
+    head: FileHead
+    body: bytes
+
+
+class WriteHistory(msgspec.Struct, frozen=True, gc=False):
+    """Remove the `obsolete` files of the history, then write `file`, and measure the free space."""
+
+    obsolete: list[FileHead]
+    file: HistoryFile | None
+
+
+class ReadHistory(msgspec.Struct, frozen=True, gc=False):
+    """Read a file of the history."""
+
+    head: FileHead
+
+
 DiskRequest = (
     BeginSnapshot
     | WritePiece
@@ -120,6 +144,8 @@ DiskRequest = (
     | CutLog
     | ReadLogHash
     | ReadProof
+    | WriteHistory
+    | ReadHistory
 )
 
 
@@ -196,6 +222,22 @@ class PiecesRead(msgspec.Struct, frozen=True, gc=False):
     pieces: list[bytes]
     next_offset: int
 
+
+class HistoryWritten(msgspec.Struct, frozen=True, gc=False):
+    """Answer to `WriteHistory`. `error` is "" after a success."""
+
+    free_bytes: int
+    error: str
+
+
+class HistoryRead(msgspec.Struct, frozen=True, gc=False):
+    """Answer to `ReadHistory`. `body` is None if the file is damaged or missing."""
+
+    body: bytes | None
+    segments: Sequence[Segment]
+
+
+HistoryAnswer = HistoryWritten | HistoryRead
 
 OnChunk = Callable[[ChunkRead], None]
 """Callback for bytes of a snapshot file that the disk has read for a client."""

@@ -155,7 +155,7 @@ class EventLog:
             text = f"{lease.kind} {lease.id:#x}{name} {how}"
             why = f"no keep-alive for {lease.ttl_ms / 1000:g} s" if how is EndReason.EXPIRED else ""
             self._count += 1
-            what = EventKind(f"{lease.kind}-{how}")
+            what = EventKind(f"{lease.kind}-{EndReason.REVOKED if how is EndReason.RELEASED else how}")
             whole = text + _with_znodes(deleted, paths)
             event = public = ServerEvent(id=self._count, at_ms=at_ms, what=what, text=whole, why=why, lease=lease.id)
             if not all(not everyone.is_spent and everyone.sees_place(path) for path in paths):

@@ -63,6 +63,13 @@ class SnapshotInstalled(msgspec.Struct, frozen=True, gc=False):
     """Last index that this server had applied before."""
 
 
+class HistoryShortened(msgspec.Struct, frozen=True, gc=False):
+    """The history on the disk has lost the changes up to `zxid`, for another reason than its configured limits."""
+
+    zxid: int
+    reason: str
+
+
 class ContentRefused(msgspec.Struct, frozen=True, gc=False):
     """A snapshot or a command from another member was rejected. The link stays open."""
 
@@ -97,6 +104,7 @@ Event = (
     | Alert
     | SnapshotTaken
     | SnapshotInstalled
+    | HistoryShortened
     | ContentRefused
     | DiskSpaceChanged
     | DiskFull

@@ -9,7 +9,7 @@ import msgspec
 from coord.core.frontend.inputs import Closed, Drained, Opened, Received, TokenChecked
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import EntryBatch, MemberId
-from coord.core.replica.disk_requests import SnapshotAnswer
+from coord.core.replica.disk_requests import HistoryAnswer, SnapshotAnswer
 from coord.core.replica.messages import (
     PeerMessage,
 )
@@ -72,6 +72,7 @@ RareInput = (
     | Removed
     | DiskSpaceChanged
     | SnapshotAnswer
+    | HistoryAnswer
 )
 
 

@@ -12,6 +12,7 @@ from coord.core.limits import Limit
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.messages import Append, Message
 from coord.core.raft.types import MAX_BATCH_BYTES, Index, LogId, MemberId, Number, WireStruct
+from coord.core.state.history.files import FileHead
 from coord.core.state.members import MAX_MEMBERS
 
 MAX_CHUNK_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1 << 20
@@ -149,6 +150,21 @@ class RelayedAppend(WireStruct, frozen=True, tag=78):
     """Members that receive it after the receiver, in this order."""
 
 
+class FetchHistory(WireStruct, frozen=True, tag=79):
+    """Asks for the file of the history that precedes a position (`coord.core.replica.archive`)."""
+
+    zxid: Number
+    skip: Number
+
+
+class HistoryCopy(WireStruct, frozen=True, tag=80):
+    """Answer to `fetch`. `head` is None if the sender does not have that part of the history."""
+
+    fetch: FetchHistory
+    head: FileHead | None
+    body: bytes
+
+
 ReplicaMessage = (
     Forward
     | FetchSnapshot
@@ -165,6 +181,8 @@ ReplicaMessage = (
     | Deltas
     | ChainReport
     | RelayedAppend
+    | FetchHistory
+    | HistoryCopy
 )
 
 REPLICA_MESSAGES: Final[tuple[type, ...]] = get_args(ReplicaMessage)

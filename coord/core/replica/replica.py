@@ -28,6 +28,8 @@ from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import (
     ChunkRead,
     DiskRequest,
+    HistoryRead,
+    HistoryWritten,
     LogHashRead,
     PiecesRead,
     ProofRead,
@@ -185,7 +187,7 @@ class Replica:
                 self.raft.lose_data(Integrity.LOST, self.now)
             case Removed():
                 self._is_removal_reported = True
-            case DiskSpaceChanged():
+            case DiskSpaceChanged() | HistoryWritten() | HistoryRead():
                 self._subsystems.on_input(item)
             case _ if self._applier.is_interrupted:
                 self._postponed.append(item)
@@ -316,11 +318,12 @@ class Replica:
     def take_disk_requests(self) -> list[DiskRequest]:
         """Return the disk's next work apart from the log. The driver calls this at the end of a turn."""
         context = self.context
-        if self._applier.is_interrupted:
-            return []
-        work = [] if context.snapshots.is_idle else context.snapshots.take_work(context.clock.now)
-        if context.installation.work:
-            work += context.installation.take_work()
+        work: list[DiskRequest] = []
+        if not self._applier.is_interrupted:
+            if not context.snapshots.is_idle:
+                work += context.snapshots.take_work(context.clock.now)
+            if context.installation.work:
+                work += context.installation.take_work()
         if context.outbox.disk_work:
             work += context.outbox.disk_work
             context.outbox.disk_work.clear()

@@ -21,7 +21,7 @@ caches: encoded replies (`Znode.body`), decoded and shared ACLs (`acl`), the low
     quotas             limits for the znodes and bytes in a subtree
     sizes              the number of znodes and bytes below each znode
     alerts             warnings for the operator about limits
-    change_history     the latest changes of znodes, from which watches resume
+    history/           the past changes of znodes
     replicated_state   the replicated state as one value, which `Machine.adopt` takes over
     restore            turns a saved state into the initial state of a new cluster
 

@@ -200,6 +200,8 @@ def _encode_again(kind: int, data: bytes, body: int, end: int, number: int, path
             return commands.raise_counters(0, 0, path, number, creates)
         case CommandKind.CLOSE_SESSION:
             return commands.close_session(0, 0)
+        case CommandKind.ERASE_HISTORY:
+            return commands.erase_history(0, 0)
         case CommandKind.LEASE_KEEP_ALIVE:
             return commands.lease_keep_alive(0, 0, commands.decode_numbers(data, body, end))
         case CommandKind.KEEP_ALIVE:

@@ -75,6 +75,7 @@ class CommandKind(IntEnum):
     END_LEASE = 12
     CHANGE_MEMBERS = 13
     RAISE_COUNTERS = 14
+    ERASE_HISTORY = 15
 
     CREATE_SESSION = 32
     ATTACH_SESSION = 33
@@ -392,6 +393,11 @@ def multi(session: int, epoch: int, operations: Sequence[tuple[int, bytes]]) -> 
 
 def close_session(session: int, epoch: int) -> bytes:
     return _command(CommandKind.CLOSE_SESSION, session, epoch)
+
+
+def erase_history(session: int, epoch: int) -> bytes:
+    """Return a command that erases the history of changes. It is refused unless the session is an operator's."""
+    return _command(CommandKind.ERASE_HISTORY, session, epoch)
 
 
 def add_auth(session: int, epoch: int, scheme: str, name: str) -> bytes:

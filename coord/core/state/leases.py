@@ -80,6 +80,19 @@ LEASE_BYTES: Final = 600
 """Memory of a session or lease in bytes, without its name, metadata and identities (measured)."""
 
 
+MAX_RECORDED_NAME: Final = 200
+"""Number of characters of a name that the history records with each change."""
+
+
+class Identification(NamedTuple):
+    """A session or lease as the history of changes records it."""
+
+    id: int
+    is_session: bool
+    name: str
+    address: str
+
+
 @dataclass(slots=True)
 class Lease:
     """A session or a plain lease; a session has a non-zero `epoch`."""
@@ -119,6 +132,15 @@ class Lease:
 
     is_shuffled: bool = False
     """Whether `znodes` may be out of order: undoing a multi appends a deleted path at the end. Not replicated."""
+
+    identification: Identification | None = field(default=None, compare=False, repr=False)
+    """Cached result of `describe`. Not replicated."""
+
+    def describe(self) -> Identification:
+        """Return the present name and address. The changes of a session share one object."""
+        if self.identification is None:
+            self.identification = Identification(self.id, self.is_session, self.name[:MAX_RECORDED_NAME], self.address)
+        return self.identification
 
     @property
     def is_session(self) -> bool:
@@ -195,7 +217,11 @@ class EndReason(StrEnum):
     CLOSED = "closed"
     """The client closed its session."""
 
+    RELEASED = "released"
+    """A client that knows the lease's secret has ended the lease."""
+
     REVOKED = "revoked"
+    """An operator has ended the session or lease."""
 
 
 class EndedLease(NamedTuple):
@@ -328,7 +354,7 @@ class Leases:
         """Rename a session. Return False if the memory limit is reached."""
         if not self._reserve(session, _size_of(name) - _size_of(session.name)):
             return False
-        session.name = name
+        session.name, session.identification = name, None
         return True
 
     def identify(self, session: Session, identities: tuple[Identity, ...]) -> bool:
@@ -344,7 +370,7 @@ class Leases:
             self.bytes_by_kind[session.kind] += more
         elif len(identities) > MAX_IDENTITIES or not self._reserve(session, more):
             return False
-        session.identities = identities
+        session.identities, session.identification = identities, None
         assert self.bytes_by_kind[session.kind] >= session.size, "the total memory includes this session's memory"
         return True
 

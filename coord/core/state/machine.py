@@ -34,7 +34,6 @@ from coord.core.raft.types import EntryBatch, MemberId
 from coord.core.state import command_bodies as bodies
 from coord.core.state.acl import SUPER
 from coord.core.state.chain import Chain, LeaseRequest
-from coord.core.state.change_history import WATCH_HISTORY_BYTES, ChangeHistory, RecordedChange
 from coord.core.state.commands import (
     BATCH_HEAD,
     BLOCK_HEAD,
@@ -55,6 +54,8 @@ from coord.core.state.commands import (
 from coord.core.state.configuration import Addresses, configuration_text
 from coord.core.state.digest import StateDigest
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels, may_activate
+from coord.core.state.history.change_history import MEMORY_BYTES, ChangeHistory
+from coord.core.state.history.recorder import Recorder
 from coord.core.state.leases import ZNODES_NAMED, EndedLease, EndReason, Lease, Leases, Session
 from coord.core.state.members import ClusterIdentity, Members, MembersChange, encode_members
 from coord.core.state.merging import HandOver, Merging
@@ -80,7 +81,6 @@ from coord.core.state.znode_operations import create, delete, set_acl, set_data
 from coord_protocol.errors import Code, CoordError
 from coord_protocol.extensions import LEASE_ENDED
 from coord_protocol.paths import parent_of
-from coord_protocol.records import EventType
 
 __all__ = [
     "ClusterIdentity",
@@ -124,15 +124,14 @@ LEASES_SHARE = 1 / 4
 class Machine:
     """The replicated state. `watches` and `history` learn of every change, and are not replicated."""
 
-    def __init__(
-        self, watches: Watches, level: int = LATEST_FEATURE_LEVEL, history_bytes: int = WATCH_HISTORY_BYTES
-    ) -> None:
+    def __init__(self, watches: Watches, level: int = LATEST_FEATURE_LEVEL, history_bytes: int = MEMORY_BYTES) -> None:
         """`level` is the highest feature level that this release knows."""
         self.use_watches(watches)
         self.history = ChangeHistory(history_bytes)
         self.tree = Tree()
         self.znodes = self.tree.znodes
         self.leases = Leases()
+        self._recorder = Recorder(self.tree, self.leases)
         self.cluster: ClusterIdentity | None = None
         self.members = Members()
         self.feature_levels = FeatureLevels(level)
@@ -168,7 +167,8 @@ class Machine:
         """Number of leases ended, and of znodes deleted with them, since the last pause."""
 
         self.wall_ms = 0
-        """The leader's wall clock when it created the current entry batch. Used only for ctime and mtime."""
+        """The leader's wall clock when it created the current entry batch. Used only for ctime, mtime and the
+        history."""
 
         self._handlers: list[Handler] = [_refuse] * _KINDS
         self._handlers_without_session: list[HandlerWithoutSession] = [_refuse] * _KINDS
@@ -197,7 +197,6 @@ class Machine:
             self.tree.sizes.propagate_if_many()
             yield
         self.tree.sizes.propagate_if_many()
-        self.history.on_batch(batch)
 
     def _steps(self, batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
         zxid: int = batch.first
@@ -211,6 +210,7 @@ class Machine:
                 yield from self.watches.pause_and_deliver()
         elif data:
             version, clock_ms, self.wall_ms = _unpack_batch_head(data)
+            self._recorder.time_ms = self.wall_ms
             if version != VERSION:
                 raise UnreadableLog(
                     f"entry {zxid} has log version {version}; this is version {VERSION}: use the release that wrote it"
@@ -219,7 +219,7 @@ class Machine:
                 self.clock_ms = self.tree.clock_ms = clock_ms
                 if clock_ms > self.leases.bound_ms:
                     for lease in (yield from self.leases.overdue(clock_ms)):
-                        yield from self._end(lease, EndReason.EXPIRED, zxid)
+                        yield from self._end(lease, EndReason.EXPIRED, zxid, None)
                     self.tree.update_stats()
                     self._note_chain_access(zxid)
             if len(data) > _BATCH_HEAD_BYTES:
@@ -243,7 +243,9 @@ class Machine:
         # A snapshot does not contain these indexes. Without read leases, no reply has to wait for the chain.
         self.chain_index = self.acl_index = state.applied_index if self.chain.leases else 0
         self.departed, self.ended = [], []
-        self.history.restart(state.applied_index)
+        self._recorder = Recorder(self.tree, self.leases)
+        self._recorder.time_ms = self.wall_ms
+        self.history.restart(state.applied_index, self.wall_ms)
 
     @property
     def state_bytes(self) -> int:
@@ -389,11 +391,10 @@ class Machine:
         if not isinstance(outcome, Created):
             if outcome == Code.NO_NODE and is_system_path(path):
                 # The missing parents of a system znode are created with it, which needs the undo of a multi.
-                multi = Multi(self.tree, self.leases, self.watches, self.history, session, zxid, self.wall_ms)
-                return multi.create_with_parents(data, body, end, number, path_length)
+                return self._new_multi(session, zxid).create_with_parents(data, body, end, number, path_length)
             return outcome
         path = outcome.path
-        self.history.changes.append(RecordedChange(zxid, EventType.CREATED, path, outcome.znode))
+        self.history.record(self._recorder.written(path, zxid, outcome.znode, None, session))
         if self._watching:
             parent = parent_of(path)
             self.watches.fire_created(path, parent, zxid, outcome.znode.acl, self.znodes[parent].acl)
@@ -406,7 +407,7 @@ class Machine:
         outcome = delete(self.tree, self.leases, session, path, version, zxid)
         if not isinstance(outcome, Znode):
             return outcome
-        self.history.record_without_data(EventType.DELETED, path, zxid, outcome)
+        self.history.record(self._recorder.deleted(path, zxid, outcome, session))
         if self._watching:
             parent = parent_of(path)
             self.watches.fire_deleted(path, parent, zxid, outcome.acl, self.znodes[parent].acl)
@@ -420,9 +421,10 @@ class Machine:
         else:  # `decode_set_data` would do the same, but would make a pipelined write 2.4 % slower
             middle = body + path_length
             path, content = data[body:middle].decode(), data[middle:end]
+        old = self.znodes.get(path)
         outcome = set_data(self.tree, self.leases, session, path, content, version, zxid, self.wall_ms)
         if type(outcome) is Znode:
-            self.history.changes.append(RecordedChange(zxid, EventType.DATA_CHANGED, path, outcome))
+            self.history.record(self._recorder.written(path, zxid, outcome, old, session))
             if self._watching:
                 self.watches.fire_data_changed(path, zxid, outcome.acl)
         return outcome
@@ -436,12 +438,22 @@ class Machine:
         if self.tree.touches_chain:
             self.acl_index = zxid
         if old is not None and isinstance(outcome, Znode):
-            self.history.record_without_data(EventType.NONE, path, zxid, old)
+            self.history.record(self._recorder.acl_replaced(path, zxid, old, session))
         return outcome
 
     def _multi(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
-        multi = Multi(self.tree, self.leases, self.watches, self.history, session, zxid, self.wall_ms)
-        return multi.apply(data, body, end)
+        return self._new_multi(session, zxid).apply(data, body, end)
+
+    def _new_multi(self, session: Session, zxid: int) -> Multi:
+        return Multi(self.tree, self.leases, self.watches, self.history, self._recorder, session, zxid)
+
+    def _erase_history(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
+        """Erase the history. This is a command, so that it also reaches members that are down, and so that applying the
+        log again after a restart does not bring the changes back."""
+        if SUPER not in session.identities:
+            return Code.NOT_OPERATOR
+        self.history.restart(zxid, self.wall_ms)
+        return None
 
     # Sessions
 
@@ -486,7 +498,7 @@ class Machine:
         return None if self.leases.rename(session, body.name) else Code.QUOTA_EXCEEDED
 
     def _close_session(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
-        return self._end(session, EndReason.CLOSED, zxid)
+        return self._end(session, EndReason.CLOSED, zxid, session)
 
     # Leases
 
@@ -514,15 +526,15 @@ class Machine:
         self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int
     ) -> Outcome | Steps:
         lease = self.leases.lease(bodies.EndLease.decode(data[offset:end]).lease)
-        return Code.NO_LEASE if lease is None else self._end(lease, EndReason.REVOKED, zxid)
+        return Code.NO_LEASE if lease is None else self._end(lease, EndReason.RELEASED, zxid, session)
 
     def _end_lease(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome | Steps:
         if SUPER not in session.identities:
             return Code.NOT_OPERATOR
         lease = self.leases.table.get(bodies.EndLease.decode(data[offset:end]).lease)
-        return Code.NO_LEASE if lease is None else self._end(lease, EndReason.REVOKED, zxid)
+        return Code.NO_LEASE if lease is None else self._end(lease, EndReason.REVOKED, zxid, session)
 
-    def _end(self, lease: Lease, how: EndReason, zxid: int) -> Steps:
+    def _end(self, lease: Lease, how: EndReason, zxid: int, author: Session | None) -> Steps:
         """End a session or lease, and delete its znodes in the order of their creation, as one change."""
         self._removed += 1
         if self._removed >= STEP:
@@ -530,7 +542,7 @@ class Machine:
             self._removed = 0
         self.leases.remove(lease)
         deleted, first_deleted = len(lease.znodes), tuple(islice(lease.znodes, ZNODES_NAMED))
-        yield from self._remove_all((yield from lease.take_znodes()), zxid)
+        yield from self._remove_all((yield from lease.take_znodes()), zxid, author, lease, how)
         assert not lease.znodes, "the znodes are deleted with the lease"
         # Report the end only after the last pause: the report closes the session's connection, and the client still
         # waits for the reply.
@@ -542,10 +554,14 @@ class Machine:
     def _prune(self, data: bytes, offset: int, end: int, zxid: int) -> Steps:
         znodes, clock_ms = self.znodes, self.clock_ms
         paths = bodies.Prune.decode(data[offset:end]).paths
-        return self._remove_all((path for path in paths if path in znodes and znodes[path].is_expired(clock_ms)), zxid)
+        expired = (path for path in paths if path in znodes and znodes[path].is_expired(clock_ms))
+        return self._remove_all(expired, zxid, None, None, EndReason.EXPIRED)
 
-    def _remove_all(self, paths: Iterable[str], zxid: int) -> Steps:
+    def _remove_all(
+        self, paths: Iterable[str], zxid: int, author: Session | None, owner: Lease | None, how: EndReason
+    ) -> Steps:
         for path in paths:
+            self.history.record(self._recorder.ended(path, zxid, self.znodes[path], author, owner, how))
             self._remove(path, zxid)
             self._removed += 1
             if self._removed >= STEP or self.watches.events_since_pause > MAX_EVENTS_PER_STEP:
@@ -560,13 +576,12 @@ class Machine:
         assert parent.child_count, f"{parent_path} does not count its child {path}"
         self.tree.note_access(path)
         self.tree.remove(path, parent_path, parent, zxid)
-        self.history.record_without_data(EventType.DELETED, path, zxid, znode)
         if self._watching:
             self.watches.fire_deleted(path, parent_path, zxid, znode.acl, parent.acl)
 
     def _merge(self, data: bytes, offset: int, end: int, zxid: int) -> Steps:
         delta = decode_delta(data[offset:end])
-        return self.merging.merge(self.tree, self.leases, self.watches, self.history, delta, zxid, self.wall_ms)
+        return self.merging.merge(self.tree, self.leases, self.watches, self.history, self._recorder, delta, zxid)
 
     def _hand_over(self, data: bytes, offset: int, end: int, zxid: int) -> Outcome:
         body = bodies.WritesHandedOver.decode(data[offset:end])
@@ -631,7 +646,7 @@ class Machine:
             body=None,
         )
         self.tree.changed(CONFIG_PATH, old, znode)
-        self.history.record(EventType.DATA_CHANGED, CONFIG_PATH, zxid, znode)
+        self.history.record(self._recorder.written(CONFIG_PATH, zxid, znode, old, None))
         if self._watching:
             self.watches.fire_data_changed(CONFIG_PATH, zxid, old.acl)
 
@@ -676,6 +691,7 @@ class Machine:
             CommandKind.LEASE_REVOKE: self._lease_revoke,
             CommandKind.END_LEASE: self._end_lease,
             CommandKind.CHANGE_MEMBERS: self._change_members,
+            CommandKind.ERASE_HISTORY: self._erase_history,
         }
         without_session: dict[int, HandlerWithoutSession] = {
             CommandKind.CREATE_SESSION: self._create_session,

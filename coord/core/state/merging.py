@@ -27,7 +27,8 @@ from msgspec.structs import replace
 from coord.core.crdt.delta import Delta, DeltaId, MergedAdditions, number_of
 from coord.core.crdt.entries import ENTRY_OF, Entry, Sum, Value
 from coord.core.state.acl import CLOSED, Acl, memory_of
-from coord.core.state.change_history import ChangeHistory
+from coord.core.state.history.change_history import ChangeHistory
+from coord.core.state.history.recorder import Recorder
 from coord.core.state.leases import Leases
 from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, STEP, Steps
 from coord.core.state.tree import Tree
@@ -102,9 +103,9 @@ class Merging:
         leases: Leases,
         watches: Watches,
         history: ChangeHistory,
+        recorder: Recorder,
         delta: Delta,
         zxid: int,
-        wall_ms: int,
     ) -> Steps:
         """Merge a delta into the tree, with pauses. A delta that is merged already has no effect."""
         if self.has(delta.id):
@@ -119,9 +120,10 @@ class Merging:
             if fits_policy(tree, path, entry) and is_valid_path(path):
                 is_repeated = path in repeated
                 counted = entry.without(repeated[path]) if is_repeated and isinstance(entry, Sum) else entry
-                changes = self._merge(tree, leases, path, counted, zxid, wall_ms)
+                old = tree.znodes.get(path)
+                changes = self._merge(tree, leases, path, counted, zxid, recorder.time_ms)
                 for event_type, changed in changes:
-                    history.record(event_type, changed, zxid, tree.znodes[changed])
+                    history.record(recorder.written(changed, zxid, tree.znodes[changed], old, None))
                     watches.wake_resuming(event_type, changed, zxid)
                 if watches.connections and (is_repeated or not is_own):
                     _fire(tree, watches, changes, counted, zxid)

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 from coord.core.state import system, znode_operations
-from coord.core.state.change_history import ChangeHistory, RecordedChange
 from coord.core.state.commands import (
     HEAD,
     LENGTH_OF_COMMAND,
@@ -22,6 +21,9 @@ from coord.core.state.commands import (
     decode_raise_counters,
     decode_set_data,
 )
+from coord.core.state.history.change_history import ChangeHistory
+from coord.core.state.history.changes import RecordedChange
+from coord.core.state.history.recorder import Recorder
 from coord.core.state.leases import Leases, Session
 from coord.core.state.outcomes import (
     MAX_EVENTS_PER_STEP,
@@ -38,7 +40,6 @@ from coord.core.state.watches import Watches
 from coord.core.state.znode import AUTOMATIC_EXPIRY, Znode
 from coord_protocol.errors import Code
 from coord_protocol.paths import parent_of
-from coord_protocol.records import EventType
 
 Call = tuple[Callable[..., object], tuple[Any, ...]]
 """A function and its arguments."""
@@ -53,17 +54,18 @@ class Multi:
         leases: Leases,
         watches: Watches,
         history: ChangeHistory,
+        recorder: Recorder,
         session: Session,
         zxid: int,
-        wall_ms: int,
     ) -> None:
         self._tree = tree
         self._leases = leases
         self._watches = watches
         self._history = history
+        self._recorder = recorder
         self._session = session
         self._zxid = zxid
-        self._wall_ms = wall_ms
+        self._wall_ms = recorder.time_ms
 
         self._undo: list[Call] = []
         """Calls that revert the operations done so far."""
@@ -129,7 +131,7 @@ class Multi:
         self._undo.append((self._tree.undo_add, (path, parent_path, parent)))
         if znode.owner:
             self._undo.append((self._leases.undo_add_znode, (self._leases.table[znode.owner], path)))
-        self._record(EventType.CREATED, path, znode)
+        self._record(self._recorder.written(path, self._zxid, znode, None, self._session))
         if self._watches.connections:
             self._events.append((self._watches.fire_created, (path, parent_path, self._zxid, znode.acl, parent.acl)))
 
@@ -148,7 +150,7 @@ class Multi:
         self._undo.append((tree.undo_remove, (path, outcome, parent_path, parent)))
         if holder is not None:
             self._undo.append((self._leases.undo_remove_znode, (holder, path, order)))
-        self._events.append((self._history.record_without_data, (EventType.DELETED, path, zxid, outcome)))
+        self._record(self._recorder.deleted(path, zxid, outcome, self._session))
         if self._watches.connections:
             arguments = (path, parent_path, zxid, outcome.acl, parent.acl)
             self._events.append((self._watches.fire_deleted, arguments))
@@ -165,7 +167,7 @@ class Multi:
             return outcome
         assert old is not None, "a znode existed before its set_data"
         self._undo.append((tree.undo_set_data, (path, old)))
-        self._record(EventType.DATA_CHANGED, path, outcome)
+        self._record(self._recorder.written(path, zxid, outcome, old, self._session))
         if self._watches.connections:
             self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return outcome
@@ -178,14 +180,14 @@ class Multi:
         if not isinstance(outcome, Znode):
             return outcome
         self._undo.append((tree.replace_counters, (path, old)))
-        self._events.append((self._history.record, (EventType.DATA_CHANGED, path, zxid, outcome)))
+        self._record(self._recorder.written(path, zxid, outcome, old, self._session))
         if self._watches.connections:
             self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return None
 
-    def _record(self, event_type: EventType, path: str, znode: Znode) -> None:
-        """Let a create or a write enter the history if the multi succeeds."""
-        self._events.append((self._history.changes.append, (RecordedChange(self._zxid, event_type, path, znode),)))
+    def _record(self, change: RecordedChange) -> None:
+        """Let a change enter the history if the multi succeeds."""
+        self._events.append((self._history.record, (change,)))
 
     def _check(self, data: bytes, body: int, end: int, version: int, path_length: int) -> Outcome:
         return znode_operations.check(self._tree, self._session, decode_path(data, body, path_length), version)

@@ -12,7 +12,7 @@ from typing import Annotated, Final
 from msgspec.structs import replace
 
 from coord.core.limits import Limit
-from coord.core.state.acl import CLOSED, OPEN, READ_ONLY, Acl
+from coord.core.state.acl import CLOSED, OPEN, READ, READ_ONLY, Acl, permits
 from coord.core.state.alerts import Alert, CounterNearOverflow, WritesRefused
 from coord.core.state.policies import Policies
 from coord.core.state.quotas import QUOTA_PATH, Quotas
@@ -37,6 +37,12 @@ another limit. etcd has the same default. Changing it needs a new feature level.
 
 REPORT_INTERVAL_MS: Final = 60_000
 """Minimum time between two alerts about refused writes of the same kind."""
+
+MAX_CACHED_PARENTS: Final[Annotated[int, Limit(smallest=1)]] = 2000
+"""Number of parents for which `Tree.ancestor_acls` keeps its result."""
+
+AncestorAcls = tuple[tuple[int, Acl], ...]
+"""The ACLs of the ancestors of a znode that not every client may list, each with the length of the ancestor's path."""
 
 
 class Tree:
@@ -98,6 +104,9 @@ class Tree:
         self.alerts: list[Alert] = []
         """Alerts since the caller last cleared the list. Not replicated."""
 
+        self._ancestor_acls: dict[str, AncestorAcls] = {}
+        """Results of `ancestor_acls` by the path of the parent, with "" for the root."""
+
         self._reported_ms: dict[str, int] = {}
         """Lease clock at the latest `WritesRefused` of each kind: "state" and "quota"."""
 
@@ -130,6 +139,19 @@ class Tree:
         while path not in self.znodes:
             path = parent_of(path)
         return self.znodes[path].acl
+
+    def ancestor_acls(self, path: str) -> AncestorAcls:
+        """Return the ACLs that hide a valid path from clients. The path's parent must exist."""
+        above = path.rpartition("/")[0]
+        acls = self._ancestor_acls.get(above)
+        if acls is None:
+            acls, acl = self.ancestor_acls(above) if above else (), self.znodes[above or ROOT].acl
+            if not permits(acl, READ, ()):
+                acls = (*acls, (len(above or ROOT), acl))
+            if len(self._ancestor_acls) >= MAX_CACHED_PARENTS:
+                self._ancestor_acls.clear()
+            self._ancestor_acls[above] = acls
+        return acls
 
     def descendants(self, path: str) -> int:
         """Return the number of znodes below `path`."""
@@ -239,6 +261,8 @@ class Tree:
         `NEAR_OVERFLOW`."""
         assert self.znodes[path] is znode, "the tree contains the written znode"
         length = len(znode.data or b"")
+        if znode.acl is not old.acl:
+            self._ancestor_acls.clear()
         if path != ROOT:  # the root is not below any znode
             overhead = 0 if znode.acl is old.acl else overhead_of(path, znode.acl) - overhead_of(path, old.acl)
             self._count(parent_of(path), 0, length - len(old.data or b""), overhead)
@@ -310,6 +334,7 @@ class Tree:
     def _removed(self, path: str, znode: Znode, parent_path: str) -> None:
         """Remove a znode from the derived values."""
         self._count(parent_path, -1, -len(znode.data or b""), -overhead_of(path, znode.acl))
+        self._ancestor_acls.pop(path, None)
         if znode.expiry:
             del self.expirable[path]
         if self.quotas is not None:

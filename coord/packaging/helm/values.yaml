@@ -43,7 +43,7 @@ limits:
   stateMiB: 256
   watchesMiB: 128
   # The latest changes, from which watches resume.
-  watchHistoryMiB: 64
+  historyMiB: 16
   waitingRequestsMiB: 64
   unreadAnswersMiB: 64
 

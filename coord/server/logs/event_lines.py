@@ -33,6 +33,7 @@ from coord.core.replica.events import (
     Event,
     FeatureLevelRaised,
     HigherPriorityFound,
+    HistoryShortened,
     MembersKnown,
     SnapshotInstalled,
     SnapshotTaken,
@@ -145,6 +146,8 @@ def _log_cluster_event(event: Event) -> None:
                 index,
                 before,
             )
+        case HistoryShortened(zxid, reason):
+            log.warning("the history on the disk now begins after zxid %d: %s", zxid, reason)
         case ContentRefused(sender, reason):
             log.warning("member %d sent unusable data: %s", sender, reason)
         case DiskFull(members) if members:

@@ -29,6 +29,7 @@ from coord.core.replica.disk_requests import (
     BeginSnapshot,
     CutLog,
     DiskRequest,
+    HistoryAnswer,
     LogHashRead,
     ProofRead,
     ReadLogHash,
@@ -93,7 +94,7 @@ class Disk:
     def __init__(
         self,
         store: Store,
-        post: Callable[[Persisted | DiskSpaceChanged | SnapshotAnswer], None],
+        post: Callable[[Persisted | DiskSpaceChanged | SnapshotAnswer | HistoryAnswer], None],
         fail: Callable[[Exception], None],
         durations: Durations,
         latency: DiskLatency | None = None,

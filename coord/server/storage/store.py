@@ -4,6 +4,7 @@
     identity.json   format, member, cluster, number of starts
     0000000001.wal  the log, see `wal.py`
     snapshots/      snapshots that replace the beginning of the log, see `snapshot_files.py`
+    history/        past changes, see `history_files.py`
 
 The first start writes the log with its first mark, then the identity. So after a crash at any point, the directory can
 still be opened. If there is an identity without a log, the log was lost. If there is a log without an identity, either
@@ -22,7 +23,15 @@ import msgspec
 from coord.core.raft.ready import NO_TOKEN, Persist
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import BEGINNING, Index, Integrity, LogId, MemberId
-from coord.core.replica.disk_requests import BeginSnapshot, DiskRequest, ReadProof, SnapshotAnswer
+from coord.core.replica.disk_requests import (
+    BeginSnapshot,
+    DiskRequest,
+    HistoryAnswer,
+    ReadHistory,
+    ReadProof,
+    SnapshotAnswer,
+    WriteHistory,
+)
 from coord.server.storage.bootstrap import RESERVED_NAME
 from coord.server.storage.errors import (
     CorruptIdentity,
@@ -36,6 +45,7 @@ from coord.server.storage.errors import (
 )
 from coord.server.storage.files import Files
 from coord.server.storage.history import HashChain, LogSummary
+from coord.server.storage.history_files import HistoryFiles
 from coord.server.storage.identity import IDENTITY_NAME, Identity, is_copy, read_identity, write_identity
 from coord.server.storage.records import segment_name
 from coord.server.storage.recovery import Recovered, TornBatch, recover
@@ -73,6 +83,8 @@ class Store:
         """Snapshot files. Their work is done by a separate thread."""
         newest = snapshots.newest
         log_id = BEGINNING if newest is None else newest.log_id
+        self.history = HistoryFiles(files, log_id.index)
+        """Files of the history of changes. The thread of the snapshots does their work too."""
         self.stored = Stored(
             found.hard_state,
             found.batches,
@@ -274,9 +286,13 @@ class Store:
             raise self._fail("truncating the log", error) from error
         self._is_consistent = True
 
-    def carry_out(self, item: DiskRequest, summary: LogSummary | None = None) -> SnapshotAnswer | None:
+    def carry_out(self, item: DiskRequest, summary: LogSummary | None = None) -> SnapshotAnswer | HistoryAnswer | None:
         """Execute a request, except `CutLog`. For `BeginSnapshot`, `summary` has the hashes of the log at the
         snapshot's position. Raises `DiskFailed`."""
+        if isinstance(item, WriteHistory):
+            return self.history.write(item)
+        if isinstance(item, ReadHistory):
+            return self.history.read(item)
         try:
             if isinstance(item, BeginSnapshot):
                 assert summary is not None
@@ -322,6 +338,7 @@ class Store:
             raise self._fail("marking the log", error) from error
         finally:
             self.snapshots.close()
+            self.history.close()
             self._files.close()
 
     def _begin_change(self) -> None:

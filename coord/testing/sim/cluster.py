@@ -6,7 +6,9 @@ from typing import Final
 
 from coord.core.config import (
     MAX_FRAME_BYTES,
+    MAX_HISTORY_BYTES,
     MAX_WAITING_BYTES,
+    HistorySettings,
     Limits,
     ReplicaConfig,
     SnapshotSettings,
@@ -15,7 +17,7 @@ from coord.core.config import (
 from coord.core.raft.config import Config as RaftConfig
 from coord.core.raft.membership import MemberInfo
 from coord.core.raft.types import MemberId
-from coord.core.state.change_history import WATCH_HISTORY_BYTES
+from coord.core.state.history.change_history import MEMORY_BYTES
 from coord.core.state.watches import MAX_WATCH_BYTES
 from coord.server.storage.store import Store
 from coord.testing.sim.environment import SimulatedEnvironment
@@ -141,18 +143,18 @@ class SimulatedCluster:
             member_change_timeout=profile.member_change_timeout,
             prune=10 * profile.heartbeat,
         )
-        # A test may replace these four constants for a run. The defaults of the fields would not follow.
+        # A test may replace these constants for a run. The defaults of the fields would not follow.
         limits = Limits(
             max_frame_bytes=MAX_FRAME_BYTES,
             max_waiting_bytes=MAX_WAITING_BYTES,
             max_watch_bytes=MAX_WATCH_BYTES,
-            watch_history_bytes=WATCH_HISTORY_BYTES,
         )
         return ReplicaConfig(
             raft=timing.apply_to(raft),
             timing=timing,
             limits=limits,
             snapshots=SnapshotSettings(profile.snapshot_log_bytes),
+            history=HistorySettings(max_bytes=MAX_HISTORY_BYTES, memory_bytes=MEMORY_BYTES),
             client_address=str(client_address_of(member)),
             peer_address=peer_address_of(member),
             directory_id=store.directory_id,

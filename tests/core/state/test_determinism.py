@@ -64,7 +64,7 @@ def test_znode_with_100_bytes_takes_less_than_500() -> None:
     world = MachineWorld()
     client = world.session()
     client.create("/p")
-    world.machine.history.max_bytes = 0  # the history has a limit of its own
+    world.machine.history.memory_bytes = 0  # the history has a limit of its own
     znodes = 3_000
     tracemalloc.start()
     before, _ = tracemalloc.get_traced_memory()

@@ -19,6 +19,7 @@ from coord.core.replica.disk_requests import (
     CutLog,
     DiskRequest,
     EndSnapshot,
+    HistoryAnswer,
     SnapshotAbandoned,
     SnapshotAnswer,
     SnapshotReceived,
@@ -45,12 +46,12 @@ class Loop:
 
     def __init__(self) -> None:
         self.tokens: list[int] = []
-        self.answers: list[DiskSpaceChanged | SnapshotAnswer] = []
+        self.answers: list[DiskSpaceChanged | SnapshotAnswer | HistoryAnswer] = []
         self.threads: list[str] = []
         self.failures: list[Exception] = []
         self._changed = threading.Condition()
 
-    def post(self, answer: Persisted | DiskSpaceChanged | SnapshotAnswer) -> None:
+    def post(self, answer: Persisted | DiskSpaceChanged | SnapshotAnswer | HistoryAnswer) -> None:
         with self._changed:
             if isinstance(answer, Persisted):
                 self.tokens.append(answer.token)
@@ -69,7 +70,7 @@ class Loop:
         disk.submit(persist)
         disk.flush()
 
-    def wait_for_answers(self, count: int) -> list[DiskSpaceChanged | SnapshotAnswer]:
+    def wait_for_answers(self, count: int) -> list[DiskSpaceChanged | SnapshotAnswer | HistoryAnswer]:
         with self._changed:
             assert self._changed.wait_for(lambda: len(self.answers) >= count, WAIT)
         return self.answers

@@ -6,10 +6,10 @@ from typing import Any
 import pytest
 
 from coord.core.frontend.handlers import changes
-from coord.core.state.change_history import ChangeHistory
+from coord.core.state.history.change_history import ChangeHistory
+from coord.core.state.history.changes import RecordedChange, Segment
 from coord.core.state.multi import Multi
 from coord.core.state.outcomes import MultiFailed, Steps
-from coord.core.state.znode import Znode
 from coord_client._operations.changes import ChangeSet, ChangeStream, HistoryCursor
 from coord_client._session.watches import Change, Watches
 from coord_client.recipes import TreeCache
@@ -26,9 +26,9 @@ def end_of_a_lease_is_not_in_the_history(patch: pytest.MonkeyPatch) -> None:
     """Watches do not report the znodes that end with a session or a lease."""
     record = ChangeHistory.record
 
-    def record_some(self: ChangeHistory, event_type: EventType, path: str, zxid: int, znode: Znode) -> None:
-        if event_type is not EventType.DELETED or not znode.owner:
-            record(self, event_type, path, zxid, znode)
+    def record_some(self: ChangeHistory, change: RecordedChange) -> None:
+        if change.type is not EventType.DELETED or not change.znode.owner:
+            record(self, change)
 
     patch.setattr(ChangeHistory, "record", record_some)
 
@@ -50,9 +50,7 @@ def refused_multi_is_in_the_history(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CHANGES, "a watch repeats no event", is_slow=True)
 def history_is_read_from_the_position_itself(patch: pytest.MonkeyPatch) -> None:
     """A watch that resumes gets its last transaction again."""
-    patch.setattr(
-        ChangeHistory, "index_after", lambda self, zxid: bisect_left(self.changes, zxid, key=lambda one: one.zxid)
-    )
+    patch.setattr(Segment, "index_of", lambda self, position: bisect_left(self.zxids, position.zxid))
 
 
 @bug(scenarios.CHANGES_IN_SHORT_HISTORY, "a watch misses no event", is_slow=True)

@@ -82,9 +82,9 @@ def ephemerals_outlive_their_session(patch: pytest.MonkeyPatch) -> None:
     """The ephemeral znodes of an ended session stay for ever."""
     end = Machine._end
 
-    def end_without_keys(self: Machine, lease: Any, how: Any, zxid: int) -> Any:
+    def end_without_keys(self: Machine, lease: Any, *arguments: Any) -> Any:
         lease.znodes.clear()
-        return end(self, lease, how, zxid)
+        return end(self, lease, *arguments)
 
     patch.setattr(Machine, "_end", end_without_keys)
 

@@ -37,7 +37,7 @@ from coord.core.replica.disk_requests import (
 from coord.core.replica.inputs import ReplicaReady
 from coord.core.replica.messages import ChainReport, Deltas, PeerMessage
 from coord.core.replica.replica import Replica
-from coord.core.state.change_history import ChangeHistory
+from coord.core.state.history.change_history import ChangeHistory
 from coord.core.state.machine import Machine, OnOutcome, Origin
 from coord.core.state.members import Members
 from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, Outcome
@@ -280,7 +280,7 @@ class Invariants:
     @property
     def newest_history_start(self) -> int:
         """Lowest zxid from which each process so far could resume a watch."""
-        return max((history.start for history in self._histories), default=0)
+        return max((history.start.complete_after for history in self._histories), default=0)
 
     def may_lose_snapshot(self, member: MemberId, newest: Index) -> bool:
         """Return whether a stopped member can recover without its snapshot at `newest`. If so, the model drops it."""

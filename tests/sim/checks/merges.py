@@ -11,7 +11,8 @@ from coord.core.assembly import ServerParts
 from coord.core.crdt.delta import MAX_CLIENTS, Delta, DeltaId, MergedAdditions
 from coord.core.raft.types import MemberId
 from coord.core.replica.messages import Deltas
-from coord.core.state.change_history import ChangeHistory
+from coord.core.state.history.change_history import ChangeHistory
+from coord.core.state.history.recorder import Recorder
 from coord.core.state.leases import Leases
 from coord.core.state.outcomes import Steps
 from coord.core.state.tree import Tree
@@ -44,11 +45,17 @@ class Merges:
                 self._check_copies(parts, command)
 
         def observed_merge(
-            tree: Tree, leases: Leases, watches: Watches, history: ChangeHistory, delta: Delta, zxid: int, wall_ms: int
+            tree: Tree,
+            leases: Leases,
+            watches: Watches,
+            history: ChangeHistory,
+            recorder: Recorder,
+            delta: Delta,
+            zxid: int,
         ) -> Steps:
             if delta.id not in self._merged and merging.has(delta.id):
                 raise Violation("no delta counts as merged before its merge", f"entry {zxid} drops {delta.id}")
-            outcome = yield from merge(tree, leases, watches, history, delta, zxid, wall_ms)
+            outcome = yield from merge(tree, leases, watches, history, recorder, delta, zxid)
             if delta.id not in self._merged:  # digests cover the other members
                 self._merged.add(delta.id)
                 self.on_merged(delta, merging.additions)

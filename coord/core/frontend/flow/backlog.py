@@ -8,10 +8,9 @@ If the waiting or incomplete requests of all connections, together with the held
 """
 
 from collections import deque
-from collections.abc import Iterator
 from typing import Annotated, Final
 
-from coord.core.frontend.connection import SMALL_BYTES, Connection, Pause, Phase
+from coord.core.frontend.connection import SMALL_BYTES, Connection, Pause, Phase, Steps
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.limits import Limit
@@ -54,15 +53,16 @@ class Backlog:
             inbox.is_scheduled = True
             (self.short if len(inbox.unread) <= SLICE_BYTES else self.long).append(connection)
 
-    def serve_in_steps(self, connection: Connection, steps: Iterator[None], size: int) -> None:
+    def serve_in_steps(self, connection: Connection, steps: Steps, size: int) -> None:
         """Serve a request of `size` bytes over as many turns as it needs. The connection's next request waits."""
         connection.queue.weight = _DECODED_FACTOR * size
         self.count(connection.queue.weight)
-        if connection.phase is not Phase.CLOSING:
-            self.continue_later(connection, steps)
+        self.continue_later(connection, steps)
 
-    def continue_later(self, connection: Connection, steps: Iterator[None]) -> None:
-        """Schedule the remaining steps of a request."""
+    def continue_later(self, connection: Connection, steps: Steps) -> None:
+        """Schedule the remaining steps of a request, unless its connection was closed."""
+        if connection.phase is Phase.CLOSING:
+            return
         inbox = connection.inbox
         assert inbox.steps in (None, steps), "a connection has at most one request that is served in steps"
         assert not inbox.is_scheduled, "a connection is scheduled at most once"

@@ -13,11 +13,12 @@ While more than `MAX_UNREAD_BYTES` of a connection's requests wait, the hub read
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
+from functools import partial
 from typing import Annotated, Final
 
 from coord.core.frontend.budget import Budget
-from coord.core.frontend.connection import BLOCKED, OPEN, SLOW, Connection, Pause, Phase, Served
+from coord.core.frontend.connection import BLOCKED, OPEN, SLOW, Connection, Pause, Phase, Served, Steps
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.events import ClientEvent, FrameTooLong
 from coord.core.frontend.flow.backlog import SLICE_BYTES, Backlog
@@ -125,9 +126,12 @@ class Intake:
             if self.is_spent or self._budget.is_spent:
                 break
 
-    def _take_steps(self, connection: Connection, steps: Iterator[None]) -> None:
+    def _take_steps(self, connection: Connection, steps: Steps) -> None:
         try:
-            for _ in steps:
+            for wait in steps:
+                if wait is not None:
+                    wait(partial(self._backlog.continue_later, connection, steps))
+                    return
                 if self._budget.is_spent:
                     self._backlog.continue_later(connection, steps)
                     return

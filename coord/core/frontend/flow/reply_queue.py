@@ -10,7 +10,7 @@ A reply that is available too early waits for the replies before it. So a read n
 connection.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Annotated, Final
 
 from coord.core.frontend import reply_encoding
@@ -28,6 +28,7 @@ from coord.core.frontend.connection import (
     Phase,
     ReplySteps,
     Slot,
+    Steps,
 )
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.events import ClientEvent, LimitReached
@@ -228,7 +229,7 @@ class ReplyQueue:
 
     def _answer(
         self, connection: Connection, read: Operation | None, answer: Answer, xid: int, frame: bytes
-    ) -> Iterator[None] | None:
+    ) -> Steps | None:
         """Call `answer`, and send its reply. If `answer` works in steps, return the steps: the caller must run them."""
         try:
             reply = answer(connection.caller, xid, frame)
@@ -242,7 +243,7 @@ class ReplyQueue:
 
     def _answer_in_steps(
         self, connection: Connection, read: Operation | None, steps: ReplySteps, xid: int, frame: bytes
-    ) -> Iterator[None]:
+    ) -> Steps:
         try:
             reply = yield from steps
         except Exception as error:

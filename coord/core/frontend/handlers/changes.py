@@ -1,122 +1,192 @@
-"""The request `readChanges`, which serves watches that resume from a zxid and carry values.
+"""The requests that read the history of changes (`coord.core.state.history`).
 
-The client pulls. It asks for the changes of a subtree after its position, and gets one page from the machine's history
-(`coord.core.state.change_history`) with its next position. When it has read all changes, the server sets a one-shot
-watch that tells it to ask again. So the server keeps nothing for a slow client, and the client can continue at any
-member. A server that pushed the changes would save one round trip, but would need a queue and flow control for each
-watch.
+`readChanges` reads forwards, for watches that resume from a zxid and carry values. The client pulls: it asks for the
+changes of a subtree after its position, and gets one page with its next position. When it has read all changes, the
+server sets a one-shot watch that tells it to ask again. So the server keeps nothing for a slow client, and the client
+can continue at any member. A server that pushed the changes would save one round trip, but would need a queue and flow
+control for each watch.
 
-A page may end within a transaction. A position therefore has two parts: the zxid up to which the client has all
-changes, and the number of the following recorded changes that the client has passed. That number is the same on all
-members.
+`readHistory` reads backwards, and adds the authors, reasons and earlier values. Clients derive the holders of locks and
+the past states of subtrees from it.
+
+A page comes from the segments in memory, or from one file. A request waits for that file before it looks at any
+change, so that each page is made from one state.
 """
 
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Annotated, Final
 
 from coord.core.frontend import reply_encoding
+from coord.core.frontend.connection import ReplySteps
 from coord.core.frontend.request import BODY, Caller, RequestRefused
 from coord.core.limits import Limit
-from coord.core.state.acl import READ, Acl, permits
-from coord.core.state.change_history import RecordedChange
+from coord.core.state.acl import READ, Acl, memory_of, permits, shown_to
+from coord.core.state.history.change_history import FileRead
+from coord.core.state.history.changes import Position, RecordedChange, Segment
+from coord.core.state.history.files import FileHead
+from coord.core.state.leases import Identification
 from coord.core.state.machine import Machine
 from coord.core.state.restore import INDEX_JUMP
+from coord.core.state.tree import ROOT
 from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
-from coord_protocol.extensions import ChangeRecord, ChangesPage, ReadChangesRequest
+from coord_protocol.extensions import (
+    ChangeRecord,
+    ChangesPage,
+    HistoryPage,
+    HistoryRecord,
+    HistoryScope,
+    Party,
+    ReadChangesRequest,
+    ReadHistoryRequest,
+    ZnodeVersion,
+)
 from coord_protocol.paths import is_valid_path, join, parent_of
 from coord_protocol.records import EventType
 
-MAX_PAGE_WORK: Final[Annotated[int, Limit(smallest=30)]] = 10_000
-"""Work at which a page ends: one or two milliseconds. A unit of work is one comparison of paths, or one ACL entry."""
+MAX_PAGE_WORK: Final[Annotated[int, Limit(smallest=30)]] = 20_000
+"""Work at which a page ends: a few milliseconds. A unit of work is one comparison of paths, or one ACL entry."""
 
 MAX_PAGE_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 * 1024
-"""Length of the paths and data in a page, unless the page has only one change."""
+"""Length of the paths and data at which a page ends. Its last change may exceed this length."""
 
 MAX_COMPARED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 2000
 """Size of the largest subtree whose zxids are compared with a position that is older than the history."""
 
-_WORK_PER_CHANGE: Final = 20
-"""Work of encoding one change."""
+_WORK_PER_CHANGE: Final = 40
+"""Work of decoding and encoding one change."""
+
+_CHANGES_OF_CHILDREN: Final = (EventType.CREATED, EventType.DELETED)
+"""The changes of its children that a watch without recursion reports."""
+
+_Fill = Callable[[Iterable[Segment]], bytes]
+"""Returns the body of a reply from consecutive segments."""
+
+
+class _Selection:
+    """The changes that one page shows to its client, and the page's limits."""
+
+    def __init__(self, machine: Machine, caller: Caller, root: str, scope: HistoryScope) -> None:
+        """Raises `RequestRefused` unless the client may ask for the changes at `root`."""
+        if not is_valid_path(root):
+            raise RequestRefused(Code.BAD_ARGUMENTS)
+        if root in machine.znodes and not _may_read(caller, machine.znodes[root]):
+            raise RequestRefused(Code.NO_AUTH)
+        self._machine = machine
+        self._caller = caller
+        self._root = root
+        self._scope = scope
+        self._work = 0
+        self.size = 0
+        """Length of the paths and data in the page."""
+
+    @property
+    def is_full(self) -> bool:
+        return self._work >= MAX_PAGE_WORK or self.size >= MAX_PAGE_BYTES
+
+    def indexes(self, segment: Segment, start: Position, end: Position) -> list[int]:
+        """Return the indexes of a segment's changes between two positions whose paths are in the scope."""
+        first, root, below = segment.index_of(start), self._root, join(self._root, "")
+        paths = segment.paths[first : segment.index_of(end)]
+        self._work += 1 + len(paths)
+        if self._scope is HistoryScope.ZNODE:
+            return [index for index, path in enumerate(paths, first) if path == root]
+        found = [index for index, path in enumerate(paths, first) if path == root or path.startswith(below)]
+        if self._scope is HistoryScope.SUBTREE:
+            return found
+        return [index for index in found if "/" not in paths[index - first][len(below) :]]
+
+    def take(self, segment: Segment, index: int) -> RecordedChange:
+        self._work += _WORK_PER_CHANGE
+        return segment.changes[index]
+
+    def may_see(self, change: RecordedChange) -> bool:
+        """Return whether the client could read the znode, and list its ancestors from the root of the request down, at
+        the time of the change, and whether it still can. A deleted znode keeps its last ACL."""
+        acls = [change.znode.acl, *(acl for length, acl in change.ancestor_acls if length >= len(self._root))]
+        acls += self._later_acls(change)
+        self._work += change.path.count("/") + sum(map(len, acls))
+        return all(permits(acl, READ, self._caller.identities) for acl in acls)
+
+    def _later_acls(self, change: RecordedChange) -> Iterator[Acl]:
+        path = change.path
+        while True:
+            if (znode := self._machine.znodes.get(path)) is not None:
+                yield znode.acl
+            if (acl := self._machine.history.last_acls.find(path, change.zxid)) is not None:
+                yield acl
+            if path == self._root:
+                return
+            path = parent_of(path)
+
+    def party(self, change: RecordedChange, who: Identification | None) -> Party:
+        """Describe a session or lease. As in lists of sessions, its name and address need READ on the root."""
+        if who is None:
+            return Party(0, "", "", "")
+        acls = [self._machine.znodes[ROOT].acl, *(acl for length, acl in change.ancestor_acls if length == len(ROOT))]
+        is_shown = who.id == self._caller.session or all(permits(acl, READ, self._caller.identities) for acl in acls)
+        self.size += len(who.name)
+        return Party(
+            who.id, "session" if who.is_session else "lease", *((who.name, who.address) if is_shown else ("", ""))
+        )
 
 
 class ChangesHandler:
-    """The handler of `readChanges`."""
+    """The handlers of `readChanges` and `readHistory`."""
 
     def __init__(self, machine: Machine, watches: Watches) -> None:
         self._machine = machine
+        self._history = machine.history
         self._watches = watches
 
-    def read(self, caller: Caller, xid: int, frame: bytes) -> bytes:
-        """Return the reply with the next page of changes."""
-        machine, request = self._machine, ReadChangesRequest.decode(frame, BODY)
-        if not is_valid_path(request.path) or min(request.after, request.skip) < 0:
+    def _reply(self, xid: int, head: FileHead | None, fill: _Fill) -> bytes | ReplySteps:
+        """Return the reply that `fill` makes of the file `head`, or else of the segments in memory."""
+        if head is None:
+            return reply_encoding.ok(xid, self._machine.applied_index, fill(self._history.segments))
+        return self._reply_from_file(xid, self._history.read(head), fill)
+
+    def _reply_from_file(self, xid: int, read: FileRead, fill: _Fill) -> ReplySteps:
+        """Wait for a file. If the disk is slow, or the file was removed meanwhile, `fill` gets no segments."""
+        if read.body is None:
+            yield None
+        if self._history.reads.get(read.head.name) is read:
+            yield read.waiters.append
+        is_removed = read.head.start < self._history.stored_from
+        return reply_encoding.ok(xid, self._machine.applied_index, fill(() if is_removed else read.segments))
+
+    # Forwards
+
+    def read_changes(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
+        """Return the reply with the next page of changes for a watch."""
+        request = ReadChangesRequest.decode(frame, BODY)
+        if min(request.after, request.skip) < 0:
             raise RequestRefused(Code.BAD_ARGUMENTS)
-        root = machine.znodes.get(request.path)
-        if root is not None and not _may_read(caller, root):
-            raise RequestRefused(Code.NO_AUTH)
+        head = self._history.file_after(Position(request.after, request.skip))
+        return self._reply(xid, head, partial(self._page_of_changes, caller, request))
+
+    def _page_of_changes(self, caller: Caller, request: ReadChangesRequest, segments: Iterable[Segment]) -> bytes:
+        machine, start = self._machine, self._history.start
+        scope = HistoryScope.SUBTREE if request.is_recursive else HistoryScope.CHILDREN
+        selection = _Selection(machine, caller, request.path, scope)
         policies = machine.tree.policies
         is_partial = policies is not None and policies.has_writes_outside_log(request.path)
         page = ChangesPage([], machine.applied_index, 0, has_more=False, is_partial=is_partial)
         if request.after >= machine.applied_index:  # the client may come from a member that is ahead
             page.after, page.skip = request.after, request.skip
-        elif request.after >= machine.history.start:
-            self._fill(page, caller, request)
+        elif (request.after, request.skip) >= start:
+            reached = _add_changes(page, selection, request, segments)
+            if reached.zxid < machine.applied_index:
+                (page.after, page.skip), page.has_more = reached, True
         elif self._is_unchanged(caller, request):
             page.is_partial = True  # a new ACL leaves no zxid in the tree
         else:
-            text = f"this server has only the changes after zxid {machine.history.start}, not after {request.after}"
+            text = f"this server has only the changes after zxid {start.complete_after}, not after {request.after}"
             raise RequestRefused(Code.HISTORY_COMPACTED, f"{text}; read the znodes again, and watch from there")
         if request.watch and not page.has_more:
             self._watches.add_resuming(caller.connection, request.path, is_recursive=request.is_recursive)
-        return reply_encoding.ok(xid, machine.applied_index, page.encode())
-
-    def _fill(self, page: ChangesPage, caller: Caller, request: ReadChangesRequest) -> None:
-        """Add the changes after the request's position to `page`. If the page ends before the history does, set the
-        page's position."""
-        history = self._machine.history
-        path, below = request.path, join(request.path, "")
-        work = size = 0
-        for index in range(history.index_after(request.after) + request.skip, len(history.changes)):
-            change = history.changes[index]
-            if work >= MAX_PAGE_WORK:
-                self._end_before(page, index)
-                return
-            work += 1
-            if change.path != path and not (
-                change.path.startswith(below) and (request.is_recursive or _adds_or_removes_child(change, path))
-            ):
-                continue
-            acls = self._acls_for(change, path)
-            work += _WORK_PER_CHANGE + change.path.count("/") + sum(map(len, acls))
-            if change.type is EventType.NONE or not all(permits(acl, READ, caller.identities) for acl in acls):
-                page.is_partial = True
-                continue
-            data = None if request.omits_data else change.znode.data
-            size += len(change.path.encode()) + len(data or b"")
-            if page.changes and size > MAX_PAGE_BYTES:
-                self._end_before(page, index)
-                return
-            page.changes.append(ChangeRecord(change.zxid, change.type, change.path, data, change.znode.stat()))
-
-    def _acls_for(self, change: RecordedChange, root: str) -> list[Acl]:
-        """Return the ACLs that must all allow a client to read, before it sees a change below the watched `root`.
-
-        Apart from the znode's ACL at that time, these are the present ACLs of the znode and of its ancestors below
-        `root`. So the history does not show the old values of a closed znode, nor the names below a closed parent.
-        """
-        acls, path = [change.znode.acl], change.path
-        while path != root:
-            if (znode := self._machine.znodes.get(path)) is not None:
-                acls.append(znode.acl)
-            path = parent_of(path)
-        return acls
-
-    def _end_before(self, page: ChangesPage, index: int) -> None:
-        """Let the next page begin with the change at this index of the history."""
-        history = self._machine.history
-        page.after, page.has_more = history.changes[index].zxid - 1, True
-        page.skip = index - history.index_after(page.after)
+        return page.encode()
 
     def _is_unchanged(self, caller: Caller, request: ReadChangesRequest) -> bool:
         """Return whether the zxids in the tree prove that the request's znodes have not changed since its position.
@@ -142,10 +212,109 @@ class ChangesHandler:
                 paths += znode.children
         return True
 
+    # Backwards
+
+    def read_history(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
+        """Return the reply with the next page of past changes."""
+        request = ReadHistoryRequest.decode(frame, BODY)
+        if min(request.before, request.skip) < 0 or not min(HistoryScope) <= request.scope <= max(HistoryScope):
+            raise RequestRefused(Code.BAD_ARGUMENTS)
+        before = min(Position(request.before, request.skip), Position(self._machine.applied_index))
+        head = self._history.file_before(before) if before <= self._history.segments[0].start else None
+        return self._reply(xid, head, partial(self._page_of_history, caller, request, before))
+
+    def _page_of_history(
+        self, caller: Caller, request: ReadHistoryRequest, before: Position, segments: Iterable[Segment]
+    ) -> bytes:
+        start, start_ms = self._history.start, self._history.start_ms
+        selection = _Selection(self._machine, caller, request.path, HistoryScope(request.scope))
+        page = HistoryPage([], *before, False, False, start.complete_after, start_ms, False)
+        reached = _add_history(page, selection, caller, request, segments)
+        if reached is not None and reached > (request.since_zxid, 0):
+            (page.before, page.skip), page.has_more, page.has_gap = reached, reached > start, reached <= start
+            if reached == start and 0 < start_ms <= request.since_ms:
+                page.has_gap = False
+        return page.encode()
+
+
+def _add_changes(
+    page: ChangesPage, selection: _Selection, request: ReadChangesRequest, segments: Iterable[Segment]
+) -> Position:
+    """Add the changes after the request's position to `page`. Return the position that the page has reached."""
+    position = Position(request.after, request.skip)
+    for segment in segments:
+        if segment.end <= position:
+            continue
+        for index in selection.indexes(segment, position, segment.end):
+            if selection.is_full and (reached := segment.position_before(index)) > (request.after, request.skip):
+                return reached
+            change = selection.take(segment, index)
+            if not request.is_recursive and change.path != request.path and change.type not in _CHANGES_OF_CHILDREN:
+                continue
+            if change.type is EventType.NONE or not selection.may_see(change):
+                page.is_partial = True
+                continue
+            data = None if request.omits_data or change.type is EventType.DELETED else change.znode.data
+            selection.size += len(change.path.encode()) + len(data or b"")
+            stat = change.znode.stat()
+            page.changes.append(ChangeRecord(change.zxid, change.time_ms, change.type, change.path, data, stat))
+        position = segment.end
+        if selection.is_full:
+            break
+    return position
+
+
+def _add_history(
+    page: HistoryPage, selection: _Selection, caller: Caller, request: ReadHistoryRequest, segments: Iterable[Segment]
+) -> Position | None:
+    """Add the changes before the page's position to `page`. Return the position that the page has reached, or None if
+    the page has reached the request's `since_ms`."""
+    position = first = Position(page.before, page.skip)
+    since = Position(request.since_zxid)
+    for segment in reversed([*segments]):
+        if segment.start >= position:
+            continue
+        for index in reversed(selection.indexes(segment, since, min(position, segment.end))):
+            if selection.is_full and (reached := segment.position_after(index)) < first:
+                return reached
+            change = selection.take(segment, index)
+            if 0 < request.since_ms >= change.time_ms:
+                return None
+            if 0 < request.until_ms < change.time_ms or (request.only_ephemeral and not change.znode.owner):
+                continue
+            if selection.may_see(change):
+                page.changes.append(_record_of(change, selection, caller, request.max_data_bytes))
+            else:
+                page.is_filtered = True
+        position = segment.start
+        if 0 < segment.start_ms <= request.since_ms:
+            return None
+        if selection.is_full or position <= since:
+            break
+    return position
+
+
+def _record_of(change: RecordedChange, selection: _Selection, caller: Caller, max_data_bytes: int) -> HistoryRecord:
+    def version_of(znode: Znode) -> list[ZnodeVersion]:
+        data = znode.data if znode.data is None or max_data_bytes < 0 else znode.data[:max_data_bytes]
+        selection.size += len(data or b"")
+        return [ZnodeVersion(data, znode.stat())]
+
+    znode = change.znode
+    selection.size += len(change.path.encode()) + memory_of(znode.acl)
+    return HistoryRecord(
+        change.zxid,
+        change.time_ms,
+        change.type,
+        change.path,
+        change.reason,
+        selection.party(change, change.author),
+        selection.party(change, change.owner),
+        [] if change.type is EventType.CREATED else version_of(change.replaced or znode),
+        [] if change.type is EventType.DELETED else version_of(znode),
+        shown_to(znode.acl, caller.identities),
+    )
+
 
 def _may_read(caller: Caller, znode: Znode) -> bool:
     return permits(znode.acl, READ, caller.identities)
-
-
-def _adds_or_removes_child(change: RecordedChange, parent: str) -> bool:
-    return change.type in (EventType.CREATED, EventType.DELETED) and parent_of(change.path) == parent

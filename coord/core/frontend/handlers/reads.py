@@ -134,6 +134,7 @@ class ReadHandler:
         self._listings = Listings()
         self.long_replies = 0
         """Number of replies that were longer than `max_reply_bytes`."""
+        changes = ChangesHandler(machine, watches)
         self.handlers: dict[int, Answer] = {
             OpCode.GET_DATA: self._get_data,
             OpCode.EXISTS: self._exists,
@@ -148,7 +149,8 @@ class ReadHandler:
             OpCode.ADD_WATCH: self._add_watch,
             OpCode.REMOVE_WATCHES: self._remove_watches,
             OpCode.CHECK_WATCHES: self._check_watches,
-            OpCode.READ_CHANGES: ChangesHandler(machine, watches).read,
+            OpCode.READ_CHANGES: changes.read_changes,
+            OpCode.READ_HISTORY: changes.read_history,
             OpCode.LEASE_INFO: self._lease_info,
             OpCode.LEASE_LIST: self._lease_list,
         }
@@ -282,7 +284,7 @@ class ReadHandler:
         number = size = 0
         for start in range(0, len(paths), MAX_COMPARED):
             if start:
-                yield
+                yield None
             some = [path for path in paths[start : start + MAX_COMPARED] if path.startswith(prefix)]
             found.append(encode_texts(some))
             number += len(some)
@@ -297,7 +299,7 @@ class ReadHandler:
         for opcode, request in iterate_multi_read_request(frame, BODY):
             reads.append((opcode, request.path or "/"))  # type: ignore[attr-defined]  # both kinds of reads have a path
             if len(reads) % MAX_READS == 0:
-                yield
+                yield None
         distinct = Counter(reads)
         znodes: list[Znode | None] = [None] * len(distinct)
         results = dict.fromkeys(distinct, _NO_NODE)
@@ -321,7 +323,7 @@ class ReadHandler:
                     if long_steps > MAX_LONG_STEPS:
                         what = "a multiRead of too many znodes that keep changing"
                         raise LimitExceeded(what, f"LONG_STEP_READS = {LONG_STEP_READS}")
-                    yield
+                    yield None
             if self._machine.applied_index == index:
                 body = b"".join(map(results.__getitem__, reads))
                 return self._maybe_long(caller, "/", reply_encoding.ok(xid, index, body, END))

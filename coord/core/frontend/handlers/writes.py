@@ -192,6 +192,10 @@ def _name_session(caller: Caller, frame: bytes) -> Proposal:
     return commands.name_session(caller.session, caller.epoch, request.name), 1
 
 
+def _erase_history(caller: Caller, frame: bytes) -> Proposal:
+    return commands.erase_history(caller.session, caller.epoch), 1
+
+
 def write_handlers(check_path: CheckPath, limit: int) -> Mapping[int, WriteHandler]:
     """Return the handlers of this module by opcode. `limit` is the maximum number of operations in a multi."""
     return {
@@ -205,5 +209,6 @@ def write_handlers(check_path: CheckPath, limit: int) -> Mapping[int, WriteHandl
         OpCode.MULTI: WriteHandler(
             partial(_multi, check_path, limit), reply_encoding.multi, partial(_multi_in_steps, check_path, limit)
         ),
+        OpCode.ERASE_HISTORY: WriteHandler(_erase_history, reply_encoding.done),
         OpCode.NAME_SESSION: WriteHandler(_name_session, reply_encoding.done),
     }

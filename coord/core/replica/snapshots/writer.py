@@ -10,6 +10,8 @@ A snapshot begins when `snapshots.log_bytes` of the log were applied since the p
 snapshot is larger than that, its size is the limit. So snapshots never cost more than the log itself. `request` begins
 a snapshot at once.
 
+The history of changes up to the snapshot is stored first, because a restart applies only the log after the snapshot.
+
 While a member fetches the newest snapshot, no new snapshot begins, because the log after the fetched snapshot must
 still exist when the transfer is complete. The exception: the log has grown to four times the usual limit.
 """
@@ -171,7 +173,7 @@ class SnapshotWriter:
         if self._work or self._compaction.until or self.is_freezing:
             return now
         if self._frozen is not None:
-            return self._next_piece_at if self._pieces_under_way < PIECES_UNDER_WAY else inf
+            return self._next_piece_at if self._may_write_piece else inf
         return now if self._is_due(now) else inf
 
     def take_work(self, now: float) -> list[DiskRequest]:
@@ -181,7 +183,7 @@ class SnapshotWriter:
                 self._begin(now)
         elif self.is_freezing:
             self._continue_freezing(self._frozen)
-        elif now >= self._next_piece_at and self._pieces_under_way < PIECES_UNDER_WAY:
+        elif now >= self._next_piece_at and self._may_write_piece:
             self._next_piece_at = now + self._config.snapshot_piece_pause
             self._write_next_piece(self._frozen)
         if self._compaction.until:
@@ -190,6 +192,11 @@ class SnapshotWriter:
         self.is_idle = not is_busy and self._log_bytes < self._config.snapshots.log_bytes
         work, self._work = self._work, []
         return work
+
+    @property
+    def _may_write_piece(self) -> bool:
+        has_history = self._machine.history.stored_until.zxid >= self._current.log_id.index
+        return has_history and self._pieces_under_way < PIECES_UNDER_WAY
 
     def _is_due(self, now: float) -> bool:
         """Return whether to begin a snapshot now."""
@@ -210,6 +217,7 @@ class SnapshotWriter:
         machine = self._machine
         index = Index(machine.applied_index)
         log_id = LogId(index, self._raft.log.term_at(index))
+        machine.history.flush(index, machine.wall_ms)
         self._frozen = FrozenState(machine)
         self._continue_freezing(self._frozen)
         self._current, self._waiting = _Current(log_id, now, self._log_bytes, tuple(self._waiting)), []

@@ -18,7 +18,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- /* MiB that a pod needs if clients reach all limits. The README of the packaging explains the terms. */}}
 {{- define "coord.neededMiB" -}}
 {{- with .Values.limits }}
-{{- add (mul 5 .stateMiB) .watchesMiB .watchHistoryMiB .waitingRequestsMiB .unreadAnswersMiB 1024 }}
+{{- add (mul 5 .stateMiB) .watchesMiB .historyMiB .waitingRequestsMiB .unreadAnswersMiB 1024 }}
 {{- end }}
 {{- end }}
 
@@ -60,7 +60,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
   "COORD_CLOSED_ROOT" "closedRoot"
   "COORD_LIMITS_MAX_STATE_BYTES" "limits.stateMiB"
   "COORD_LIMITS_MAX_WATCH_BYTES" "limits.watchesMiB"
-  "COORD_LIMITS_WATCH_HISTORY_BYTES" "limits.watchHistoryMiB"
+  "COORD_HISTORY_MEMORY_BYTES" "limits.historyMiB"
   "COORD_LIMITS_MAX_WAITING_BYTES" "limits.waitingRequestsMiB"
   "COORD_LIMITS_MAX_TOTAL_OUTPUT_BYTES" "limits.unreadAnswersMiB"
 }}

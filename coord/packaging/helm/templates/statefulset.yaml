@@ -76,7 +76,7 @@ spec:
             {{- end }}
             - --max-state-bytes={{ mul .Values.limits.stateMiB 1048576 }}
             - --max-watch-bytes={{ mul .Values.limits.watchesMiB 1048576 }}
-            - --watch-history-bytes={{ mul .Values.limits.watchHistoryMiB 1048576 }}
+            - --history-memory-bytes={{ mul .Values.limits.historyMiB 1048576 }}
             - --max-waiting-bytes={{ mul .Values.limits.waitingRequestsMiB 1048576 }}
             - --max-total-output-bytes={{ mul .Values.limits.unreadAnswersMiB 1048576 }}
             {{- if .Values.closedRoot }}

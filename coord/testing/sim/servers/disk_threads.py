@@ -14,17 +14,20 @@ from coord.core.replica.disk_requests import (
     CutLog,
     DiskRequest,
     EndSnapshot,
+    HistoryAnswer,
     LogHashRead,
     ProofRead,
     ReadLogHash,
     ReadProof,
     SnapshotAnswer,
+    WriteHistory,
     WritePiece,
     WriteReceived,
 )
 from coord.core.replica.inputs import Persisted
 from coord.server.storage.errors import DiskFailed
 from coord.server.storage.history import LogSummary
+from coord.server.storage.history_files import HISTORY_NAME
 from coord.server.storage.snapshot_files import SNAPSHOTS_NAME
 from coord.server.storage.store import Store
 from coord.testing.sim.observer import ProcessObserver
@@ -80,7 +83,7 @@ class VirtualDisk:
         self._in_progress: list[Persist] = []
         """Writes of the batch that the disk is working on; empty while the disk is idle."""
 
-        self._snapshots = SnapshotThread(loop, store, files.subdirectory(SNAPSHOTS_NAME), run_guarded, observer)
+        self._snapshots = SnapshotThread(loop, store, files, run_guarded, observer)
 
     def submit(self, persist: Persist | None) -> None:
         self._loop.kill_point("submit")
@@ -212,10 +215,11 @@ class SnapshotThread:
         run_guarded: RunGuarded,
         observer: ProcessObserver | None,
     ) -> None:
-        """`files` is the directory of the snapshots."""
+        """`files` is the data directory."""
         self._loop = loop
         self._store = store
         self._files = files
+        self._directories = [files.subdirectory(SNAPSHOTS_NAME), files.subdirectory(HISTORY_NAME)]
         self._run_guarded = run_guarded
         self._observer = observer
         self._queue: deque[DiskRequest] = deque()
@@ -245,26 +249,30 @@ class SnapshotThread:
         try:
             answer = self._store.carry_out(item, summary)
         except DiskFailed:
-            self._files.settle()  # the disk has answered with an error, so no calls are pending any more
+            self._settle()  # the disk has answered with an error, so no calls are pending any more
             raise
         point = SNAPSHOT_POINTS.get(type(item))
         if point is not None:
             self._loop.kill_point(point)
         seconds = _draw_delay(self._loop, self._files)
-        if not isinstance(item, EndSnapshot):
+        if not isinstance(item, EndSnapshot | WriteHistory):
             seconds *= UNSYNCED_SHARE
         self._loop.environment.timeline.after(seconds, self._finish, answer)
 
-    def _finish(self, answer: SnapshotAnswer | None) -> None:
+    def _settle(self) -> None:
+        for directory in self._directories:
+            directory.settle()
+
+    def _finish(self, answer: SnapshotAnswer | HistoryAnswer | None) -> None:
         loop = self._loop
         if loop.has_ended:
             return
-        self._files.settle()
+        self._settle()
         self._is_busy = False
         if answer is not None:
             environment = loop.environment
             environment.trace.record(environment.timeline.now, "snapshot", loop.member, len(self._queue))
-            if self._observer is not None:
+            if self._observer is not None and not isinstance(answer, HistoryAnswer):
                 self._observer.on_snapshot_answer(answer)
             loop.deliver(answer)
         self._run_guarded(self._begin_if_ready)

@@ -87,6 +87,7 @@ class Process:
             clock.now(),
             Environment(rng.random, rng.randbytes, stopwatch, self._on_event),
             store.read_state(),
+            store.history.heads,
         )
         self.replica = self.parts.replica
         if observer is not None:

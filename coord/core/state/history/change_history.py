@@ -1,0 +1,245 @@
+"""The range of the history that this member has: the newest segments in memory, and the list of the older files.
+
+The range has no holes. Whatever removes a part of the history, such as a limit or a damaged file, also removes all
+older parts. So one position says how far the history reaches, and a missing change never looks like no change.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import OrderedDict, deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from operator import attrgetter
+from typing import Annotated, Final
+
+from coord.core.limits import Limit
+from coord.core.state.acl import OPEN, READ, memory_of, permits
+from coord.core.state.history.changes import Position, RecordedChange, Segment
+from coord.core.state.history.files import FileHead
+from coord.core.state.history.last_acls import LastAcl, LastAcls
+from coord_protocol.records import EventType
+
+MEMORY_BYTES: Final[Annotated[int, Limit(smallest=5000)]] = 16 * 1024 * 1024
+"""Default memory limit for the newest changes: about 15,000 changes of small znodes."""
+
+MAX_BACKLOG_BYTES: Final[Annotated[int, Limit(smallest=20_000)]] = 256 * 1024 * 1024
+"""Further memory for changes that wait for the disk. One transaction can delete that much data at once. Above this
+limit the history begins anew, because writes never wait for it."""
+
+SEGMENT_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 512 * 1024
+"""Memory at which a segment ends. Encoding a segment takes about a millisecond."""
+
+MAX_CACHED_FILES: Final[Annotated[int, Limit(smallest=1)]] = 4
+"""Number of files that stay in memory after a read. A client often needs several pages of one file."""
+
+CHANGE_BYTES: Final = 800
+"""Memory of a recorded change with its two znodes, without path, data and ACLs (measured)."""
+
+PRESENT: Final = Position(1 << 63)
+"""End of the open segment."""
+
+_START: Final = attrgetter("start")
+_END: Final = attrgetter("end")
+
+
+@dataclass(slots=True)
+class FileRead:
+    """The content of a file, which the disk may not have read yet."""
+
+    head: FileHead
+
+    body: bytes | None = None
+    """None until the disk has read the file, and if the file is damaged."""
+
+    segments: Sequence[Segment] = ()
+
+    waiters: list[Callable[[], None]] = field(default_factory=list)
+    """Functions to call when the disk has answered, or has taken too long."""
+
+
+class ChangeHistory:
+    """All changes after the position `start`, in the order in which they were applied."""
+
+    def __init__(self, memory_bytes: int = MEMORY_BYTES) -> None:
+        self.memory_bytes = memory_bytes
+        self.segments: deque[Segment] = deque()
+        """The segments in memory, the oldest first. The last segment is open, and ends at `PRESENT`."""
+        self._closed_bytes = 0
+        """Memory of all segments except the open segment."""
+        self.files: deque[FileHead] = deque()
+        """The files on the disk, the oldest first. The last file ends at `stored_until`."""
+        self.stored_until = PRESENT
+        """Position up to which no segment waits for the disk; `PRESENT` if the history is kept only in memory."""
+        self.flush_until = Position(0)
+        """Position up to which segments are to be stored at once, even in a small file."""
+        self.obsolete: list[FileHead] = []
+        """Files that are no longer a part of the history, and are still on the disk."""
+        self.reads: OrderedDict[str, FileRead] = OrderedDict()
+        """The reads that wait for the disk, by the name of the file."""
+        self._cache: deque[FileRead] = deque()
+        self.last_acls = LastAcls()
+        self.has_work = False
+        """Whether the archive may have new work. The archive resets this flag."""
+        self._open(Position(0), 0)
+
+    @property
+    def start(self) -> Position:
+        return self._oldest.start
+
+    @property
+    def start_ms(self) -> int:
+        """The leader's wall clock at `start`."""
+        return self._oldest.start_ms
+
+    @property
+    def _oldest(self) -> Segment | FileHead:
+        return self.files[0] if self.files and self.files[0].start < self.segments[0].start else self.segments[0]
+
+    # Recording
+
+    def record(self, change: RecordedChange) -> None:
+        """Add the newest change."""
+        znode, old, path = change.znode, change.replaced, change.path
+        self._changes.append(change)
+        self._zxids.append(change.zxid)
+        self._paths.append(path)
+        # A znode may cache a reply with a copy of its data. A character takes up to four bytes.
+        size = CHANGE_BYTES + 4 * len(path) + 2 * len(znode.data or b"")
+        if old is not None:
+            size += 2 * len(old.data or b"")
+        if znode.acl is not OPEN or change.ancestor_acls:
+            size += self._record_acls(change)
+        self._room -= size
+        if self._room <= 0:
+            self._close(self._recorded_until, change.time_ms)
+
+    @property
+    def _recorded_until(self) -> Position:
+        """Position after the last change of the open segment."""
+        segment = self.segments[-1]
+        return segment.position_after(len(self._zxids) - 1) if self._zxids else segment.start
+
+    def _record_acls(self, change: RecordedChange) -> int:
+        """Keep the last ACL of a deleted znode. Return the memory of the ACLs that are new in the open segment."""
+        if (entry := last_acl_of(change)) is not None:
+            self.last_acls.add_newest(entry)
+        size = 0
+        for acl in change.znode.acl, *[acl for _, acl in change.ancestor_acls]:
+            if id(acl) not in self._acl_ids:
+                self._acl_ids.add(id(acl))
+                size += memory_of(acl)
+        return size + 8 * len(change.ancestor_acls)
+
+    def flush(self, zxid: int, time_ms: int) -> None:
+        """Let the archive store all changes. The arguments are the machine's `applied_index` and `wall_ms`."""
+        self.flush_until, self.has_work = max(Position(zxid), self._recorded_until), True
+        if self.segments[-1].start < self.flush_until:
+            self._close(self.flush_until, time_ms)
+
+    def restart(self, zxid: int, time_ms: int) -> None:
+        """Forget all changes, and begin after `zxid`."""
+        self.segments.clear()
+        self._closed_bytes = 0
+        self._open(Position(zxid), time_ms)
+        self.skip_storing(Position(zxid))
+
+    def _open(self, start: Position, time_ms: int) -> None:
+        self._changes: list[RecordedChange] = []
+        self._zxids: list[int] = []
+        self._paths: list[str] = []
+        self._acl_ids: set[int] = set()
+        self._room = self._segment_bytes = min(SEGMENT_BYTES, self.memory_bytes // 8)
+        self.segments.append(Segment(start, time_ms, PRESENT, 0, self._zxids, self._paths, self._changes))
+
+    def _close(self, end: Position, time_ms: int) -> None:
+        segment = self.segments[-1]
+        segment.end, segment.end_ms, segment.memory = end, time_ms, self._segment_bytes - self._room
+        self._closed_bytes += max(segment.memory, CHANGE_BYTES)
+        self._open(end, time_ms)
+        self.has_work = True
+        self.forget_segments()
+
+    # Forgetting
+
+    def forget_segments(self, until_ms: int = 0) -> None:
+        """Remove the oldest segments from memory, as far as the limit or their time `until_ms` requires it."""
+        while len(self.segments) > 1:
+            oldest, excess = self.segments[0], self._closed_bytes + self._segment_bytes - self.memory_bytes
+            is_stored = oldest.end <= self.stored_until
+            if excess <= (0 if is_stored else MAX_BACKLOG_BYTES) and not (is_stored and oldest.end_ms < until_ms):
+                break
+            self.segments.popleft()
+            self._closed_bytes -= max(oldest.memory, CHANGE_BYTES)
+            if not is_stored:
+                self.skip_storing(oldest.end)
+        self.last_acls.forget_until(self.start.zxid)
+
+    def forget_files(self, until: Position) -> None:
+        """Remove the files that end at `until` or earlier."""
+        while self.files and self.files[0].end <= until:
+            self.obsolete.append(self.files.popleft())
+        self._cache.clear()
+        self.last_acls.forget_until(self.start.zxid)
+        self.has_work = True
+
+    def skip_storing(self, until: Position) -> None:
+        """Give up storing the changes before `until`. The older files are removed, because a hole would follow them."""
+        self.stored_until = max(self.stored_until, until)
+        self.forget_files(PRESENT)
+
+    # Files
+
+    def use_files(self, heads: Sequence[FileHead]) -> None:
+        """Begin to store the history on a disk that has these files, the newest first."""
+        self.stored_until = self.start
+        for head in heads:
+            self.add_oldest_file(head)
+
+    def add_newest_file(self, head: FileHead) -> None:
+        assert head.start == self.stored_until, "the files have no hole"
+        self.files.append(head)
+        self.stored_until = head.end
+        self.forget_segments()
+
+    @property
+    def stored_from(self) -> Position:
+        """Start of the oldest file, or of the next file if there are no files."""
+        return self.files[0].start if self.files else self.stored_until
+
+    def add_oldest_file(self, head: FileHead) -> None:
+        assert head.precedes(self.stored_from), "the files have no hole"
+        head = head.until(self.stored_from)
+        self.last_acls.add_oldest(entry for entry in head.last_acls if entry.zxid <= self.start.zxid + 1)
+        self.files.appendleft(head)
+
+    def file_after(self, position: Position) -> FileHead | None:
+        """Return the file with the changes that follow `position`; None if memory has them, or if they are missing."""
+        if not self.stored_from <= position < self.segments[0].start:
+            return None
+        return self.files[bisect_right(self.files, position, key=_START) - 1]
+
+    def file_before(self, position: Position) -> FileHead | None:
+        """Return the file with the changes that precede `position`, or None."""
+        if not self.stored_from < position <= self.stored_until or not self.files:
+            return None
+        return self.files[bisect_left(self.files, position, key=_END)]
+
+    def read(self, head: FileHead) -> FileRead:
+        """Return the content of a file. Unless it is cached, the archive asks the disk for it."""
+        for read in self._cache:
+            if read.head is head:
+                return read
+        self.has_work = True
+        return self.reads.setdefault(head.name, FileRead(head))
+
+    def cache(self, read: FileRead) -> None:
+        self._cache.append(read)
+        while len(self._cache) > MAX_CACHED_FILES:
+            self._cache.popleft()
+
+
+def last_acl_of(change: RecordedChange) -> LastAcl | None:
+    """Return the entry that `LastAcls` needs for a change, or None."""
+    znode = change.znode
+    if znode.aversion and change.type is EventType.DELETED and not permits(znode.acl, READ, ()):
+        return LastAcl(change.path, change.zxid, znode.acl)
+    return None

@@ -1,0 +1,67 @@
+"""The ACLs with which znodes were deleted.
+
+The present ACL of a znode also protects its past. Without this index, deleting a znode that was closed after a mistake
+would publish its past again. The index needs only the znodes whose ACL was ever replaced, and is not public: each
+recorded change has the ACL of its own time.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from sortedcontainers import SortedList
+
+from coord.core.state.acl import Acl, memory_of
+
+_ENTRY_BYTES: Final = 200
+"""Memory of an entry in bytes, without its path and ACL."""
+
+
+class LastAcl(NamedTuple):
+    """The ACL of the znode that the transaction `zxid` has deleted."""
+
+    path: str
+    zxid: int
+    acl: Acl
+
+    @property
+    def memory(self) -> int:
+        return _ENTRY_BYTES + 4 * len(self.path) + memory_of(self.acl)
+
+
+class LastAcls:
+    """The entries of all deletions in the history."""
+
+    def __init__(self) -> None:
+        self._by_age: deque[LastAcl] = deque()
+        self._by_path: SortedList[tuple[str, int] | LastAcl] = SortedList()
+        self.memory = 0
+        """Memory of all entries in bytes."""
+
+    def add_newest(self, entry: LastAcl) -> None:
+        self._by_age.append(entry)
+        self._index(entry)
+
+    def add_oldest(self, entries: Iterable[LastAcl]) -> None:
+        """Add the entries of a file, which precedes all other entries."""
+        for entry in reversed([*entries]):
+            self._by_age.appendleft(entry)
+            self._index(entry)
+
+    def forget_until(self, zxid: int) -> None:
+        """Remove the entries up to `zxid`."""
+        while self._by_age and self._by_age[0].zxid <= zxid:
+            entry = self._by_age.popleft()
+            self._by_path.remove(entry)
+            self.memory -= entry.memory
+
+    def find(self, path: str, zxid: int) -> Acl | None:
+        """Return the ACL of the first entry for `path` from `zxid` on, or None."""
+        if not self._by_age:
+            return None
+        entry = next(self._by_path.irange((path, zxid)), None)
+        return entry.acl if isinstance(entry, LastAcl) and entry.path == path else None
+
+    def _index(self, entry: LastAcl) -> None:
+        self._by_path.add(entry)
+        self.memory += entry.memory

@@ -1,0 +1,99 @@
+"""The files of the history of changes, in the subdirectory `history` (`coord.core.state.history.files`).
+
+A file consists of two pieces in the format of snapshots, each with a checksum: the head and the body.
+
+The history is derived data, so no error of these files stops the server. A file has its final name from the start. If a
+crash leaves it incomplete, it is newer than the newest snapshot, and the next start removes it.
+"""
+
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from coord.core.replica.disk_requests import HistoryFile, HistoryRead, HistoryWritten, ReadHistory, WriteHistory
+from coord.core.state.history.changes import Position
+from coord.core.state.history.files import FileHead, decode_body, decode_head, encode_head
+from coord.server.storage.files import Files
+from coord.server.storage.snapshot_format import STATE, Piece, encode_piece, intact_piece
+
+HISTORY_NAME: Final = "history"
+
+_HEAD: Final = 1
+_BODY: Final = 2
+"""Numbers of the two pieces. The number 0 is reserved for the head of a snapshot."""
+
+
+class HistoryFiles:
+    """The directory of the history. Methods block."""
+
+    def __init__(self, parent: Files, snapshot_index: int) -> None:
+        """Keep the files that lead up to the newest snapshot without a hole, and remove all other files."""
+        self._parent = parent
+        self._directory: Files | None = None
+        self.heads: list[FileHead] = []
+        """The files that were kept, the newest first."""
+        with suppress(OSError):  # the first write reports the error
+            position = Position(snapshot_index)
+            for name in reversed(self._files.names()):
+                head = self._head_of(name)
+                if head is not None and head.name == name and head.precedes(position):
+                    self.heads.append(head)
+                    position = head.start
+                else:
+                    with suppress(OSError):
+                        self._files.remove(name)
+            self._files.sync_directory()
+
+    @property
+    def _files(self) -> Files:
+        if self._directory is None:
+            self._directory = self._parent.subdirectory(HISTORY_NAME)
+        return self._directory
+
+    def write(self, request: WriteHistory) -> HistoryWritten:
+        """Remove files and write a file, durably."""
+        error, free_bytes = "", 0
+        try:
+            for head in request.obsolete:
+                with suppress(FileNotFoundError):
+                    self._files.remove(head.name)
+            if request.file is not None:
+                self._write(request.file)
+            if request.obsolete or request.file is not None:
+                self._files.sync_directory()
+        except OSError as failure:
+            error = f"cannot write to {self._parent.directory}/{HISTORY_NAME}: {failure.strerror}"
+            self.close()  # the next write creates the directory again, if an operator has removed it
+        with suppress(OSError):
+            free_bytes = self._parent.free_bytes()
+        return HistoryWritten(free_bytes, error)
+
+    def _write(self, file: HistoryFile) -> None:
+        name = file.head.name
+        data = encode_piece(0, _HEAD, STATE, encode_head(file.head)) + encode_piece(0, _BODY, STATE, file.body)
+        self._files.create(name, len(data))
+        self._files.write(name, 0, data)
+        self._files.sync(name)
+
+    def read(self, request: ReadHistory) -> HistoryRead:
+        """Return the body of a file, if it is intact."""
+        name = request.head.name
+        with suppress(OSError, ValueError):
+            if (head := self._piece(name, 0, _HEAD)) and (body := self._piece(name, head.end, _BODY)):
+                return HistoryRead(body.data, decode_body(request.head, body.data))
+        return HistoryRead(None, ())
+
+    def _head_of(self, name: str) -> FileHead | None:
+        with suppress(OSError, msgspec.DecodeError):
+            if piece := self._piece(name, 0, _HEAD):
+                return decode_head(piece.data)
+        return None
+
+    def _piece(self, name: str, offset: int, number: int) -> Piece | None:
+        return intact_piece(self._files, name, offset, self._files.size(name), number, None)
+
+    def close(self) -> None:
+        if self._directory is not None:
+            self._directory.close()
+            self._directory = None
