@@ -1,19 +1,12 @@
-"""Recent events for operators: elections, lost members, ended sessions and leases.
+"""Recent events about members, for operators: elections, leadership transfers, lost members and lost data.
 
-Every member keeps its own log of the events that it has seen, and a client can merge the logs of several members. The
-ends of sessions and leases come from the replicated log, so all members report them alike, with the leader's timestamp,
-even after a restart. Other events are local: members may report them differently, and may not know their causes.
-
-Events are kept in two bounded parts, so that a thousand expiries do not push out the election that caused them.
+Every member keeps its own log of the events that it has seen, and a client can merge the logs of several members.
+Members may report an event differently, and may not know its cause.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
-from operator import attrgetter
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final
 
-from coord.core.frontend.visibility import Viewer
 from coord.core.limits import Limit
 from coord.core.raft.ready import (
     BecameFollower,
@@ -27,42 +20,24 @@ from coord.core.raft.ready import (
     TransferStarted,
 )
 from coord.core.raft.types import Integrity, MemberId, Term
-from coord.core.state.leases import EndedLease, EndReason
-from coord.core.state.znode import Znode
 from coord_protocol.status import EventKind, ServerEvent
 
 KEPT: Final[Annotated[int, Limit(smallest=1)]] = 50
-"""Number of kept events about members. The same number of events about sessions and leases is kept."""
-
-MAX_QUOTED: Final[Annotated[int, Limit(smallest=1)]] = 200
-"""Maximum length of a name or path in an event. Clients choose these texts, and all events must fit into one reply."""
+"""Number of kept events."""
 
 SHORTEST_ABSENCE_MS: Final = 500
 """A member counts as gone when its link has been missing for this long. A restarted member often gets two links to
 another member at once, and the second link replaces the first within milliseconds."""
 
 
-class _LeaseEvent(NamedTuple):
-    """The end of a session or lease."""
-
-    for_operators: ServerEvent
-
-    for_others: ServerEvent
-    """The event without the paths that not every client could see at that time. Their ACLs may be deleted later."""
-
-
 class EventLog:
     """The recent events that one member has seen."""
 
-    def __init__(self, member: MemberId, on_ended: Callable[[Sequence[EndedLease], int], None]) -> None:
-        """`on_ended` gets all ended sessions and leases that `add_ended` records, even if this log has no room for
-        them."""
-        self._on_ended = on_ended
+    def __init__(self, member: MemberId) -> None:
         self._member = member
         self._count = 0
         """Number of events so far, which is the id of the newest event."""
-        self._member_events: deque[ServerEvent] = deque(maxlen=KEPT)
-        self._lease_events: deque[_LeaseEvent] = deque(maxlen=KEPT)
+        self._events: deque[ServerEvent] = deque(maxlen=KEPT)
         self._led_by: tuple[Term, MemberId] | None = None
         """Term and member id of the last leader that was reported."""
         self._transfer_cause = ""
@@ -76,14 +51,9 @@ class EventLog:
         """Wall clock at which each member has lost its link, until that member is reported as gone."""
         self._gone: set[MemberId] = set()
 
-    def events(self, viewer: Viewer) -> tuple[ServerEvent, ...]:
-        """Return the events as `viewer` may see them, oldest first."""
-        lease_events = [
-            whole if whole is public or viewer.sees_as_operator() else public
-            for whole, public in self._lease_events
-            if viewer.sees_leases()
-        ]
-        return tuple(sorted((*self._member_events, *lease_events), key=attrgetter("id")))
+    def events(self) -> tuple[ServerEvent, ...]:
+        """Return the events, oldest first."""
+        return tuple(self._events)
 
     def peer_lost(self, member: MemberId, at_ms: int) -> None:
         """Record that the link to a member has broken. `at_ms` is the wall clock."""
@@ -143,25 +113,6 @@ class EventLog:
             case _:
                 pass  # the other events appear only in the server's log
 
-    def add_ended(self, ended: Iterable[EndedLease], at_ms: int, znodes: Mapping[str, Znode]) -> None:
-        """Record sessions and leases that an entry batch ended. Closed sessions are recorded only if they had ephemeral
-        znodes."""
-        recorded = [one for one in ended if one.how is not EndReason.CLOSED or one.deleted]
-        self._on_ended(recorded, at_ms)
-        self._count += max(0, len(recorded) - KEPT)
-        everyone = Viewer(znodes)
-        for lease, how, deleted, paths in recorded[-KEPT:]:
-            name = f' "{_quoted(lease.name)}"' if lease.name else f" from {lease.address}" if lease.address else ""
-            text = f"{lease.kind} {lease.id:#x}{name} {how}"
-            why = f"no keep-alive for {lease.ttl_ms / 1000:g} s" if how is EndReason.EXPIRED else ""
-            self._count += 1
-            what = EventKind(f"{lease.kind}-{how}")
-            whole = text + _with_znodes(deleted, paths)
-            event = public = ServerEvent(id=self._count, at_ms=at_ms, what=what, text=whole, why=why, lease=lease.id)
-            if not all(not everyone.is_spent and everyone.sees_place(path) for path in paths):
-                public = replace(event, text=text + _with_znodes(deleted, ()))
-            self._lease_events.append(_LeaseEvent(event, public))
-
     def _on_election_started(self, pre: bool, silence: float | None) -> None:
         leader = self._led_by[1] if self._led_by is not None else None
         if pre:
@@ -184,22 +135,4 @@ class EventLog:
 
     def _add(self, at_ms: int, what: EventKind, text: str, why: str = "") -> None:
         self._count += 1
-        self._member_events.append(ServerEvent(id=self._count, at_ms=at_ms, what=what, text=text, why=why))
-
-
-def _with_znodes(deleted: int, paths: Sequence[str]) -> str:
-    """Return the end of an event's text, which names the znodes that were deleted with a session or lease.
-
-    >>> _with_znodes(0, []), _with_znodes(1, ["/a"]), _with_znodes(3, ["/a", "/b"])
-    ('', ', deleting /a', ', deleting /a, /b and 1 more')
-    >>> _with_znodes(3, [])
-    ', deleting 3 znodes'
-    """
-    if not paths:
-        return f", deleting {deleted} znode{'s' if deleted > 1 else ''}" if deleted else ""
-    more = deleted - len(paths)
-    return f", deleting {', '.join(map(_quoted, paths))}" + (f" and {more} more" if more else "")
-
-
-def _quoted(text: str) -> str:
-    return text if len(text) <= MAX_QUOTED else f"{text[:MAX_QUOTED]}..."
+        self._events.append(ServerEvent(id=self._count, at_ms=at_ms, what=what, text=text, why=why))

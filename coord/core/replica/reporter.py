@@ -34,7 +34,8 @@ class Reporter:
         self._raft = raft
         self._machine = machine
         self._on_event = on_event
-        self.event_log = EventLog(raft.member, on_ended)
+        self._on_ended = on_ended
+        self.event_log = EventLog(raft.member)
         self._feature_level = machine.feature_levels.active
         self._membership: Membership | None = None
         self._is_cluster_known = False
@@ -76,7 +77,7 @@ class Reporter:
     def report_ended(self) -> None:
         """Report the sessions and leases in `Machine.ended`, and clear that list."""
         machine = self._machine
-        self.event_log.add_ended(machine.ended, machine.wall_ms, machine.znodes)
+        self._on_ended(tuple(machine.ended), machine.wall_ms)
         machine.ended.clear()
 
     def _report_cluster(self) -> None:

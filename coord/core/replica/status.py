@@ -67,7 +67,7 @@ class StatusCollector:
         self._subsystems = subsystems
 
     def collect(self, viewer: Viewer) -> ServerStatus:
-        """Return the status, without the paths and names that `viewer` may not see."""
+        """Return the status, without the paths that `viewer` may not see."""
         context, connections = self._context, self._frontend.connections
         raft, machine = context.raft, context.machine
         levels, cluster = machine.feature_levels, machine.cluster
@@ -75,7 +75,6 @@ class StatusCollector:
         received, sent = connections.count_traffic()
         subtrees = self._subtrees(viewer)
         context.reporter.event_log.add_absences(context.clock.wall_ms)
-        events = context.reporter.event_log.events(viewer)
         status = ServerStatus(
             member=raft.member,
             role=role_of(raft),
@@ -114,7 +113,7 @@ class StatusCollector:
             change=ChangeStatus(
                 doing=machine.members.doing(), failure=machine.members.failure, index=machine.members.version
             ),
-            events=events,
+            events=context.reporter.event_log.events(),
             operator_socket=context.config.operator_socket,
             subtrees=subtrees,
             more_subtrees=0 if machine.tree.policies is None else len(machine.tree.policies.reads) - len(subtrees),

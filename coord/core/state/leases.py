@@ -211,8 +211,8 @@ class EndedLease(NamedTuple):
     """Paths of the first `ZNODES_NAMED` deleted znodes."""
 
 
-ZNODES_NAMED: Final[Annotated[int, Limit(smallest=1)]] = 2
-"""Number of paths that an `EndedLease` keeps, to identify the lease in log messages."""
+ZNODES_NAMED: Final[Annotated[int, Limit(smallest=1)]] = 16
+"""Number of paths that an `EndedLease` keeps for log messages. So many znodes of locks fit into one line."""
 
 
 class LeaseCount(NamedTuple):

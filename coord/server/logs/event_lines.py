@@ -2,6 +2,7 @@
 
 import logging
 import traceback
+from typing import Final
 
 from coord.core.frontend.events import (
     ClientsDisconnected,
@@ -40,10 +41,15 @@ from coord.core.replica.events import (
 from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.state.alerts import Alert, CounterNearOverflow, SoftQuotaPassed, WritesRefused
 from coord.core.state.feature_levels import FEATURE_LEVELS
+from coord.core.state.leases import EndedLease, EndReason
 from coord.server.configuration.settings import Settings
+from coord.server.logs.log_lines import BULK, timestamp
 from coord.server.logs.membership_log import MembershipLog
+from coord_protocol.printable import printable_time
 
 log = logging.getLogger("coord.server")
+
+MAX_QUOTED: Final = 200  # characters of a name or path, so that a long one does not displace the others from its line
 
 DATA_LOSS_WARNING = (
     "this member may have lost data that it acknowledged: it restores the data from the other members, and has no "
@@ -97,6 +103,26 @@ class EventLines:
             case _:
                 _log_client_event(event)
                 _log_cluster_event(event)
+
+
+def log_end(ended: EndedLease, at_ms: int) -> None:
+    """Write a line if a lease, or a session with znodes, has expired or was revoked at the wall-clock time `at_ms`."""
+    lease, how, deleted, paths = ended
+    if how not in (EndReason.EXPIRED, EndReason.REVOKED) or (lease.is_session and not deleted):
+        return
+    log.info(
+        "%s %s: %#x %r%s at %s%s; deleted znodes: %d %s",
+        lease.kind,
+        how,
+        lease.id,
+        lease.name[:MAX_QUOTED],
+        f" from {lease.address}" if lease.address else "",
+        timestamp(printable_time(at_ms).timestamp()),
+        f", no keep-alive for {lease.ttl_ms / 1000:g} s" if how is EndReason.EXPIRED else "",
+        deleted,
+        [path[:MAX_QUOTED] for path in paths],  # `repr` quotes and escapes each path
+        extra=BULK,
+    )
 
 
 def _log_client_event(event: Event) -> None:

@@ -26,7 +26,12 @@ MAX_EQUAL: Final = 3
 MAX_SIMILAR: Final = 30
 """Numbers of equal lines, and of lines with the same format string, that are written in `FOLD_SECONDS`."""
 
-MAX_WAITING_LINES: Final = 1000
+MAX_BULK: Final = 1000
+BULK: Final = {"is_bulk": True}
+"""The `extra` of log calls that come by the hundreds, each about another object. `MAX_BULK` such lines with the same
+format string are written in `FOLD_SECONDS`, and their caller does not wait until they are written."""
+
+MAX_WAITING_LINES: Final = MAX_BULK + 1000
 LINE_TIMEOUT: Final = 0.02  # seconds that a caller waits until its line is written; less than a heartbeat
 FLUSH_TIMEOUT: Final = 1.0  # seconds that an ending process waits for stderr
 
@@ -67,7 +72,7 @@ class LineWriter(logging.Handler):
                 self._lost = 0
             self._lines.append(self.format(record))
             self._changed.notify_all()
-            if not waiting:
+            if not waiting and not hasattr(record, "is_bulk"):
                 self._changed.wait_for(lambda: not self._lines, LINE_TIMEOUT)
 
     def flush(self) -> None:
@@ -112,7 +117,8 @@ class FoldingHandler(logging.Handler):
     def _fold(self, record: logging.LogRecord) -> None:
         kind, message = str(record.msg), record.getMessage()[:MAX_CHARACTERS]
         written = self._written.setdefault(kind, Counter())
-        if written[message] < MAX_EQUAL and written.total() < MAX_SIMILAR:
+        most = MAX_BULK if hasattr(record, "is_bulk") else MAX_SIMILAR
+        if written[message] < MAX_EQUAL and written.total() < most:
             written[message] += 1
             self._target.handle(record)
         else:

@@ -6,7 +6,6 @@ from typing import Final
 import pytest
 
 from coord.core.frontend import pages, visibility
-from coord.core.replica.event_log import KEPT
 from coord.core.replica.status import MAX_SUBTREES
 from coord.core.state.command_bodies import MAX_META_BYTES, MAX_NAME_LENGTH
 from coord_protocol.errors import Code
@@ -45,13 +44,8 @@ def test_no_reply_of_an_extension_is_longer_than_clients_accept() -> None:
         create(owner, f"{POLICY_PATH}/{number}{WIDE_COMPONENT[:500]}")
         owner.ask(OpCode.SET_DATA, SetDataRequest(f"{POLICY_PATH}/{number}{WIDE_COMPONENT[:500]}", b"reads=any", -1))
         owner.ask(OpCode.LEASE_GRANT, LeaseGrantRequest(60_000, WIDE_NAME, bytes(MAX_META_BYTES), 0))
-    for number in range(KEPT):
-        ended = connected(world)
-        ended.ask(OpCode.NAME_SESSION, NameSessionRequest(WIDE_NAME))
-        for prefix in "ab":
-            create(ended, f"/{prefix}{WIDE_COMPONENT}", mode=CreateMode.EPHEMERAL)
-            create(owner, f"/{prefix}{number}{WIDE_COMPONENT}", mode=CreateMode.EPHEMERAL)
-        ended.ask(OpCode.CLOSE_SESSION)
+    for number in range(100):
+        create(owner, f"/{number}{WIDE_COMPONENT}", mode=CreateMode.EPHEMERAL)
     operator = connected(world, is_operator=True)
 
     for opcode in sorted({opcode for opcode in OpCode if opcode >= FIRST_EXTENSION} - NOT_LISTS):

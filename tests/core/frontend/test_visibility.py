@@ -74,23 +74,6 @@ def test_closed_root_hides_a_session_from_all_but_its_client_and_operators() -> 
         assert (info.name, info.znodes, info.is_filtered) == ("payroll", PATHS, False)
 
 
-def test_event_hides_paths_also_after_their_acl_is_replaced() -> None:
-    world = World()
-    owner, colleague = connected(world, b"ann:a"), connected(world, b"ann:a")
-    create(owner, "/closed", CLOSED)
-    create(owner, "/closed/secret", mode=CreateMode.EPHEMERAL)
-    owner.ask(OpCode.CLOSE_SESSION)
-    colleague.ask(OpCode.DELETE, DeleteRequest("/closed", -1))
-    stranger = connected(world)
-    create(stranger, "/closed")
-
-    filtered, whole = status_at(stranger), status_at(connected(world, is_operator=True))
-
-    assert filtered.events[-1].text.endswith("closed, deleting 1 znode")
-    assert whole.events[-1].text.endswith("closed, deleting /closed/secret")
-    assert (filtered.is_filtered, whole.is_filtered) == (True, False)
-
-
 def test_status_omits_a_policy_whose_znode_the_client_may_not_read() -> None:
     world = World()
     owner = connected(world, b"ann:a")

@@ -1,16 +1,10 @@
-"""The event log of each member: what it records, with time and cause, and its limits."""
+"""The event log of each member: what it records, with time and cause."""
 
 import pytest
 
-from coord.core.frontend.visibility import Viewer
 from coord.core.raft.types import MemberId
-from coord.core.replica.event_log import KEPT, EventLog
 from coord.core.replica.inputs import PeerLost, PeerUp, TransferLeadership
 from coord.core.replica.replica import Replica
-from coord.core.state.leases import EndedLease, EndReason, Lease
-from coord_protocol.extensions import NameSessionRequest
-from coord_protocol.records import OPEN_ACL_UNSAFE
-from coord_protocol.requests import CreateRequest, OpCode
 from coord_protocol.status import EventKind
 from tests.core.world import World
 
@@ -102,49 +96,3 @@ def test_leadership_transfer_is_reported_with_its_election() -> None:
     text = f"member {old.member} hands over to member {new.member}"
     assert reported_by(old, EventKind.HAND_OVER) == [(text, "a leadership transfer was requested")]
     assert reported_by(new, EventKind.ELECTION)[-1][1] == f"member {old.member} handed over"
-
-
-def test_all_members_report_an_expired_session_with_its_znodes() -> None:
-    world = World(3)
-    client = world.client()
-    session = client.connect().session_id
-    client.ask(OpCode.NAME_SESSION, NameSessionRequest("worker 7"))
-    client.ask(OpCode.CREATE, CreateRequest("/lock", b"", OPEN_ACL_UNSAFE, 1))
-    client.leave()
-
-    world.pass_time(8.0)
-
-    reported = [reported_by(replica, EventKind.SESSION_EXPIRED) for replica in world.replicas.values()]
-    text = f'session {session:#x} "worker 7" expired, deleting /lock'
-    assert reported == [[(text, "no keep-alive for 6 s")]] * 3
-    stamps = {replica.status().events[-1].at_ms for replica in world.replicas.values()}
-    assert len(stamps) == 1
-
-
-def test_closed_session_is_reported_only_if_it_had_ephemerals() -> None:
-    world = World()
-    for path in ("", "/held"):
-        client = world.client()
-        client.connect()
-        if path:
-            client.ask(OpCode.CREATE, CreateRequest(path, b"", OPEN_ACL_UNSAFE, 1))
-        client.ask(OpCode.CLOSE_SESSION)
-
-    (text, why), *others = reported_by(world.leader, EventKind.SESSION_CLOSED)
-
-    assert text.endswith(" from 10.1.2.3 closed, deleting /held")
-    assert why == ""
-    assert not others
-
-
-def test_many_expiries_do_not_push_out_other_events() -> None:
-    event_log = EventLog(MemberId(1), on_ended=lambda ended, at_ms: None)
-    event_log.peer_lost(MemberId(2), 5)
-    event_log.add_absences(1000)
-
-    event_log.add_ended([EndedLease(Lease(number, 1000), EndReason.EXPIRED) for number in range(1000)], 7, {})
-
-    reported = event_log.events(Viewer({}))
-    assert reported[0].what is EventKind.MEMBER_LOST
-    assert len(reported) == KEPT + 1
-    assert [each.id for each in reported] == [1, *range(1002 - KEPT, 1002)]

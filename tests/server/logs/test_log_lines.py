@@ -5,6 +5,7 @@ import logging
 import os
 import subprocess
 import sys
+import time
 from logging.handlers import QueueHandler
 from pathlib import Path
 from queue import SimpleQueue
@@ -13,6 +14,9 @@ import pytest
 
 from coord.cli.servers.serve import reporting_errors
 from coord.server.logs.log_lines import (
+    BULK,
+    LINE_TIMEOUT,
+    MAX_BULK,
     MAX_CHARACTERS,
     MAX_EQUAL,
     MAX_SIMILAR,
@@ -69,6 +73,32 @@ def test_equal_and_similar_lines_are_folded() -> None:
         "pre-vote for term 7 (the last of 97 folded lines)",
         "refused 100",
     ]
+
+
+def test_bulk_lines_are_folded_later() -> None:
+    log, lines = folding(period=1000)
+
+    for number in range(MAX_BULK + 5):
+        log.info("expired %d", number, extra=BULK)
+    log.handlers[0].flush()
+
+    assert lines.qsize() == MAX_BULK + 1
+
+
+def test_caller_does_not_wait_for_bulk_lines() -> None:
+    durations = []
+    for _ in range(5):  # a single call may be slow on a busy machine
+        reading, writing = os.pipe()
+        log, writer = logging.Logger("test"), LineWriter(writing)
+        log.addHandler(writer)
+        with open(reading) as pipe, open(writing, "w"):
+            begun = time.monotonic()
+            log.warning("x" * 100_000, extra=BULK)  # more than the pipe takes
+            durations.append(time.monotonic() - begun)
+            pipe.readline()
+            writer.flush()
+
+    assert min(durations) < LINE_TIMEOUT
 
 
 def test_folded_lines_are_reported_without_a_further_line() -> None:

@@ -30,12 +30,10 @@ class StatusRequests:
 
 
 def _without_paths(status: ServerStatus) -> ServerStatus:
-    """Return the status without the subtrees, and without the events about sessions and leases."""
-    events = tuple(event for event in status.events if not event.lease)
+    """Return the status without the subtrees."""
     return replace(
         status,
-        events=events,
         subtrees=(),
         more_subtrees=status.more_subtrees + len(status.subtrees),
-        is_filtered=status.is_filtered or bool(status.subtrees) or events != status.events,
+        is_filtered=status.is_filtered or bool(status.subtrees),
     )
