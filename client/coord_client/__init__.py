@@ -29,6 +29,8 @@ All errors can be imported from this package. `coord_protocol.errors` shows thei
 
 from coord_client._client import Client
 from coord_client._connecting import connect
+from coord_client._history.queries import ClusterHistory
+from coord_client._history.results import Gap, History, Moment, PastChange, PastZnode, Tenure
 from coord_client._operations.changes import ChangeSet, ChangeStream, ZnodeEvent
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.leases import Lease
@@ -37,6 +39,7 @@ from coord_client._operations.transaction import Check, Create, Delete, Op, Set,
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Change, WatchEvent, WatchStream
 from coord_client._znode import Znode
+from coord_client.recipes._recognition import HoldingKind
 from coord_protocol.errors import (
     ApiError,
     AppendConflict,
@@ -105,7 +108,7 @@ from coord_protocol.errors import (
     UnsupportedState,
     WatchOverflow,
 )
-from coord_protocol.extensions import LeaseInfo
+from coord_protocol.extensions import DeletionReason, LeaseInfo, Party
 from coord_protocol.policies import Policy
 from coord_protocol.records import (
     ACL,
@@ -136,19 +139,24 @@ __all__ = [
     "ChildPages",
     "Client",
     "ClientClosed",
+    "ClusterHistory",
     "CommandAborted",
     "ConnectionLost",
     "CoordError",
     "Create",
     "DataInconsistency",
     "Delete",
+    "DeletionReason",
     "EphemeralOnLocalSession",
     "EventType",
     "ExtensionError",
     "ExtensionUnavailable",
     "FrameTooLarge",
+    "Gap",
+    "History",
     "HistoryChanged",
     "HistoryCompacted",
+    "HoldingKind",
     "InvalidAcl",
     "InvalidCallback",
     "Lease",
@@ -161,6 +169,7 @@ __all__ = [
     "LockTimeout",
     "LogTruncated",
     "MarshallingError",
+    "Moment",
     "NewConfigNoQuorum",
     "NoAuth",
     "NoCandidate",
@@ -175,6 +184,9 @@ __all__ = [
     "NotReadOnly",
     "Op",
     "OperationTimeout",
+    "Party",
+    "PastChange",
+    "PastZnode",
     "PermitsDiffer",
     "Policy",
     "ProofUnavailable",
@@ -198,6 +210,7 @@ __all__ = [
     "Stat",
     "StateDiverged",
     "SystemFault",
+    "Tenure",
     "ThrottledOp",
     "TooManyItems",
     "Transaction",

@@ -19,6 +19,8 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from coord_client._admin.history import prove
 from coord_client._admin.operators import as_operator
+from coord_client._history.pages import HistoryReader
+from coord_client._history.queries import ClusterHistory
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.leases import DEFAULT_TTL, Lease, LeaseKeeper, revoke
@@ -67,6 +69,7 @@ class Client(BaseClient):
         super().__init__(session, tasks, default_acl)
         self._lease_keeper = LeaseKeeper(self)
         self._additions = Additions(session)
+        self._history = ClusterHistory(HistoryReader(self))
 
     # Extensions. They raise `ExtensionUnavailable` if the server is a ZooKeeper.
 
@@ -76,6 +79,11 @@ class Client(BaseClient):
         Raises `ExtensionUnavailable` on ZooKeeper.
         """
         return await read_status(self.session)
+
+    @property
+    def history(self) -> ClusterHistory:
+        """Past changes, holders and values of znodes: `await client.history.holders("/locks/report")`."""
+        return self._history
 
     async def head(self) -> HistoryHead:
         """Return the head of the cluster's history: a hash of everything committed before this call.

@@ -15,7 +15,7 @@
     │   └── ExtensionError              answers to extension requests: NotLeader  NoLease  ChangeRefused
     │       ├── ProofUnavailable        the log that a proof of the history needs is deleted
     │       ├── StaleState              the server's state is older than the read allows
-    │       └── HistoryCompacted        a watch cannot resume, because its position is too old
+    │       └── HistoryCompacted        a position or moment is older than the history
     ├── ConnectionLost(not definite)    it may have been applied: read before you retry
     ├── OperationTimeout(not definite)  no answer within the caller's timeout
     ├── SessionExpired                  the ephemeral znodes and locks are deleted
@@ -416,10 +416,13 @@ class StaleState(ExtensionError):
 
 
 class HistoryCompacted(ExtensionError):
-    """The server has forgotten changes after the position of a watch: read the znodes again, and watch from there."""
+    """The history does not reach back to the position of a watch, or to the moment of a read.
+
+    After this error of a watch, read the znodes again, and watch from there.
+    """
 
     code = Code.HISTORY_COMPACTED
-    summary = "the position of the watch is too old"
+    summary = "the position is too old"
 
 
 class HistoryChanged(CoordError):

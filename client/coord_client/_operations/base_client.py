@@ -33,6 +33,7 @@ from coord_client._runtime.blocks import outside_of_blocks
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.misuse import checked_scope
 from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.other_members import OtherMembers
 from coord_client._session.past import FIRST_TOKEN
 from coord_client._session.sasl import SASL_SCHEMES
 from coord_client._session.session import Session
@@ -545,7 +546,7 @@ class BaseClient:
 
         With `after`, the watch misses nothing. It delivers one `ChangeSet` for each transaction after that zxid, with
         the data and the `Stat` of each change, also across lost connections and expired sessions. "now" begins after
-        all writes that are acknowledged so far. Raises `HistoryCompacted` if the zxid is too old, and
+        all writes that are acknowledged so far. Raises `HistoryCompacted` if no member has the zxid, and
         `ExtensionUnavailable` on ZooKeeper. `coord_client._operations.changes` has the details.
 
         `after` also takes a `ChangeStream.position`. A position of another cluster, or from before a restore, raises
@@ -572,12 +573,14 @@ class BaseClient:
             if after < 0:
                 raise LocalProtocolError(f'{path}: after is {after}; pass a zxid, or "now"')
             await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
-        stream = ChangeStream(self.session, path, self.session.past.zxid_of(after), recursive=recursive)
+        others = OtherMembers(self.session)
+        stream = ChangeStream(self.session, path, self.session.past.zxid_of(after), recursive=recursive, others=others)
         try:
             await stream.fetch()
             yield stream
         finally:
             stream.close()
+            await others.close()
 
     @asynccontextmanager
     async def _watch_persistently(self, path: str, *, recursive: bool, size: int) -> AsyncIterator[WatchStream]:

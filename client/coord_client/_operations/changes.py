@@ -6,12 +6,15 @@
                 print(event.type, event.path, event.data)
             stored = changes.position                     # store it, to resume after a restart of the program
 
-Each server keeps the latest changes in memory. The iteration reads them in pages, when it has run out of changes. So no
+Each server keeps a history of changes. The iteration reads it in pages, when it has run out of changes. So no
 queue grows behind a slow reader, and a new connection or session needs no special treatment. After the last page, the
 server's watch reports the zxid of the next change.
 
 The position of a watch also advances while its znodes do not change. Otherwise, the writes to other znodes would push
 the position of a quiet watch out of the servers' history.
+
+If the connected member lacks the position, the iteration reads from other members until the connected member's history
+begins (`coord_client._session.other_members`).
 """
 
 from __future__ import annotations
@@ -24,11 +27,13 @@ import anyio
 from coord_client._runtime.misuse import stream_left
 from coord_client._runtime.retry import retry_forever
 from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.other_members import OtherMembers
 from coord_client._session.session import Session
 from coord_client._session.watches import Change, WatchEvent
+from coord_protocol.errors import HistoryCompacted
 from coord_protocol.extensions import ChangeRecord, ChangesPage, ReadChangesRequest
 from coord_protocol.records import EventType, Stat
-from coord_protocol.requests import OpCode
+from coord_protocol.requests import OpCode, SyncRequest
 
 
 class ZnodeEvent(NamedTuple):
@@ -81,12 +86,27 @@ class HistoryCursor:
 
         Raises `HistoryCompacted`, `HistoryChanged`, `NoAuth` and `ExtensionUnavailable`.
         """
+        return self._advance(await self._ask(self._session, watch))
+
+    async def read_elsewhere(self, others: OtherMembers) -> ChangesPage | None:
+        """Return the next page from another member, or None if no other member has it."""
+        page = await others.ask(self._ask)
+        if page is None:
+            return None
+        # The other member may be ahead. A read that follows an event must not show an older state than that event.
+        with self.past.pinned(self._session.chroot.to_client(self._full)):
+            await self._session.call(Request(OpCode.SYNC, SyncRequest(self._full).encode(), is_repeatable=True))
+        return self._advance(page)
+
+    async def _ask(self, session: Session, watch: Change | None = None) -> ChangesPage:
         record = ReadChangesRequest(
             self._full, self._is_recursive, self.after, self._skip, self._omits_data, watch=watch is not None
         )
         request = Request(OpCode.READ_CHANGES, record.encode(), self._full, is_repeatable=True, watch=watch)
         with self.past.pinned(self._session.chroot.to_client(self._full)):
-            page = ChangesPage.decode((await self._session.call_extension(request)).frame, ANSWER_OFFSET)
+            return ChangesPage.decode((await session.call_extension(request)).frame, ANSWER_OFFSET)
+
+    def _advance(self, page: ChangesPage) -> ChangesPage:
         self.after, self._skip = page.after, page.skip
         return page
 
@@ -95,14 +115,18 @@ class ChangeStream:
     """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
 
     The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
-    raises `HistoryCompacted` if the server has forgotten the next change, and `NoAuth` if the client may no longer read
+    raises `HistoryCompacted` if no reachable member has the next change, and `NoAuth` if the client may no longer read
     the watched znode. It raises `HistoryChanged` if the cluster's past has changed, for example by a restore.
     """
 
-    def __init__(self, session: Session, path: str, after: int, *, recursive: bool) -> None:
+    def __init__(
+        self, session: Session, path: str, after: int, *, recursive: bool, others: OtherMembers | None = None
+    ) -> None:
+        """`others`: the search for a position that the connected member lacks; None for a caller with a fallback."""
         self.path = path
         """Path of the watched znode."""
         self._session = session
+        self._others = others
         full = session.chroot.to_server(path)
         self._cursor = HistoryCursor(session, full, after, is_recursive=recursive, omits_data=False)
         self._unread: deque[ChangeRecord] = deque()
@@ -158,6 +182,21 @@ class ChangeStream:
 
     async def fetch(self) -> None:
         """Fetch the next page, without retries. The iteration does this by itself."""
+        try:
+            await self._fetch_here()
+        except HistoryCompacted:
+            if self._others is None:
+                raise
+            page = await self._cursor.read_elsewhere(self._others)
+            if page is None:
+                await self._others.close()
+                raise
+            self._unread += page.changes
+        else:
+            if self._others is not None:
+                await self._others.close()
+
+    async def _fetch_here(self) -> None:
         watch = Change()
         try:
             page = await self._cursor.read(watch)

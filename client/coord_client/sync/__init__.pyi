@@ -30,13 +30,17 @@ from coord_client import (
     Create,
     DataInconsistency,
     Delete,
+    DeletionReason,
     EphemeralOnLocalSession,
     EventType,
     ExtensionError,
     ExtensionUnavailable,
     FrameTooLarge,
+    Gap,
+    History,
     HistoryChanged,
     HistoryCompacted,
+    HoldingKind,
     InvalidAcl,
     InvalidCallback,
     LeaseInfo,
@@ -48,6 +52,7 @@ from coord_client import (
     LockTimeout,
     LogTruncated,
     MarshallingError,
+    Moment,
     NewConfigNoQuorum,
     NoAuth,
     NoCandidate,
@@ -62,6 +67,9 @@ from coord_client import (
     NoWatcher,
     Op,
     OperationTimeout,
+    Party,
+    PastChange,
+    PastZnode,
     PermitsDiffer,
     Policy,
     ProofUnavailable,
@@ -85,6 +93,7 @@ from coord_client import (
     Stat,
     StateDiverged,
     SystemFault,
+    Tenure,
     ThrottledOp,
     TooManyItems,
     Unimplemented,
@@ -133,19 +142,24 @@ __all__ = [
     "ChildPages",
     "Client",
     "ClientClosed",
+    "ClusterHistory",
     "CommandAborted",
     "ConnectionLost",
     "CoordError",
     "Create",
     "DataInconsistency",
     "Delete",
+    "DeletionReason",
     "EphemeralOnLocalSession",
     "EventType",
     "ExtensionError",
     "ExtensionUnavailable",
     "FrameTooLarge",
+    "Gap",
+    "History",
     "HistoryChanged",
     "HistoryCompacted",
+    "HoldingKind",
     "InvalidAcl",
     "InvalidCallback",
     "Lease",
@@ -158,6 +172,7 @@ __all__ = [
     "LockTimeout",
     "LogTruncated",
     "MarshallingError",
+    "Moment",
     "NewConfigNoQuorum",
     "NoAuth",
     "NoCandidate",
@@ -172,6 +187,9 @@ __all__ = [
     "NotReadOnly",
     "Op",
     "OperationTimeout",
+    "Party",
+    "PastChange",
+    "PastZnode",
     "PermitsDiffer",
     "Policy",
     "ProofUnavailable",
@@ -196,6 +214,7 @@ __all__ = [
     "Stat",
     "StateDiverged",
     "SystemFault",
+    "Tenure",
     "ThrottledOp",
     "TooManyItems",
     "Transaction",
@@ -274,7 +293,7 @@ class ChangeStream:
     """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
 
     The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
-    raises `HistoryCompacted` if the server has forgotten the next change, and `NoAuth` if the client may no longer read
+    raises `HistoryCompacted` if no reachable member has the next change, and `NoAuth` if the client may no longer read
     the watched znode. It raises `HistoryChanged` if the cluster's past has changed, for example by a restore."""
 
     path: str
@@ -310,6 +329,10 @@ class Client(_BaseClient):
         """Return the server's status: its own state and its cluster's state.
 
         Raises `ExtensionUnavailable` on ZooKeeper."""
+
+    @property
+    def history(self) -> ClusterHistory:
+        """Past changes, holders and values of znodes: `client.history.holders("/locks/report")`."""
 
     def head(self) -> HistoryHead:
         """Return the head of the cluster's history: a hash of everything committed before this call.
@@ -506,6 +529,72 @@ class Client(_BaseClient):
 
     def __enter__(self) -> Self: ...
     def __exit__(self, kind: object, error: object, trace: object) -> None: ...
+
+class ClusterHistory:
+    """The past of the cluster's znodes. `Client.history` returns it.
+
+    A *moment* is a zxid (`int`), a time (`datetime`; local if it has no time zone), or a distance into the past
+    (`timedelta`). Times are compared with the clock of the leader that made a change. A `since` or `at` in the future
+    raises `LocalProtocolError`.
+
+    If the connected member's history does not reach back far enough, a query continues at the other members. It uses a
+    second session for that, so the client's own session and its locks are not affected.
+
+    All methods raise `ExtensionUnavailable` on ZooKeeper. The queries raise `NoAuth` if `path` is unreadable."""
+
+    def changes(
+        self,
+        path: str,
+        *,
+        since: Moment | None = None,
+        until: Moment | None = None,
+        recursive: bool = False,
+        only_ephemeral: bool = False,
+        limit: int | None = None,
+        max_data_bytes: int | None = None,
+    ) -> History[PastChange]:
+        """Return the changes of the znode `path` after `since`, up to and including `until`. It need not exist.
+
+        `recursive`: also return the changes of all descendants. `only_ephemeral`: return only the changes of znodes
+        that a session or lease owns. `limit`: return only the newest changes, at most this many. `max_data_bytes`:
+        length to which the data of each version is cut.
+
+        Check `gap` and `is_filtered` of the result before you conclude that nothing has changed."""
+
+    def holders(
+        self, path: str, *, since: Moment | None = None, until: Moment | None = None, recursive: bool = False
+    ) -> History[Tenure]:
+        """Return the holders of the lock, election or semaphore `path` at any time between `since` and `until`.
+
+        The recipes of kazoo and Curator are recognized too. `path` can also be a party, or any ephemeral znode, such as
+        the znode of a lease. Contenders that have only waited are left out. Each tenure has its real beginning and end,
+        also if they are outside of the period.
+
+        `recursive`: also return the holders of everything below `path`. This reads all znodes of the subtree.
+
+        If `is_filtered` is set in the result, a contender may be listed although it waited for a hidden holder."""
+
+    def read(self, path: str, *, at: Moment, recursive: bool = False, with_acls: bool = False) -> dict[str, PastZnode]:
+        """Return the znode `path` as it was at the moment `at`, by its path. The result is empty if it did not exist.
+
+        `recursive`: also return its descendants, all at the same moment. The servers' own znodes in /zookeeper are left
+        out. `with_acls`: also return the ACLs.
+
+        Raises `HistoryCompacted` if no member's history reaches back to `at`, and `NoAuth` if ACLs hide a znode or one
+        of its changes since then.
+
+        `Stat.pzxid` is only an upper bound if children were created or deleted later. Without `recursive`, the fields
+        about children can be from a later time if ACLs hide a child."""
+
+    def children(self, path: str, *, at: Moment) -> list[str]:
+        """Return the sorted names of the children that `path` had at the moment `at`.
+
+        Raises `NoNode` if `path` did not exist then, and the errors of `read`."""
+
+    def erase(self) -> None:
+        """Erase the history of all members, for example after a secret was stored by mistake.
+
+        Requires operator rights, see `Client.end_lease`. Watches can no longer resume from earlier positions."""
 
 class Lease:
     """A lease that this client keeps alive."""

@@ -4,11 +4,12 @@ from typing import Final
 
 from coord.cli.common.formatting import count, duration
 from coord.cli.tui.frame import DOT, SELECTED, Line, shortened
-from coord.cli.tui.holdings import LEASE_ID_PREFIX, WITH_QUEUE, Holding, HoldingKind, QueuedZnode
+from coord.cli.tui.holdings import LEASE_ID_PREFIX, WITH_QUEUE, Holding, QueuedZnode
 from coord.cli.tui.layout import NARROW, Column, heading, row, ruled, visible, widths_of
 from coord.cli.tui.model import ClusterView
 from coord.cli.tui.screen import Screen, contender_position, opened
 from coord.cli.tui.styles import LABEL, TITLE, TROUBLE, remaining_bar
+from coord_client import HoldingKind
 from coord_protocol.printable import printable
 
 MOST_DATA: Final = 60  # characters of a znode's or lease's data that are shown

@@ -8,8 +8,9 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Final
 
-from coord.cli.tui.holdings import Holding, HoldingKind, QueuedZnode
+from coord.cli.tui.holdings import Holding, QueuedZnode
 from coord.cli.tui.model import OWN_NAME, ClusterEvent
+from coord_client import HoldingKind
 from coord_protocol.status import EventKind, ServerEvent
 
 SAME_WITHIN_MS: Final = 5000  # maximum difference between the clocks and detection times of two members

@@ -1,70 +1,36 @@
 """Derive locks, elections, semaphores and groups from the list of sessions and leases. Each of them is a *holding*.
 
-A server knows which znodes belong to which session or lease, but it does not know recipes. Recipes are conventions of
-the clients, and can be recognized by the names of a path's children. In this table, N is a sequence number, and HEX
-stands for 32 hexadecimal digits:
-
-               coord, kazoo                     Curator                               others
-    lock       HEX__lock__N, HEX__rlock__N      …-lock-N, …__WRIT__N, …__READ__N      write-N, read-N, x-<session>-N
-    election   coord: as lock, `ELECTION_MARK`  …-latch-N                             n_N, election-N, candidate-N
-    semaphore  HEX; queue in <path>-__lock__    leases/…-lease-N; queue in locks/
-    group      HEX__party__, HEX-<name>         any other children of several sessions or leases
-
-The znode with the lowest sequence number holds a lock. Shared locks are held together, as long as no exclusive lock is
-in front of them. kazoo's `Election` and Curator's `LeaderSelector` create the same znodes as their locks, so they
-appear as locks.
+`coord_client.recipes._recognition` describes the names by which recipes are recognized. Any other children of several
+sessions or leases count as a group.
 """
 
-import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from enum import StrEnum
 from typing import Final, NamedTuple
 
-from coord_client.recipes.election import ELECTION_MARK
-from coord_client.recipes.party import PARTY_PATTERN
+from coord_client import HoldingKind
+from coord_client.recipes._recognition import (
+    CURATOR_PERMITS,
+    CURATOR_QUEUE,
+    has_identifier,
+    identifier_in,
+    is_curator_permit,
+    is_party_member,
+    is_permit,
+    is_permit_count,
+    is_queued,
+    is_shared,
+    kind_of_queue,
+    number_of,
+)
 from coord_client.recipes.semaphore import QUEUE_SUFFIX
 from coord_protocol.extensions import LeaseInfo
-from coord_protocol.paths import SEQUENCE_DIGITS, join, sequence_of, split
-
-_NUMBER: Final = rf"-?[0-9]{{{SEQUENCE_DIGITS}}}$"
-_WORD: Final = r"(?<![a-z])"  # start of a word: "block-" is no "lock-"
-
-_is_shared = re.compile(rf"(?:__rlock__|__READ__|{_WORD}read-){_NUMBER}").search
-_is_exclusive = re.compile(rf"(?:__lock__|__WRIT__|{_WORD}(?:lock[-_]?|write-|x-[0-9]+-)){_NUMBER}").search
-_is_candidate = re.compile(rf"{_WORD}(?:n_|(?:latch|election|candidate|leader)[-_]?){_NUMBER}").search
-_is_negative = re.compile(r"(?:-|__)-[0-9]+$").search
-_has_election_mark = re.compile(rf"(?:_c_)?{ELECTION_MARK}").match
-_is_permit = re.compile(r"[0-9a-f]{32}").fullmatch
-_is_curator_permit = re.compile(rf"{_WORD}lease-{_NUMBER}").search
-_is_party_member = re.compile(rf"[0-9a-f]{{32}}(?:{PARTY_PATTERN}|-)").match
-_is_permit_count = re.compile(rb"[0-9]{1,9}").fullmatch
+from coord_protocol.paths import join, split
 
 LEASE_ID_PREFIX: Final = "#"
 """First character of the `Holding.id` of a session or lease without znodes. All other ids are paths."""
 
 NO_GROUPS: Final = frozenset({"", "taken"})
 """Names of parents whose children are unrelated: the root, and the items that consumers of a queue have taken."""
-
-
-class HoldingKind(StrEnum):
-    """Kind of a line in the list of `coord top`."""
-
-    LOCK = "lock"
-    ELECTION = "election"
-    SEMAPHORE = "semaphore"
-
-    GROUP = "group"
-    """Membership directory: a party, the instances of a service, or the participants of a barrier."""
-
-    ZNODE = "znode"
-    """Ephemeral znode that exists as long as its session or lease."""
-
-    LEASE = "lease"
-    """Lease without znodes. It is listed because its existence may mean something to an application."""
-
-    SESSION = "session"
-    """Session without znodes. It holds nothing."""
-
 
 WITH_QUEUE: Final = frozenset({HoldingKind.LOCK, HoldingKind.ELECTION, HoldingKind.SEMAPHORE})
 
@@ -128,10 +94,10 @@ def holdings_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[
             holdings.append(Holding("", HoldingKind(lease.kind), (QueuedZnode("", lease),)))
         for znode in lease.znodes:
             parent, name = split(znode)
-            identifier = _text(data[znode]) if znode in data and _has_identifier(name) else ""
+            identifier = identifier_in(data[znode]) if znode in data and has_identifier(name) else ""
             directories.setdefault(parent, []).append(QueuedZnode(znode, lease, identifier))
     for children in directories.values():
-        children.sort(key=lambda child: (_number_of(child.znode), child.znode))
+        children.sort(key=lambda child: (number_of(child.znode), child.znode))
     for path in directories:
         if semaphore := _take_semaphore(path, directories, data) or _take_curator_semaphore(path, directories):
             holdings.append(semaphore)
@@ -151,35 +117,12 @@ def paths_to_read(leases: Iterable[LeaseInfo]) -> dict[str, int]:
     for lease in leases:
         for znode in lease.znodes:
             parent, name = split(znode)
-            if _is_permit(name):
+            if is_permit(name):
                 paths[parent] = lease.lease_id
-            if not lease.name and _has_identifier(name):
-                unnamed.setdefault(parent, []).append((_number_of(name), znode, lease.lease_id))
+            if not lease.name and has_identifier(name):
+                unnamed.setdefault(parent, []).append((number_of(name), znode, lease.lease_id))
     places = sorted(place for siblings in unnamed.values() for place in enumerate(sorted(siblings)))
     return paths | {znode: owner for _, (_, znode, owner) in places}
-
-
-def _number_of(name: str) -> int:
-    """Return the sequence number in a name, or 0. A znode that was imported from ZooKeeper can have a negative one."""
-    number = sequence_of(name) or 0
-    return -number if _is_negative(name) else number
-
-
-def _is_queued(name: str) -> bool:
-    return sequence_of(name) is not None and bool(_is_exclusive(name) or _is_shared(name) or _is_candidate(name))
-
-
-def _has_identifier(name: str) -> bool:
-    """Return whether the data of a znode with this name is the name of its owner."""
-    return bool(_is_queued(name) or _is_permit(name) or _is_curator_permit(name) or _is_party_member(name))
-
-
-def _text(data: bytes) -> str:
-    """Return the data as text, or "" if it is binary."""
-    try:
-        return data.decode().strip()
-    except UnicodeDecodeError:
-        return ""
 
 
 def _take(children: list[QueuedZnode], matches: Callable[[str], object]) -> list[QueuedZnode]:
@@ -195,22 +138,22 @@ def _take_semaphore(
 ) -> Holding | None:
     """Remove and return the semaphore of coord or kazoo at `path`, or return None."""
     children, queue = directories[path], directories.get(path + QUEUE_SUFFIX, [])
-    permits = int(data[path]) if _is_permit_count(data.get(path, b"")) else 0
+    permits = int(data[path]) if is_permit_count(data.get(path, b"")) else 0
     # The znodes of a double barrier have the same names as permits, but a barrier has no number of permits and no
     # queue.
-    if not ((permits or queue) and children and all(_is_permit(child.basename) for child in children)):
+    if not ((permits or queue) and children and all(is_permit(child.basename) for child in children)):
         return None
-    return Holding(path, HoldingKind.SEMAPHORE, _take(children, _is_permit), _take(queue, _is_queued), permits)
+    return Holding(path, HoldingKind.SEMAPHORE, _take(children, is_permit), _take(queue, is_queued), permits)
 
 
 def _take_curator_semaphore(path: str, directories: Mapping[str, list[QueuedZnode]]) -> Holding | None:
     """Remove and return Curator's semaphore whose permits are below `path`, or return None."""
-    if not path.endswith("/leases"):
+    if not path.endswith(f"/{CURATOR_PERMITS}"):
         return None
     base = split(path)[0]
-    if base in directories or not (holders := _take(directories[path], _is_curator_permit)):
+    if base in directories or not (holders := _take(directories[path], is_curator_permit)):
         return None
-    waiting = _take(directories.get(join(base, "locks"), []), _is_queued)
+    waiting = _take(directories.get(join(base, CURATOR_QUEUE), []), is_queued)
     # The first client in the queue creates its permit's znode at once, and then waits until the number of such znodes
     # is within the limit. So that znode is not a holder yet.
     if waiting and len(holders) > 1 and holders[-1].lease.lease_id == waiting[0].lease.lease_id:
@@ -220,7 +163,7 @@ def _take_curator_semaphore(path: str, directories: Mapping[str, list[QueuedZnod
 
 def _holdings_below(path: str, children: list[QueuedZnode]) -> list[Holding]:
     """Return the holdings that the children of `path` form: a group, or else a lock or election and single znodes."""
-    queue = _take(children, _is_queued)
+    queue = _take(children, is_queued)
     if not queue and _is_group(path, children):
         return [Holding(path, HoldingKind.GROUP, [_group_member(child) for child in children])]
     znodes = [Holding(child.znode, HoldingKind.ZNODE, (child,)) for child in children]
@@ -231,17 +174,16 @@ def _is_group(path: str, children: Sequence[QueuedZnode]) -> bool:
     if path.rpartition("/")[2] in NO_GROUPS:
         return False
     owners = {child.lease.lease_id for child in children}
-    return len(owners) > 1 or any(_is_party_member(child.basename) for child in children)
+    return len(owners) > 1 or any(is_party_member(child.basename) for child in children)
 
 
 def _group_member(child: QueuedZnode) -> QueuedZnode:
     """Return the member of a group, named after its znode if it has no other name and the znode's name is not
     generated."""
-    return child if child.lease.name or _has_identifier(child.basename) else child._replace(identifier=child.basename)
+    return child if child.lease.name or has_identifier(child.basename) else child._replace(identifier=child.basename)
 
 
 def _lock_or_election(path: str, queue: Sequence[QueuedZnode]) -> Holding:
     names = [contender.basename for contender in queue]
-    holders = max(next((place for place, name in enumerate(names) if not _is_shared(name)), len(names)), 1)
-    is_election = any(_has_election_mark(name) or _is_candidate(name) for name in names)
-    return Holding(path, HoldingKind.ELECTION if is_election else HoldingKind.LOCK, queue[:holders], queue[holders:])
+    holders = max(next((place for place, name in enumerate(names) if not is_shared(name)), len(names)), 1)
+    return Holding(path, kind_of_queue(names), queue[:holders], queue[holders:])

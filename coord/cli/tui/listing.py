@@ -7,11 +7,12 @@ from rich.cells import cell_len
 
 from coord.cli.common.formatting import count, duration
 from coord.cli.tui.frame import CUT, DOT, RULE, SELECTED, Line
-from coord.cli.tui.holdings import Holding, HoldingKind
+from coord.cli.tui.holdings import Holding
 from coord.cli.tui.layout import NARROW, Column, heading, row, ruled, visible, widths_of
 from coord.cli.tui.model import ClusterView
 from coord.cli.tui.screen import Screen, Sort, position_of, rows_of
 from coord.cli.tui.styles import LABEL, TITLE, TROUBLE, remaining_bar
+from coord_client import HoldingKind
 from coord_protocol.printable import printable
 
 _ABBREVIATIONS: Final = {HoldingKind.ELECTION: "elect", HoldingKind.SEMAPHORE: "sem", HoldingKind.SESSION: "sess"}

@@ -6,8 +6,9 @@ from datetime import UTC, tzinfo
 from enum import StrEnum
 from typing import Any, Final
 
-from coord.cli.tui.holdings import WITH_QUEUE, Holding, HoldingKind, QueuedZnode
+from coord.cli.tui.holdings import WITH_QUEUE, Holding, QueuedZnode
 from coord.cli.tui.model import ClusterView
+from coord_client import HoldingKind
 
 PAGE: Final = 10  # lines
 

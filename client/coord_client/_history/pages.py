@@ -1,0 +1,188 @@
+"""Read past changes in pages, from the newest to the oldest.
+
+Members can differ in how far their histories reach, for example after one of them was replaced. A position is valid at
+all members. So a query that meets a gap continues at another member.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from functools import partial
+from math import inf
+from typing import Final, NamedTuple
+
+import anyio
+
+from coord_client._history.results import EPOCH, MILLISECOND, Gap, Moment, PastChange, PastZnode, time_of
+from coord_client._operations.base_client import BaseClient
+from coord_client._session.chroot import Chroot
+from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.other_members import OtherMembers
+from coord_client._session.server_status import read_status
+from coord_client._session.session import Session
+from coord_protocol.arguments import wrong_type
+from coord_protocol.errors import ExtensionUnavailable, LocalProtocolError
+from coord_protocol.extensions import DeletionReason, HistoryPage, HistoryRecord, HistoryScope, ReadHistoryRequest
+from coord_protocol.records import EventType
+from coord_protocol.requests import OpCode
+
+ALL_DATA: Final = -1
+
+CLOCK_TOLERANCE: Final = timedelta(seconds=2)
+"""Lead of the leader's clock that is accepted, so that the time of a recent change does not count as the future."""
+
+EXPECTED_REACH: Final = timedelta(days=1)
+"""A query without `since` asks other members only if the own member's history is shorter, although it has room."""
+
+SEARCH_PAUSE: Final = 10.0  # seconds until a gap causes another search, if a member was down during the last search
+
+
+class Bound(NamedTuple):
+    """A moment as the server takes it: a zxid, or a time in ms. The other field is 0."""
+
+    zxid: int = 0
+    ms: int = 0
+
+
+class Selection(NamedTuple):
+    """The changes that a query reads. `path` is a path of the client."""
+
+    path: str
+    scope: HistoryScope
+    only_ephemeral: bool = False
+    max_data_bytes: int = ALL_DATA
+
+
+class Coverage(NamedTuple):
+    """The limits of a query's result. `History` describes the fields."""
+
+    gap: Gap | None = None
+    is_filtered: bool = False
+
+    def merged(self, other: Coverage) -> Coverage:
+        """Return the limits of a result that consists of both results."""
+        gap = max(filter(None, (self.gap, other.gap)), default=None)
+        return Coverage(gap, self.is_filtered or other.is_filtered)
+
+
+class HistoryReader:
+    """Reads the history for one client, and remembers how far the members' histories reach."""
+
+    def __init__(self, client: BaseClient) -> None:
+        self.client = client
+        self._session = client.session
+        self._searched = (client.session.past, -1, -inf)
+        """The last search that ended at a gap: its past, the gap's zxid, and the time until which it is valid."""
+
+    async def present(self, path: str) -> int:
+        """Return a zxid that covers all acknowledged writes, or without a quorum the server's last zxid."""
+        await self._session.wait_connected()
+        if not self._session.has_extensions:
+            raise ExtensionUnavailable(f"{path}: the server is a plain ZooKeeper, which keeps no history of changes")
+        if self._session.is_read_only:
+            await read_status(self._session)  # each answer shows the server's zxid
+        else:
+            await self.client.sync(path)
+        return self._session.last_zxid
+
+    async def bound(self, path: str, name: str, moment: Moment, *, may_be_future: bool = False) -> Bound:
+        """Convert the argument `name`. Raises `LocalProtocolError` for a moment in the future."""
+        if isinstance(moment, int):
+            if moment < 0:
+                raise LocalProtocolError(f"{path}: {name} is {moment}; pass a zxid, a datetime or a timedelta")
+            await self.client.sync(path, at_least=moment)  # raises an error for a zxid that the cluster has not reached
+            return Bound(zxid=self._session.past.zxid_of(moment))
+        if not isinstance(moment, datetime | timedelta):
+            raise wrong_type(name, moment, "a zxid (an int), a datetime or a timedelta")
+        now = datetime.now(UTC)
+        try:
+            time = now - moment if isinstance(moment, timedelta) else moment.astimezone(UTC)
+        except (OverflowError, ValueError):
+            raise LocalProtocolError(f"{path}: {name} is out of range: {moment}; pass a recent time") from None
+        if time > now + CLOCK_TOLERANCE and not may_be_future:
+            shown = time.isoformat(timespec="seconds")
+            raise LocalProtocolError(f"{path}: {shown} is in the future; pass a past time, or check the time zone")
+        return Bound(ms=max((time - EPOCH) // MILLISECOND, 1))
+
+    async def read(
+        self,
+        selection: Selection,
+        take: Callable[[PastChange], object],
+        *,
+        newest: int,
+        since: Bound | None,
+        until_ms: int = 0,
+        limit: float = inf,
+        is_optional: bool = False,
+    ) -> Coverage:
+        """Pass the changes after `since` up to the zxid `newest` to `take`, the newest first, and at most `limit`.
+
+        `is_optional`: the user has not asked for this period, so a gap is treated as in a query without `since`.
+        """
+        session, (path, scope, only_ephemeral, max_data_bytes) = self._session, selection
+        if newest <= (since or Bound()).zxid:
+            return Coverage()
+        full, (since_zxid, since_ms) = session.chroot.to_server(path), since or Bound()
+        record = ReadHistoryRequest(
+            full, scope, only_ephemeral, newest, 0, since_zxid, since_ms, until_ms, max_data_bytes
+        )
+        ask, others = partial(_read_page, record), OtherMembers(session)
+        gap: Gap | None = None
+        is_filtered, is_requested = False, since is not None and not is_optional
+        try:
+            while page := await (others.ask(ask) if gap else ask(session)):
+                is_filtered |= page.is_filtered
+                for change in page.changes[: int(min(limit, len(page.changes)))]:
+                    take(_past_change(change, session.chroot))
+                limit -= len(page.changes)
+                if limit <= 0 or not (page.has_more or page.has_gap):
+                    return Coverage(None, is_filtered)
+                if not page.has_gap:
+                    record.before, record.skip = page.before, page.skip
+                    continue
+                if page.reaches_zxid < record.before:
+                    record.before, record.skip = page.reaches_zxid, 0
+                reach = Gap(page.reaches_zxid, time_of(page.reaches_ms))
+                if gap is None and not await self._is_worth_a_search(reach, is_requested=is_requested):
+                    return Coverage(reach, is_filtered)
+                gap = min(reach, gap or reach)
+                await others.leave()
+            assert gap is not None, "only a search ends without a page"
+            valid_until = inf if others.has_seen_all else anyio.current_time() + SEARCH_PAUSE
+            self._searched = (session.past, gap.zxid, valid_until)
+            return Coverage(gap, is_filtered)
+        finally:
+            await others.close()
+
+    async def _is_worth_a_search(self, gap: Gap, *, is_requested: bool) -> bool:
+        """Return whether to ask other members for the changes before the own member's gap."""
+        past, zxid, valid_until = self._searched
+        if past is self._session.past and gap.zxid <= zxid and anyio.current_time() < valid_until:
+            return False  # no member reached further, and a history never grows into the past
+        if is_requested:
+            return True
+        # Each history has a beginning. If the limits of age or size have set it, the other members have about the same.
+        if gap.time < datetime.now(UTC) - EXPECTED_REACH:
+            return False
+        history = (await read_status(self._session)).history
+        return history.bytes < history.max_bytes / 2
+
+
+async def _read_page(record: ReadHistoryRequest, session: Session) -> HistoryPage:
+    request = Request(OpCode.READ_HISTORY, record.encode(), record.path, is_repeatable=True)
+    return HistoryPage.decode((await session.call_extension(request)).frame, ANSWER_OFFSET)
+
+
+def _past_change(record: HistoryRecord, chroot: Chroot) -> PastChange:
+    return PastChange(
+        record.zxid,
+        time_of(record.time_ms),
+        EventType(record.type),
+        chroot.to_client(record.path),
+        next((PastZnode(old.data, old.stat, record.old_acl) for old in record.old_znode), None),
+        next((PastZnode(new.data, new.stat, None) for new in record.new_znode), None),
+        record.author if record.author.kind else None,
+        record.owner if record.owner.kind else None,
+        DeletionReason(record.reason) if record.reason else None,
+    )

@@ -1,0 +1,134 @@
+"""The operations of `Client.history`."""
+
+from __future__ import annotations
+
+from math import inf
+
+from coord_client._admin.operators import as_operator
+from coord_client._history.pages import ALL_DATA, Bound, HistoryReader, Selection
+from coord_client._history.results import History, Moment, PastChange, PastZnode, Tenure
+from coord_client._history.tenures import HolderQuery
+from coord_client._history.undoing import read_children, read_znodes
+from coord_client._operations.base_client import BaseClient
+from coord_client._session.connection import Request
+from coord_protocol.arguments import require_type
+from coord_protocol.errors import LocalProtocolError
+from coord_protocol.extensions import EraseHistoryRequest, HistoryScope
+from coord_protocol.requests import OpCode
+
+
+class ClusterHistory:
+    """The past of the cluster's znodes. `Client.history` returns it.
+
+    A *moment* is a zxid (`int`), a time (`datetime`; local if it has no time zone), or a distance into the past
+    (`timedelta`). Times are compared with the clock of the leader that made a change. A `since` or `at` in the future
+    raises `LocalProtocolError`.
+
+    If the connected member's history does not reach back far enough, a query continues at the other members. It uses a
+    second session for that, so the client's own session and its locks are not affected.
+
+    All methods raise `ExtensionUnavailable` on ZooKeeper. The queries raise `NoAuth` if `path` is unreadable.
+    """
+
+    def __init__(self, reader: HistoryReader) -> None:
+        self._reader = reader
+        self._client: BaseClient = reader.client
+
+    async def changes(
+        self,
+        path: str,
+        *,
+        since: Moment | None = None,
+        until: Moment | None = None,
+        recursive: bool = False,
+        only_ephemeral: bool = False,
+        limit: int | None = None,
+        max_data_bytes: int | None = None,
+    ) -> History[PastChange]:
+        """Return the changes of the znode `path` after `since`, up to and including `until`. It need not exist.
+
+        `recursive`: also return the changes of all descendants. `only_ephemeral`: return only the changes of znodes
+        that a session or lease owns. `limit`: return only the newest changes, at most this many. `max_data_bytes`:
+        length to which the data of each version is cut.
+
+        Check `gap` and `is_filtered` of the result before you conclude that nothing has changed.
+        """
+        for name, number, least in (("limit", limit, 1), ("max_data_bytes", max_data_bytes, 0)):
+            require_type(name, number, int, optional=True)
+            if number is not None and not least <= number < 2**31:
+                raise LocalProtocolError(f"{path}: {name} must be from {least} to {2**31 - 1}, not {number}")
+        scope = HistoryScope.SUBTREE if recursive else HistoryScope.ZNODE
+        selection = Selection(path, scope, only_ephemeral, ALL_DATA if max_data_bytes is None else max_data_bytes)
+        present, oldest, last = await self._period(path, since, until)
+        newest = present if last is None or last.ms else last.zxid
+        items: list[PastChange] = []
+        with self._client.session.past.pinned(path):
+            coverage = await self._reader.read(
+                selection,
+                items.append,
+                newest=newest,
+                since=oldest,
+                until_ms=last.ms if last else 0,
+                limit=limit or inf,
+            )
+        if last and last.ms:
+            newest = items[0].zxid if items else (oldest or Bound()).zxid
+        return History(items[::-1], *coverage, newest)
+
+    async def holders(
+        self, path: str, *, since: Moment | None = None, until: Moment | None = None, recursive: bool = False
+    ) -> History[Tenure]:
+        """Return the holders of the lock, election or semaphore `path` at any time between `since` and `until`.
+
+        The recipes of kazoo and Curator are recognized too. `path` can also be a party, or any ephemeral znode, such as
+        the znode of a lease. Contenders that have only waited are left out. Each tenure has its real beginning and end,
+        also if they are outside of the period.
+
+        `recursive`: also return the holders of everything below `path`. This reads all znodes of the subtree.
+
+        If `is_filtered` is set in the result, a contender may be listed although it waited for a hidden holder.
+        """
+        present, oldest, last = await self._period(path, since, until)
+        with self._client.session.past.pinned(path):
+            return await HolderQuery(self._reader, path, oldest, recursive=recursive).run(present, last)
+
+    async def read(
+        self, path: str, *, at: Moment, recursive: bool = False, with_acls: bool = False
+    ) -> dict[str, PastZnode]:
+        """Return the znode `path` as it was at the moment `at`, by its path. The result is empty if it did not exist.
+
+        `recursive`: also return its descendants, all at the same moment. The servers' own znodes in /zookeeper are left
+        out. `with_acls`: also return the ACLs.
+
+        Raises `HistoryCompacted` if no member's history reaches back to `at`, and `NoAuth` if ACLs hide a znode or one
+        of its changes since then.
+
+        `Stat.pzxid` is only an upper bound if children were created or deleted later. Without `recursive`, the fields
+        about children can be from a later time if ACLs hide a child.
+        """
+        return await read_znodes(self._reader, path, at, recursive=recursive, with_acls=with_acls)
+
+    async def children(self, path: str, *, at: Moment) -> list[str]:
+        """Return the sorted names of the children that `path` had at the moment `at`.
+
+        Raises `NoNode` if `path` did not exist then, and the errors of `read`.
+        """
+        return await read_children(self._reader, path, at)
+
+    async def erase(self) -> None:
+        """Erase the history of all members, for example after a secret was stored by mistake.
+
+        Requires operator rights, see `Client.end_lease`. Watches can no longer resume from earlier positions.
+        """
+        request = Request(OpCode.ERASE_HISTORY, EraseHistoryRequest().encode(), is_repeatable=True)
+        await as_operator(self._client, lambda client: client.session.call_extension(request))
+
+    async def _period(
+        self, path: str, since: Moment | None, until: Moment | None
+    ) -> tuple[int, Bound | None, Bound | None]:
+        """Return the present zxid, and the bounds of a period."""
+        reader = self._reader
+        present = await reader.present(path)
+        oldest = None if since is None else await reader.bound(path, "since", since)
+        last = None if until is None else await reader.bound(path, "until", until, may_be_future=True)
+        return max(present, (oldest or Bound()).zxid), oldest, last

@@ -1,0 +1,125 @@
+"""The arguments and results of `Client.history`."""
+
+from datetime import UTC, datetime, timedelta
+from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
+
+from coord_client.recipes._recognition import HoldingKind
+from coord_protocol.extensions import DeletionReason, Party
+from coord_protocol.records import ACL, EventType, Stat
+
+T = TypeVar("T")
+
+Moment: TypeAlias = int | datetime | timedelta
+"""A zxid, a time, or the distance from now into the past. A time without a time zone is local."""
+
+EPOCH: Final = datetime.fromtimestamp(0, UTC)
+MILLISECOND: Final = timedelta(milliseconds=1)
+
+
+def time_of(ms: int) -> datetime:
+    """Return the time for a value of the leader's clock."""
+    return EPOCH + ms * MILLISECOND
+
+
+class PastZnode(NamedTuple):
+    """A znode at one moment."""
+
+    data: bytes | None
+    """None if the znode has null as its data, which Java clients distinguish from empty data."""
+
+    stat: Stat
+    """Metadata. `data_length` is the whole length, also if `data` was cut."""
+
+    acl: tuple[ACL, ...] | None
+    """The ACL, as `Client.get_acl` would have shown it; None if it was not read."""
+
+
+class PastChange(NamedTuple):
+    """One change of a znode in the past."""
+
+    zxid: int
+    """Zxid of the transaction."""
+
+    time: datetime
+    """Time of the change on the leader's clock."""
+
+    type: EventType
+    """CREATED, DATA_CHANGED or DELETED; NONE for a new ACL."""
+
+    path: str
+    """Path of the znode."""
+
+    old: PastZnode | None
+    """The znode before the change; None for a creation. It has no data if the change is a new ACL."""
+
+    new: PastZnode | None
+    """The znode after the change, without its ACL; None for a deletion. It has no data if the change is a new ACL."""
+
+    author: Party | None
+    """Session that has made the change; None for an expiry, and for a merge of CRDT writes."""
+
+    owner: Party | None
+    """Session or lease that owns the znode; None if the znode is not ephemeral."""
+
+    reason: DeletionReason | None
+    """Reason for a deletion; None for other changes."""
+
+
+class Tenure(NamedTuple):
+    """The period in which one session or lease has held a lock, a leadership, a permit or an ephemeral znode."""
+
+    path: str
+    """Path of the lock, election, semaphore or group. For the other kinds, this is the path of the znode."""
+
+    kind: HoldingKind
+    """Recipe that the znode belongs to. LEASE and ZNODE are other znodes of a lease and of a session."""
+
+    name: str
+    """Name that the contender has stored in its znode, or else the name of `owner`; "" if it has neither."""
+
+    token: int
+    """Fencing token of the holder: the zxid at which its znode was created."""
+
+    znode: str
+    """Path of the holder's own znode."""
+
+    owner: Party
+    """Session or lease that owns the znode."""
+
+    since: datetime | None
+    """Time at which the contender became the holder; None if that was before the history begins."""
+
+    until: datetime | None
+    """Time at which the znode was deleted; None while it exists."""
+
+    reason: DeletionReason | None
+    """Reason why the tenure has ended; None while it lasts."""
+
+    ended_by: Party | None
+    """Session that has ended the tenure; None while it lasts, and after an expiry."""
+
+
+class Gap(NamedTuple):
+    """The beginning of the history. Earlier changes are unknown."""
+
+    zxid: int
+    """The history has all changes after this zxid."""
+
+    time: datetime
+    """Time of that zxid."""
+
+
+class History(NamedTuple, Generic[T]):
+    """The result of a query, and the limits of that result."""
+
+    items: list[T]
+    """Changes or tenures, the oldest first."""
+
+    gap: Gap | None
+    """None if the history covers the whole requested period. Otherwise the items before the gap are missing."""
+
+    is_filtered: bool
+    """Whether ACLs have hidden something from this client."""
+
+    zxid: int
+    """Zxid up to which the result is complete. Pass it as `since` to get the later changes."""

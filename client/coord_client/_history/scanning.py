@@ -1,0 +1,79 @@
+"""Read the present znodes of a subtree. A scan reads one znode after the other, so it can see a part of a
+transaction."""
+
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from coord_client._history.results import PastZnode
+from coord_client._operations.base_client import BaseClient
+from coord_client._runtime.concurrency import for_each
+from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_protocol.errors import NoAuth, NoNode
+from coord_protocol.paths import join
+from coord_protocol.requests import GetDataRequest, GetDataResponse, OpCode
+
+SYSTEM_ROOT: Final = "/zookeeper"
+
+STEP_ZNODES: Final = 2000
+"""Znodes that a scan reads between two calls of its `on_step`."""
+
+OnStep = Callable[[int], Awaitable[None]]
+"""Function that a scan calls with the number of znodes that it has found so far."""
+
+
+async def scan(
+    client: BaseClient,
+    root: str,
+    *,
+    follows: Callable[[str], bool] | None,
+    with_acls: bool = False,
+    on_step: OnStep | None = None,
+    refused: list[str] | None = None,
+) -> dict[str, PastZnode]:
+    """Return `root` and its descendants by path; nothing if `root` does not exist.
+
+    `follows` selects descendants by their paths, and None selects no descendant. The servers' own znodes are left out,
+    unless `root` is one of them. An unreadable znode is added to `refused`, or without that list raises `NoAuth`.
+    """
+    found: dict[str, PastZnode] = {}
+    waiting = [root]
+
+    async def read(path: str) -> None:
+        try:
+            znode = await _get(client, path)
+            acl = (await client.get_acl(path))[0] if with_acls else None
+            if follows and znode.stat.num_children:
+                children = (join(path, name) for name in await client.list_children(path))
+                waiting.extend(each for each in children if follows(each) and not is_left_out(client, root, each))
+            found[path] = PastZnode(znode.data, znode.stat, acl)
+        except NoNode:
+            return
+        except NoAuth:
+            if refused is None:
+                raise
+            refused.append(path)
+
+    while waiting:
+        step = waiting[-STEP_ZNODES:]
+        del waiting[-STEP_ZNODES:]
+        await for_each(step, read)
+        if on_step:
+            await on_step(len(found))
+    return found
+
+
+def all_paths(_: str) -> bool:
+    """Select all descendants for `scan`."""
+    return True
+
+
+def is_left_out(client: BaseClient, root: str, path: str) -> bool:
+    """Return whether `path` is one of the servers' own znodes, and `root` is not."""
+    return root == "/" and not client.session.chroot.path and f"{path}/".startswith(f"{SYSTEM_ROOT}/")
+
+
+async def _get(client: BaseClient, path: str) -> GetDataResponse:
+    """Read a znode. `Client.get` would turn null into empty data."""
+    full = client.session.chroot.to_server(path)
+    request = Request(OpCode.GET_DATA, GetDataRequest(full, watch=False).encode(), full, is_repeatable=True)
+    return GetDataResponse.decode((await client.session.call(request)).frame, ANSWER_OFFSET)

@@ -1,0 +1,155 @@
+"""Read znodes as they were at one moment: scan the present, and then undo all changes since that moment.
+
+The scan has seen some of the changes that were made while it ran, and has missed others. That does not matter, because
+the oldest change of a znode after the moment has the znode as it was at that moment.
+
+A time stands for the last change that is not later. So the undone changes are always an end of the log, also if the
+leader's clock has stepped back.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from coord_client._history.pages import Bound, Coverage, HistoryReader, Selection
+from coord_client._history.results import Moment, PastChange, PastZnode
+from coord_client._history.scanning import OnStep, all_paths, is_left_out, scan
+from coord_protocol.errors import HistoryCompacted, NoAuth, NoNode
+from coord_protocol.extensions import HistoryScope
+from coord_protocol.paths import parent_of, split
+from coord_protocol.records import EventType
+
+
+class _Undo:
+    """The result of a scan, from which changes are taken back, the newest first."""
+
+    def __init__(self, znodes: dict[str, PastZnode]) -> None:
+        self.znodes = znodes
+        self._exact: set[str] = set()
+        """Paths whose `Stat` is known to count all changes of children that are still to be undone."""
+
+    def take_back(self, change: PastChange) -> None:
+        path, old = change.path, change.old
+        if old is None:
+            self.znodes.pop(path, None)
+        elif change.type != EventType.NONE:
+            self.znodes[path] = old
+        elif path in self.znodes:
+            self.znodes[path] = old._replace(data=self.znodes[path].data)
+        self._exact.add(path)
+        if change.type in (EventType.CREATED, EventType.DELETED) and path != "/":
+            self._uncount(parent_of(path), change)
+
+    def _uncount(self, path: str, change: PastChange) -> None:
+        """Take the creation or deletion of a child out of the `Stat` of `path`, unless the scan has missed it."""
+        parent = self.znodes.get(path)
+        if parent is None or (path not in self._exact and change.zxid > parent.stat.pzxid):
+            return
+        cversion, children = parent.stat.cversion - 1, parent.stat.num_children + (1 if change.old else -1)
+        pzxid = change.zxid - 1 if cversion else parent.stat.czxid
+        stat = parent.stat._replace(cversion=cversion, num_children=children, pzxid=pzxid)
+        self.znodes[path] = parent._replace(stat=stat)
+        self._exact.add(path)
+
+
+class _Rewind:
+    """The changes from the end of a scan back to a moment. `start` is a zxid from before the scan."""
+
+    def __init__(self, reader: HistoryReader, selection: Selection, start: int, moment: Bound) -> None:
+        self._reader = reader
+        self._selection = selection
+        self._start = self._fetched = start
+        self._moment = moment
+        self._recent: list[PastChange] = []
+        """Changes after `start`, the oldest first. They are undone whatever time the leader's clock gave them."""
+
+    async def fetch_recent(self) -> None:
+        """Fetch the latest changes. A long scan does this in between, because the history may be short."""
+        newest = self._reader.client.session.past.zxid
+        changes: list[PastChange] = []
+        await self._read(changes.append, newest, Bound(self._fetched))
+        self._recent += reversed(changes)
+        self._fetched = newest
+
+    async def run(self, take: Callable[[PastChange], object]) -> None:
+        """Pass all changes to `take`, the newest first. Raises `HistoryCompacted` and `NoAuth` if some are missing."""
+        await self.fetch_recent()
+        for change in reversed(self._recent):
+            take(change)
+        await self._read(take, self._start, self._moment)
+
+    async def _read(self, take: Callable[[PastChange], object], newest: int, since: Bound) -> None:
+        _require_all(self._selection.path, await self._reader.read(self._selection, take, newest=newest, since=since))
+
+
+def _require_all(path: str, coverage: Coverage) -> None:
+    if gap := coverage.gap:
+        begin = f"zxid {gap.zxid}, {gap.time.isoformat(timespec='seconds')}"
+        raise HistoryCompacted(path, f"the history begins at {begin}; choose a later moment, or use a backup")
+    if coverage.is_filtered:
+        raise NoAuth(path, "it hides some of the changes since that moment; use credentials that may read all znodes")
+
+
+async def read_znodes(
+    reader: HistoryReader,
+    path: str,
+    at: Moment | None,
+    *,
+    recursive: bool,
+    with_acls: bool,
+    on_step: OnStep | None = None,
+) -> dict[str, PastZnode]:
+    """Return the znodes at a moment by path; see `ClusterHistory.read`. None stands for the present."""
+    client, start = reader.client, await reader.present(path)
+    moment = Bound(start) if at is None else await reader.bound(path, "at", at)
+    start = max(start, moment.zxid)
+    rewind = _Rewind(reader, Selection(path, HistoryScope.SUBTREE if recursive else HistoryScope.ZNODE), start, moment)
+
+    async def after_step(count: int) -> None:
+        await rewind.fetch_recent()
+        if on_step:
+            await on_step(count)
+
+    with client.session.past.pinned(path):
+        scanned = await scan(
+            client, path, follows=all_paths if recursive else None, with_acls=with_acls, on_step=after_step
+        )
+        own = {} if recursive else dict(scanned)
+        await rewind.run(_Undo(scanned).take_back)
+        if not recursive and path in scanned and scanned[path].stat.cversion:
+            # The counters of a parent also depend on the changes of its children, whose data is not needed.
+            children = Selection(path, HistoryScope.CHILDREN, max_data_bytes=0)
+            with suppress(NoAuth):
+                await _Rewind(reader, children, start, moment).run(_Undo(own).take_back)
+                scanned[path] = scanned[path]._replace(stat=own[path].stat)
+    return {
+        each: znode if with_acls else znode._replace(acl=None)
+        for each, znode in sorted(scanned.items())
+        if not is_left_out(client, path, each)
+    }
+
+
+async def read_children(reader: HistoryReader, path: str, at: Moment) -> list[str]:
+    """Return the sorted names of a znode's children at a moment. Raises `NoNode`."""
+    client, start = reader.client, await reader.present(path)
+    moment = await reader.bound(path, "at", at)
+    rewind = _Rewind(reader, Selection(path, HistoryScope.CHILDREN, max_data_bytes=0), max(start, moment.zxid), moment)
+    names: set[str] = set()
+    exists = False
+
+    def take_back(change: PastChange) -> None:
+        nonlocal exists
+        if change.path == path:
+            exists = change.old is not None
+        elif change.old is None:
+            names.discard(split(change.path)[1])
+        else:
+            names.add(split(change.path)[1])
+
+    with client.session.past.pinned(path):
+        with suppress(NoNode):
+            names.update(await client.list_children(path))
+            exists = True
+        await rewind.run(take_back)
+    if not exists:
+        raise NoNode(path, summary="the znode did not exist at that moment")
+    return sorted(names)
