@@ -138,18 +138,16 @@ class HistoryReader:
                 limit -= len(page.changes)
                 if limit <= 0 or not (page.has_more or page.has_gap):
                     return Coverage(None, is_filtered)
+                record.before, record.skip = page.before, page.skip
                 if not page.has_gap:
-                    record.before, record.skip = page.before, page.skip
                     continue
-                if page.reaches_zxid < record.before:
-                    record.before, record.skip = page.reaches_zxid, 0
                 reach = Gap(page.reaches_zxid, time_of(page.reaches_ms))
                 if gap is None and not await self._is_worth_a_search(reach, is_requested=is_requested):
                     return Coverage(reach, is_filtered)
                 gap = min(reach, gap or reach)
                 await others.leave()
             assert gap is not None, "only a search ends without a page"
-            valid_until = inf if others.has_seen_all else anyio.current_time() + SEARCH_PAUSE
+            valid_until = inf if others.is_complete else anyio.current_time() + SEARCH_PAUSE
             self._searched = (session.past, gap.zxid, valid_until)
             return Coverage(gap, is_filtered)
         finally:

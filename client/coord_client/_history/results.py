@@ -122,4 +122,5 @@ class History(NamedTuple, Generic[T]):
     """Whether ACLs have hidden something from this client."""
 
     zxid: int
-    """Zxid up to which the result is complete. Pass it as `since` to get the later changes."""
+    """Zxid up to which the result is complete. Pass it as `since` to get the later changes. If `until` was a time, this
+    is the zxid of the newest item, and can be 0 without items."""

@@ -110,17 +110,15 @@ class HolderQuery:
 
     async def _read_lifetimes(self, start: int) -> None:
         """Read the ephemeral znodes that have existed at any time since the beginning of the period."""
-        roots = [self._path]
-        await self._scan(self._path)
-        if not self._is_recursive:
-            roots += [join(self._path, CURATOR_PERMITS), join(self._path, CURATOR_QUEUE)]
-            await for_each(roots[1:], self._scan)
+        permits, queue = join(self._path, CURATOR_PERMITS), join(self._path, CURATOR_QUEUE)
+        await for_each([self._path] if self._is_recursive else [self._path, permits, queue], self._scan)
         self._newest = self._client.session.past.zxid
         await self._read_period(self._path, start)
-        for root in roots[1:]:
-            if root == roots[1] or any(names.is_curator_permit(path) for path, _ in self._lifetimes):
-                with suppress(NoAuth):  # the scan has noted it
-                    await self._read_period(root, start)
+        if not self._is_recursive:
+            with suppress(NoAuth):  # the scan has noted it
+                await self._read_period(permits, start)
+                if any(parent_of(path) == permits for path, _ in self._lifetimes):
+                    await self._read_period(queue, start)
 
     async def _scan(self, root: str) -> None:
         def is_contender(path: str) -> bool:
@@ -144,8 +142,7 @@ class HolderQuery:
                 self._lifetimes[path, znode.stat.czxid] = _Lifetime(path, znode, owner)
 
     async def _read_period(self, root: str, start: int) -> None:
-        scope = HistoryScope.SUBTREE if self._is_recursive else HistoryScope.CHILDREN
-        selection = Selection(root, scope, only_ephemeral=True, max_data_bytes=MAX_NAME_BYTES)
+        selection = _ephemerals(root, HistoryScope.SUBTREE if self._is_recursive else HistoryScope.CHILDREN)
         # The changes during the scan are needed whatever time the leader's clock gave them.
         for newest, since in ((self._newest, Bound(start)), (start, self._since)):
             coverage = await self._reader.read(selection, self._add, newest=newest, since=since)
@@ -153,18 +150,19 @@ class HolderQuery:
 
     async def _read_beginnings(self, holders: Iterable[_Holder]) -> None:
         """Read the changes from before the period that the holders' tenures depend on."""
-        oldest: dict[str, int] = {}
+        oldest: dict[Selection, int] = {}
         for holder in holders:
             lifetime = holder.lifetime
-            if (holder.may_have_waited and not holder.begin) or (_may_be_released(lifetime) and not lifetime.creation):
-                root = holder.path if holder.may_have_waited else lifetime.path
-                oldest[root] = min(oldest.get(root, lifetime.token), lifetime.token)
-        for root, token in oldest.items():
-            # All znodes of Curator's semaphore are two levels below its path.
-            is_deep = any(each.path == root and each.kind == HoldingKind.SEMAPHORE for each in holders)
-            selection = Selection(
-                root, HistoryScope.SUBTREE if is_deep else HistoryScope.CHILDREN, True, MAX_NAME_BYTES
-            )
+            if holder.may_have_waited and not holder.begin:
+                # The znodes of Curator's semaphore are two levels below its path.
+                scope = HistoryScope.SUBTREE if holder.kind == HoldingKind.SEMAPHORE else HistoryScope.CHILDREN
+                selection = _ephemerals(holder.path, scope)
+            elif _may_be_released(lifetime) and not lifetime.creation:
+                selection = _ephemerals(lifetime.path, HistoryScope.ZNODE)
+            else:
+                continue
+            oldest[selection] = min(oldest.get(selection, lifetime.token), lifetime.token)
+        for selection, token in oldest.items():
             coverage = await self._reader.read(
                 selection, self._add, newest=self._newest, since=Bound(token - 1), is_optional=True
             )
@@ -223,6 +221,10 @@ class HolderQuery:
             if path == self._path or not path.endswith(QUEUE_SUFFIX):
                 holders += _contenders(path, queue)
         return [holder for holder in holders if holder.has_held]
+
+
+def _ephemerals(path: str, scope: HistoryScope) -> Selection:
+    return Selection(path, scope, only_ephemeral=True, max_data_bytes=MAX_NAME_BYTES)
 
 
 def _contenders(path: str, queue: list[_Lifetime]) -> Iterator[_Holder]:

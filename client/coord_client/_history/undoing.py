@@ -120,7 +120,8 @@ async def read_znodes(
             children = Selection(path, HistoryScope.CHILDREN, max_data_bytes=0)
             with suppress(NoAuth):
                 await _Rewind(reader, children, start, moment).run(_Undo(own).take_back)
-                scanned[path] = scanned[path]._replace(stat=own[path].stat)
+                if path in own and own[path].stat.mzxid == scanned[path].stat.mzxid:
+                    scanned[path] = scanned[path]._replace(stat=own[path].stat)
     return {
         each: znode if with_acls else znode._replace(acl=None)
         for each, znode in sorted(scanned.items())

@@ -127,6 +127,8 @@ class ChangeStream:
         """Path of the watched znode."""
         self._session = session
         self._others = others
+        self._search: anyio.CancelScope | None = None
+        """Scope of the latest read at another member."""
         full = session.chroot.to_server(path)
         self._cursor = HistoryCursor(session, full, after, is_recursive=recursive, omits_data=False)
         self._unread: deque[ChangeRecord] = deque()
@@ -154,6 +156,8 @@ class ChangeStream:
     def close(self) -> None:
         """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
         self._is_closed = True
+        if self._search is not None:
+            self._search.cancel()
         if self._next_change is not None and not self._next_change.has_fired:
             self._next_change.cancel()
             self._next_change.fire(WatchEvent(EventType.NONE, self.path, self._session.last_zxid + 1))
@@ -185,16 +189,21 @@ class ChangeStream:
         try:
             await self._fetch_here()
         except HistoryCompacted:
-            if self._others is None:
+            if self._others is None or not await self._fetch_elsewhere(self._others):
                 raise
-            page = await self._cursor.read_elsewhere(self._others)
-            if page is None:
-                await self._others.close()
-                raise
-            self._unread += page.changes
         else:
             if self._others is not None:
                 await self._others.close()
+
+    async def _fetch_elsewhere(self, others: OtherMembers) -> bool:
+        """Fetch the next page from another member. Return False if no member has it."""
+        with anyio.CancelScope() as self._search:
+            page = None if self._is_closed else await self._cursor.read_elsewhere(others)
+            if page is not None:
+                self._unread += page.changes
+                return True
+            await others.close()
+        return self._is_closed
 
     async def _fetch_here(self) -> None:
         watch = Change()

@@ -46,11 +46,12 @@ class OtherMembers:
         self._unseen: set[int] | None = None
         """Ids of the members that were not reached so far; None before the search begins."""
         self._repeats_left = 0
+        self._has_failed = False
 
     @property
-    def has_seen_all(self) -> bool:
-        """Whether the search has reached each member."""
-        return self._unseen is not None and not self._unseen
+    def is_complete(self) -> bool:
+        """Whether each member was asked, and no read has failed."""
+        return self._unseen == set() and not self._has_failed
 
     async def ask(self, read: Callable[[Session], Awaitable[T]]) -> T | None:
         """Return the result of `read` at another member, or None if it has raised an error at all remaining members.
@@ -63,6 +64,7 @@ class OtherMembers:
             except NoAuth:
                 raise
             except CoordError:
+                self._has_failed = True
                 await self.leave()
         return None
 
@@ -83,7 +85,8 @@ class OtherMembers:
             self._addresses = deque(self._addresses_to_try(own))
             self._unseen = set(own.members) - {own.member}
             self._repeats_left = BALANCER_TRIES * len(own.members)
-        while self._unseen and self._addresses:
+        unseen = self._unseen
+        while unseen and self._addresses:
             await self.leave()
             address = self._addresses[0]
             try:
@@ -96,8 +99,8 @@ class OtherMembers:
             if self._repeats_left and not _is_own_address(address, status):
                 self._repeats_left -= 1
                 self._addresses.append(address)
-            if status.member in self._unseen and visit.past.cluster == self._session.past.cluster:
-                self._unseen.remove(status.member)
+            if status.member in unseen and visit.past.cluster == self._session.past.cluster:
+                unseen.remove(status.member)
                 self._visit = visit
                 return visit
         await self.leave()
