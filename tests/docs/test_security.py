@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from coord.core.config import RETAINED_LOG_BYTES, SNAPSHOT_LOG_BYTES, Limits
+from coord.core.config import RETAINED_LOG_BYTES, SNAPSHOT_LOG_BYTES, HistorySettings, Limits
 from coord.core.raft.types import BATCH_OVERHEAD_BYTES
 from coord.core.state import acl, command_bodies, leases, system
 from coord.core.state.history.change_history import MEMORY_BYTES
@@ -25,6 +25,7 @@ def test_tables_of_limits_match_the_code() -> None:
     """The tables have each setting of `[limits]`."""
     settings = {f"limits.{name}": value for name, value in asdict(Limits()).items()}
     settings["limits.max_multi_operations"] = Limits().multi_operations
+    settings |= {f"history.{name}": getattr(HistorySettings(), name) for name in ("memory_bytes", "max_bytes")}
     limits = settings | {"MAX_HANDSHAKES": MAX_HANDSHAKES}
     for module in acl, command_bodies, leases, multi, paths, policies, records, system:
         limits |= vars(module)

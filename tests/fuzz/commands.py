@@ -164,6 +164,7 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
         lambda: commands.lease_keep_alive(*issuer, [number()] * pick([0, 1, 50_000])),
         lambda: commands.lease_revoke(*issuer, number()),
         lambda: commands.end_lease(*issuer, number()),
+        lambda: commands.erase_history(*issuer),
         lambda: commands.create_session(number(), text()),
         lambda: commands.attach_session(pick([session, number()]), number(), text()),
         lambda: commands.keep_alive([(number(), number())] * pick([0, 1, 10_000])),

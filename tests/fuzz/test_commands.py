@@ -110,6 +110,7 @@ def example_of(kind: int) -> bytes:
         commands.lease_grant(*issuer, 1000, "name", b"meta"),
         commands.lease_revoke(*issuer, machines.lease),
         commands.end_lease(*issuer, machines.lease),
+        commands.erase_history(*issuer),
         commands.change_members(*issuer, MembersChange((Joining(MemberId(2), "b:1"),), (MEMBER,))),
         commands.create_session(1000, "10.0.0.1"),
         commands.attach_session(machines.session, 1000, "10.0.0.1"),

@@ -105,7 +105,7 @@ def test_replicas_change_no_pod_and_initial_members_are_immutable() -> None:
         ("replicas=1", "less than initialMembers"),
         ("initialMembers=1", "cannot grow"),
         ("replicaCount=5", "replicaCount"),
-        ("resources.limits.memory=2Gi", "clients can fill 2624Mi: raise it"),
+        ("resources.limits.memory=2Gi", "clients can fill 2832Mi: raise it"),
         ("resources.limits.memory=4000000000", "give it in Mi or Gi"),
         ("env[0].name=COORD_LIMITS_MAX_STATE_BYTES", "use the value limits.stateMiB"),
         ("env[0].name=COORD_SUPER_DIGEST", "use the value superuserSecret"),
@@ -179,10 +179,10 @@ def test_upgrade_keeps_the_password(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("values", "state_mib", "memory"),
     [
-        ("", 256, "2624Mi"),
+        ("", 256, "2832Mi"),
         ("limits.stateMiB=2048", 2048, "11584Mi"),
         ("resources.limits.memory=2.75Gi", 256, "2.75Gi"),
-        ("resources=null", 256, "2624Mi"),
+        ("resources=null", 256, "2832Mi"),
     ],
 )
 def test_memory_limit_follows_the_limit_of_the_state(values: str, state_mib: int, memory: str) -> None:

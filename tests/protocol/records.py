@@ -8,6 +8,7 @@ from coord_protocol.extensions import (
     CrdtRequest,
     CreateWithLeaseRequest,
     EndLeaseRequest,
+    EraseHistoryRequest,
     FreshnessRequest,
     LeaseGrantRequest,
     LeaseInfoRequest,
@@ -18,6 +19,7 @@ from coord_protocol.extensions import (
     ProveRequest,
     RaiseCountersRequest,
     ReadChangesRequest,
+    ReadHistoryRequest,
     ReadLogRequest,
     ReadSnapshotRequest,
     SnapshotRequest,
@@ -110,6 +112,8 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CHILDREN_PAGE: ChildrenPageRequest,
     OpCode.RAISE_COUNTERS: RaiseCountersRequest,
     OpCode.READ_CHANGES: ReadChangesRequest,
+    OpCode.READ_HISTORY: ReadHistoryRequest,
+    OpCode.ERASE_HISTORY: EraseHistoryRequest,
 }
 
 RESPONSES: Final[dict[OpCode, type[Record]]] = {

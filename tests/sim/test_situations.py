@@ -86,6 +86,8 @@ REPLICATION_SITUATIONS = {
     "cluster made of what was left": scenarios.RESTORED_LOGS,
     "change set across sessions": scenarios.CHANGES_DURING_EXPIRIES,
     "watch position too old": scenarios.CHANGES_IN_SHORT_HISTORY,
+    "past too old": scenarios.CHANGES_IN_SHORT_HISTORY,
+    "past read": scenarios.CHANGES_IN_FILES,
 }
 
 

@@ -24,6 +24,7 @@ The frequent commands have packed bodies:
     MULTI             commands CREATE, DELETE, SET_DATA, CHECK, RAISE_COUNTERS; their session fields are ignored and
                       returned unchanged with the results
     CLOSE_SESSION     –
+    ERASE_HISTORY     –
     LEASE_KEEP_ALIVE  ids i64 …
     KEEP_ALIVE        (session i64 · epoch i64) …
 

@@ -42,7 +42,7 @@ limits:
   # Znodes and leases. Keep storage.size at ten times this value or more.
   stateMiB: 256
   watchesMiB: 128
-  # The latest changes, from which watches resume.
+  # The newest changes of the history. The older changes take up to 1 GiB of the volume.
   historyMiB: 16
   waitingRequestsMiB: 64
   unreadAnswersMiB: 64

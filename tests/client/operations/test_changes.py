@@ -153,20 +153,6 @@ async def test_slow_watcher_costs_nothing_and_learns_that_it_is_too_late() -> No
 
 
 @on_both_backends
-async def test_deletions_of_large_znodes_do_not_fill_the_history() -> None:
-    async with scene(history_bytes=SHORT_HISTORY) as (_, client, writer):
-        paths = [await writer.create(f"/app/{name}", bytes(SHORT_HISTORY)) for name in "abc"]
-        async with client.watch("/app", after="now") as changes:
-            await writer.delete(paths[0])
-            await writer.transaction().delete(paths[1]).delete(paths[2]).commit()
-
-            assert await drained(changes) == [
-                [(DELETED, paths[0], None)],
-                [(DELETED, path, None) for path in paths[1:]],
-            ]
-
-
-@on_both_backends
 async def test_position_of_a_quiet_watch_follows_the_writes_elsewhere() -> None:
     async with scene(history_bytes=SHORT_HISTORY) as (server, client, writer):
         async with client.watch("/app", after="now") as changes:

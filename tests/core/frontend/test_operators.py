@@ -25,6 +25,7 @@ FOR_ALL: Final = {
     OpCode.CHILDREN_PAGE,
     OpCode.RAISE_COUNTERS,
     OpCode.READ_CHANGES,
+    OpCode.READ_HISTORY,
 }
 """Extensions that any client may use. A new one requires operator rights unless it is listed here."""
 

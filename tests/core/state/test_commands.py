@@ -145,6 +145,7 @@ def test_kinds_keep_their_numbers() -> None:
         "END_LEASE": 12,
         "CHANGE_MEMBERS": 13,
         "RAISE_COUNTERS": 14,
+        "ERASE_HISTORY": 15,
         "CREATE_SESSION": 32,
         "ATTACH_SESSION": 33,
         "KEEP_ALIVE": 34,

@@ -117,7 +117,7 @@ LIMITED_ELSEWHERE = {CommandKind.ADD_AUTH, CommandKind.NAME_SESSION, CommandKind
 
 STORE_NOTHING = {
     *(CommandKind.DELETE, CommandKind.CHECK, CommandKind.RAISE_COUNTERS, CommandKind.CLOSE_SESSION),
-    *(CommandKind.LEASE_KEEP_ALIVE, CommandKind.LEASE_REVOKE, CommandKind.END_LEASE),
+    *(CommandKind.LEASE_KEEP_ALIVE, CommandKind.LEASE_REVOKE, CommandKind.END_LEASE, CommandKind.ERASE_HISTORY),
 }
 
 

@@ -63,6 +63,7 @@ CHANGES: dict[CommandKind, Callable[[Client, str, bytes], list[Outcome]]] = {
 WITHOUT_PATH = {
     *(CommandKind.CLOSE_SESSION, CommandKind.ADD_AUTH, CommandKind.NAME_SESSION, CommandKind.CHANGE_MEMBERS),
     *(CommandKind.LEASE_GRANT, CommandKind.LEASE_KEEP_ALIVE, CommandKind.LEASE_REVOKE, CommandKind.END_LEASE),
+    CommandKind.ERASE_HISTORY,
 }
 
 

@@ -29,6 +29,7 @@ REPLIES: Final = {
     OpCode.WHO_AM_I: requests.WhoAmIResponse,
     OpCode.LEASE_INFO: extensions.LeaseInfo,
     OpCode.READ_CHANGES: extensions.ChangesPage,
+    OpCode.READ_HISTORY: extensions.HistoryPage,
     OpCode.PROVE: extensions.HistoryProof,
     OpCode.FRESHNESS: extensions.Freshness,
     OpCode.CHILDREN_PAGE: extensions.ChildrenPage,

@@ -286,6 +286,8 @@ PROBES: Final[dict[str, Probe]] = {
     "childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(OWN, 0))),
     "last childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(PARENT, 1))),
     "readChanges": _asks((OpCode.READ_CHANGES, extensions.ReadChangesRequest(OWN, True, 2**62, 0, False, False))),
+    "readHistory": _asks((OpCode.READ_HISTORY, extensions.ReadHistoryRequest(OWN, 2, False, 0, 0, 0, 0, 0, -1))),
+    "eraseHistory": _operator_asks((OpCode.ERASE_HISTORY, extensions.EraseHistoryRequest())),
     "getAllChildrenNumber": _asks((OpCode.GET_ALL_CHILDREN_NUMBER, requests.GetAllChildrenNumberRequest("/"))),
     "getEphemerals": _asks((OpCode.GET_EPHEMERALS, requests.GetEphemeralsRequest("/"))),
     "multiRead": _asks((OpCode.MULTI_READ, encode_multi_request([_GET_DATA, *[_GET_CHILDREN] * 5]))),

@@ -1,19 +1,23 @@
 """Bugs of the watches that resume from a zxid, in the server and in the client."""
 
 from bisect import bisect_left
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from coord.core.frontend.handlers import changes
+from coord.core.replica import archive
 from coord.core.state.history.change_history import ChangeHistory
-from coord.core.state.history.changes import RecordedChange, Segment
+from coord.core.state.history.changes import Position, RecordedChange, Segment
+from coord.core.state.history.recorder import Recorder
 from coord.core.state.multi import Multi
 from coord.core.state.outcomes import MultiFailed, Steps
+from coord.core.state.znode import Znode
 from coord_client._operations.changes import ChangeSet, ChangeStream, HistoryCursor
 from coord_client._session.watches import Change, Watches
 from coord_client.recipes import TreeCache
-from coord_protocol.extensions import ChangesPage
+from coord_protocol.extensions import ChangesPage, HistoryPage
 from coord_protocol.records import EventType
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
@@ -62,13 +66,47 @@ def position_that_is_too_old_is_not_reported(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CHANGES_DURING_RESTARTS, "a watch misses no event", is_slow=True)
 def history_does_not_begin_at_the_snapshot(patch: pytest.MonkeyPatch) -> None:
     """A server that has started from a snapshot claims to have all changes."""
-    patch.setattr(ChangeHistory, "restart", lambda self, zxid: None)
+    patch.setattr(ChangeHistory, "restart", lambda self, zxid, time_ms: None)
 
 
 @bug(scenarios.CHANGES, "a watch shows only what the client may read", is_slow=True)
 def history_ignores_acls(patch: pytest.MonkeyPatch) -> None:
     """Any client can read the data of a closed znode through a watch on its parent."""
     patch.setattr(changes, "permits", lambda *_: True)
+
+
+@bug(scenarios.CHANGES_IN_FILES, "the past is as it was", "a watch misses no event", is_slow=True)
+def file_lacks_its_last_change(patch: pytest.MonkeyPatch) -> None:
+    """A segment is stored without its last change."""
+    encode = archive.encode_segment  # type: ignore[attr-defined]
+
+    def encode_less(segment: Segment) -> Any:
+        return encode(replace(segment, zxids=segment.zxids[:-1], paths=segment.paths[:-1]))
+
+    patch.setattr(archive, "encode_segment", encode_less)
+
+
+@bug(scenarios.CHANGES, "the past is as it was", is_slow=True)
+def write_does_not_record_the_old_value(patch: pytest.MonkeyPatch) -> None:
+    """A read of the past returns a later value."""
+    written = Recorder.written
+
+    def without_old_value(self: Recorder, path: str, zxid: int, znode: Znode, old: Znode | None, author: Any) -> Any:
+        return written(self, path, zxid, znode, old and znode, author)
+
+    patch.setattr(Recorder, "written", without_old_value)
+
+
+@bug(scenarios.CHANGES_IN_SHORT_HISTORY, "the past is as it was", is_slow=True)
+def gap_looks_like_no_changes(patch: pytest.MonkeyPatch) -> None:
+    """A query that reaches the start of the history ends as if it were complete."""
+    add_history = changes._add_history
+
+    def without_gap(page: HistoryPage, *arguments: Any) -> Position | None:
+        reached = add_history(page, *arguments)
+        return None if reached is None or reached.zxid <= page.reaches_zxid else reached
+
+    patch.setattr(changes, "_add_history", without_gap)
 
 
 # -- the client

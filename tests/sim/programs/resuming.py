@@ -2,7 +2,7 @@
 
 Each client has one watch at a time, whose change sets `tests.sim.checks.change_sets` checks. The client reads slowly
 now and then, and opens the watch again: at its position, at an earlier position, or at the present. Each client also
-has a tree cache, which uses the same history after a reconnect.
+has a tree cache, which uses the same history after a reconnect, and reads the past (`tests.sim.programs.past`).
 """
 
 from contextlib import suppress
@@ -19,6 +19,7 @@ from coord_client.recipes import TreeCache
 from coord_protocol.errors import BadVersion, HistoryCompacted, NodeExists, NoLease, NoNode, NotEmpty
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from tests.sim.checks.change_sets import WatchModel
+from tests.sim.programs.past import PastReader
 from tests.sim.programs.program import EXPECTED, Program, Znodes
 
 ROOT: Final = "/watched"
@@ -205,6 +206,7 @@ async def changes(program: Program) -> None:
         trio.open_nursery() as nursery,
     ):
         nursery.start_soon(watcher.run)
+        nursery.start_soon(program.repeat, PastReader(program, (ROOT, f"{ROOT}/a", f"{ROOT}/a", PLAIN[0])).step)
         await program.retry(partial(program.client.ensure_path, f"{ROOT}/a"))
         await program.repeat(writer.step)
         await program.retry(writer.delete_container)

@@ -18,7 +18,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- /* MiB that a pod needs if clients reach all limits. The README of the packaging explains the terms. */}}
 {{- define "coord.neededMiB" -}}
 {{- with .Values.limits }}
-{{- add (mul 5 .stateMiB) .watchesMiB .historyMiB .waitingRequestsMiB .unreadAnswersMiB 1024 }}
+{{- add (mul 5 .stateMiB) .watchesMiB .historyMiB .waitingRequestsMiB .unreadAnswersMiB 1280 }}
 {{- end }}
 {{- end }}
 

@@ -4,26 +4,35 @@ import tracemalloc
 
 import pytest
 
+from coord.core.state.history.changes import Position
 from tests.core.state.world import ANYONE, MachineWorld
+
+
+def recorded_zxids(world: MachineWorld) -> list[int]:
+    return [zxid for segment in world.machine.history.segments for zxid in segment.zxids]
 
 
 @pytest.mark.parametrize("length", [0, 4000, 30_000])
 def test_history_keeps_the_newest_changes_within_its_limit(length: int) -> None:
     world = MachineWorld()
     client, history = world.session(), world.machine.history
-    client.create("/a")
-    history.max_bytes = 100_000
+    paths = [f"/{number}" for number in range(100)]
+    history.memory_bytes = 200_000
+    world.machine.history.flush(world.zxid, 0)
     tracemalloc.start()
 
-    for _ in range(400):
-        client.set_data("/a", bytes(length))
-        world.znode("/a").get_data_body()
+    for path in paths * 4:
+        client.create(path, bytes(length))
+        world.znode(path).get_data_body()
+        client.set_data(path, bytes(length))
+        world.znode(path).get_data_body()
+        client.delete(path)
 
     memory, _ = tracemalloc.get_traced_memory()
     tracemalloc.stop()
-    assert memory < history.max_bytes + 3 * length
-    assert history.changes
-    assert [change.zxid for change in history.changes] == list(range(history.start + 1, world.zxid + 1))
+    assert memory < history.memory_bytes + 3 * length
+    assert recorded_zxids(world) == list(range(history.start.complete_after + 1, world.zxid + 1))
+    assert recorded_zxids(world)
 
 
 def test_history_begins_at_the_snapshot() -> None:
@@ -32,15 +41,15 @@ def test_history_begins_at_the_snapshot() -> None:
 
     world.restart_from_snapshot()
 
-    assert world.machine.history.start == world.zxid
-    assert world.machine.history.changes == []
+    assert world.machine.history.start == Position(world.zxid)
+    assert recorded_zxids(world) == []
 
 
 def test_history_counts_the_acls_that_only_it_keeps_alive() -> None:
     """A short command can delete a znode with a long ACL."""
     world = MachineWorld()
     client, history = world.session(), world.machine.history
-    history.max_bytes = 100_000
+    history.memory_bytes = 100_000
     paths = [f"/{number}" for number in range(50)]
     for path in paths:
         client.create(path, acl=[*ANYONE, *[(1, "digest", f"{path}{entry}:{'x' * 1000}") for entry in range(20)]])
@@ -48,4 +57,4 @@ def test_history_counts_the_acls_that_only_it_keeps_alive() -> None:
     for path in paths:
         client.delete(path)
 
-    assert 0 < len(history.changes) <= history.max_bytes // 20_000
+    assert 0 < len(recorded_zxids(world)) <= history.memory_bytes // 20_000

@@ -1,0 +1,101 @@
+"""A cluster whose history has many small files, and functions that read that history with raw requests."""
+
+from typing import Any, Final, NamedTuple
+
+from coord.core.config import HistorySettings
+from coord.core.raft.types import MemberId
+from coord.server.storage.history_files import HISTORY_NAME
+from coord.server.storage.memory import MemoryFiles
+from coord_protocol.extensions import (
+    EXTENSIONS_VERSION,
+    ChangesPage,
+    HistoryPage,
+    HistoryRecord,
+    HistoryScope,
+    ReadChangesRequest,
+    ReadHistoryRequest,
+)
+from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
+from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode, SetACLRequest, SetDataRequest
+from tests.core.world import Client, World
+
+SMALL_MEMORY: Final = 20_000
+"""Bytes for about 15 changes. A file then has about 10 changes."""
+
+MAX_PAGES: Final = 10_000
+
+
+def small_world(size: int = 1, **settings: Any) -> World:
+    """`settings`: fields of `HistorySettings`."""
+    return World(size, history=HistorySettings(memory_bytes=SMALL_MEMORY, **settings))
+
+
+def files_of(world: World, member: int = 1) -> MemoryFiles:
+    return world.disks[MemberId(member)].directory.subdirectory(HISTORY_NAME)
+
+
+class Past(NamedTuple):
+    """The result of all pages of a query."""
+
+    changes: list[HistoryRecord]
+    """The oldest first."""
+    has_gap: bool
+    is_filtered: bool
+
+    @property
+    def values(self) -> list[bytes | None]:
+        return [version.data for change in self.changes for version in change.new_znode]
+
+
+class User:
+    """A session of the SDK."""
+
+    def __init__(self, world: World, member: int = 1, address: str = "10.1.2.3", *, is_operator: bool = False) -> None:
+        self.client: Client = world.client(member, address, is_operator=is_operator)
+        self.id = self.client.connect(version=EXTENSIONS_VERSION).session_id
+
+    def do(self, opcode: OpCode, record: Any = b"") -> None:
+        assert self.client.ask(opcode, record)[0] == 0
+
+    def create(self, path: str, data: bytes = b"", acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE, flags: int = 0) -> None:
+        self.do(OpCode.CREATE, CreateRequest(path, data, acl, flags))
+
+    def set(self, path: str, data: bytes) -> None:
+        self.do(OpCode.SET_DATA, SetDataRequest(path, data, -1))
+
+    def set_acl(self, path: str, acl: tuple[ACL, ...]) -> None:
+        self.do(OpCode.SET_ACL, SetACLRequest(path, acl, -1))
+
+    def delete(self, *paths: str) -> None:
+        for path in paths:
+            self.do(OpCode.DELETE, DeleteRequest(path, -1))
+
+    def count(self, path: str, number: int) -> list[bytes]:
+        """Create a znode, and write it until it has had `number` values. Return the values."""
+        values = [b"%d" % value for value in range(number)]
+        self.create(path, values[0])
+        for value in values[1:]:
+            self.set(path, value)
+        return values
+
+    def past(self, path: str, since_ms: int = 0) -> Past:
+        request = ReadHistoryRequest(path, HistoryScope.SUBTREE, False, 2**63 - 1, 0, 0, since_ms, 0, -1)
+        changes, is_filtered = [], False
+        for _ in range(MAX_PAGES):
+            page = self.client.call(OpCode.READ_HISTORY, request, HistoryPage)
+            changes += page.changes
+            request.before, request.skip, is_filtered = page.before, page.skip, is_filtered or page.is_filtered
+            if not page.has_more:
+                return Past(changes[::-1], page.has_gap, is_filtered)
+        raise AssertionError("the pages do not end")
+
+    def watched(self, path: str) -> list[tuple[str, bytes | None]]:
+        """Return the paths and data that a watch from the beginning delivers."""
+        request, found = ReadChangesRequest(path, True, 0, 0, False, False), []
+        for _ in range(MAX_PAGES):
+            page = self.client.call(OpCode.READ_CHANGES, request, ChangesPage)
+            found += [(change.path, change.data) for change in page.changes]
+            request.after, request.skip = page.after, page.skip
+            if not page.has_more:
+                return found
+        raise AssertionError("the pages do not end")

@@ -1,0 +1,296 @@
+"""The history on the disk: its limits, its failures, and its copies between members."""
+
+import errno
+from collections.abc import Callable
+
+import pytest
+
+from coord.core.raft.types import MemberId
+from coord.core.replica import archive
+from coord.core.replica.disk_requests import DiskRequest, ReadHistory, WriteHistory
+from coord.core.replica.events import HistoryShortened
+from coord.core.state.history import change_history
+from coord.server.storage.history_files import HistoryFiles
+from coord_protocol.errors import Code
+from coord_protocol.extensions import (
+    DeletionReason,
+    EndLeaseRequest,
+    HistoryPage,
+    HistoryScope,
+    ReadChangesRequest,
+    ReadHistoryRequest,
+)
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
+from coord_protocol.requests import CreateMode, CreateRequest, OpCode
+from tests.core.history.reading import SMALL_MEMORY, User, files_of, small_world
+from tests.core.world import TIMEOUT_MS, World
+
+FIRST = MemberId(1)
+
+
+def stored_bytes(world: World, member: int = 1) -> bytes:
+    files = files_of(world, member)
+    return b"".join(files.read(name, 0, files.size(name)) for name in files.names())
+
+
+def stall(world: World, kind: type, patch: pytest.MonkeyPatch) -> Callable[[], None]:
+    """Let the first member's disk answer no requests of a kind. Return the function that ends the stall."""
+    disk, waiting = world.disks[FIRST], list[DiskRequest]()
+    work = disk.work
+    patch.setattr(disk, "work", lambda item: waiting.append(item) or [] if isinstance(item, kind) else work(item))  # type: ignore[func-returns-value]
+
+    def end() -> None:
+        patch.setattr(disk, "work", work)
+        for item in waiting:
+            world.give(FIRST, *work(item))
+        world.settle()
+
+    return end
+
+
+def test_changes_are_read_from_files_in_both_directions() -> None:
+    world = small_world()
+    user = User(world)
+
+    values = user.count("/a", 100)
+
+    past = user.past("/a")
+    assert len(files_of(world).names()) > 3
+    assert (past.values, past.has_gap) == (values, False)
+    assert [version.data for change in past.changes for version in change.old_znode] == values[:-1]
+    assert [data for _, data in user.watched("/a")] == values
+
+
+def test_transaction_that_spans_many_files_is_read_whole() -> None:
+    world = small_world()
+    user, paths = User(world), [f"/job-{number}" for number in range(300)]
+
+    creates = [(OpCode.CREATE, CreateRequest(path, b"", OPEN_ACL_UNSAFE, 0)) for path in paths]
+    user.do(OpCode.MULTI, encode_multi_request(creates))  # type: ignore[arg-type]
+
+    assert [change.path for change in user.past("/").changes][-300:] == paths
+    assert [path for path, _ in user.watched("/")][-300:] == paths
+
+
+def test_deletion_of_more_data_than_the_memory_holds_keeps_that_data() -> None:
+    world = small_world()
+    user, values = User(world), [b"%d" % number * SMALL_MEMORY for number in range(10)]
+    for number, value in enumerate(values):
+        user.create(f"/{number}", value, flags=CreateMode.EPHEMERAL)
+
+    user.do(OpCode.CLOSE_SESSION)
+
+    assert [old.data for change in User(world).past("/").changes if change.reason for old in change.old_znode] == values
+
+
+def test_end_of_an_ephemeral_znode_has_its_reason() -> None:
+    world = small_world()
+    users = {reason: User(world) for reason in DeletionReason if reason}
+    for reason, user in users.items():
+        user.create(f"/{reason.name}", flags=CreateMode.EPHEMERAL)
+    operator = User(world, is_operator=True)
+
+    users[DeletionReason.RELEASED].delete("/RELEASED")
+    operator.delete("/DELETED")
+    users[DeletionReason.SESSION_CLOSED].do(OpCode.CLOSE_SESSION)
+    operator.do(OpCode.END_LEASE, EndLeaseRequest(users[DeletionReason.REVOKED].id))
+    world.pass_time(2 * TIMEOUT_MS / 1000, step=0.1)
+
+    ends = {one.path: (one.reason, one.owner.id) for one in User(world).past("/").changes if one.reason}
+    assert ends == {f"/{reason.name}": (reason, user.id) for reason, user in users.items()}
+
+
+def test_size_limit_removes_the_oldest_changes_and_leaves_a_gap() -> None:
+    world = small_world(max_bytes=5000)
+    user = User(world)
+
+    values = user.count("/a", 300)
+
+    past, status = user.past("/a"), world.leader.status().history
+    assert past.has_gap
+    assert 30 < len(past.values) < 300
+    assert past.values == values[-len(past.values) :]
+    assert status.zxid == past.changes[0].zxid - 1
+    assert status.bytes <= 5000
+    assert len(stored_bytes(world)) < 2 * status.bytes
+    assert (
+        user.client.ask(OpCode.READ_CHANGES, ReadChangesRequest("/a", True, 0, 0, False, False))[0]
+        == Code.HISTORY_COMPACTED
+    )
+
+
+def test_age_limit_removes_old_changes_from_an_idle_cluster() -> None:
+    world = small_world(max_age=30.0)
+    User(world).create("/old", b"forgotten")
+    world.pass_time(20.0, step=0.1)
+    since_ms = int(world.now * 1000)
+    User(world).create("/new", b"kept")
+
+    world.pass_time(25.0, step=0.1)
+
+    user = User(world)
+    assert (user.past("/").values, user.past("/").has_gap) == ([b"kept"], True)
+    assert not user.past("/", since_ms).has_gap
+    assert b"forgotten" not in stored_bytes(world)
+
+
+def test_history_that_is_turned_off_writes_no_files() -> None:
+    world = small_world(max_bytes=0)
+    user = User(world)
+
+    values = user.count("/a", 100)
+
+    assert files_of(world).names() == []
+    assert user.past("/a").has_gap
+    assert user.past("/a").values[-3:] == values[-3:]
+
+
+def test_erasure_reaches_a_member_that_was_away() -> None:
+    world = small_world(3)
+    user = User(world)
+    user.create("/a", b"hunter2")
+    user.set("/a", b"")
+    user.count("/other", 50)
+    assert b"hunter2" in stored_bytes(world, 3)
+    assert user.client.ask(OpCode.ERASE_HISTORY)[0] == Code.NOT_OPERATOR
+    world.cut_off.add(MemberId(3))
+
+    User(world, is_operator=True).do(OpCode.ERASE_HISTORY)
+    world.cut_off.clear()
+    world.pass_time(4.0)
+
+    for member in 1, 2, 3:
+        assert b"hunter2" not in stored_bytes(world, member)
+        assert User(world, member).past("/") == ([], True, False)
+
+
+def test_history_gives_way_before_the_disk_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = small_world()
+    user = User(world)
+    user.count("/a", 100)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(world.disks[FIRST].directory, "free_bytes", lambda: archive.RESERVED_DISK_BYTES // 2)
+        world.pass_time(archive.CHECK_INTERVAL + 0.1, step=0.1)
+        user.count("/b", 100)
+        assert files_of(world).names() == []
+        assert user.past("/a") == ([], True, False)
+    world.pass_time(archive.CHECK_INTERVAL + 0.1, step=0.1)
+
+    values = user.count("/c", 100)
+    assert user.past("/c").values == values
+    assert len([event for event in world.events if isinstance(event, HistoryShortened)]) == 1
+
+
+def test_failed_write_leaves_a_gap_and_stops_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(name: str) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    world = small_world()
+    user = User(world)
+    with monkeypatch.context() as patch:
+        patch.setattr(files_of(world), "sync", fail)
+        user.count("/a", 50)
+        User(world, is_operator=True).do(OpCode.SNAPSHOT)
+
+    values = user.count("/b", 50)
+
+    assert user.past("/a").has_gap
+    assert user.past("/b").values == values
+
+
+@pytest.mark.parametrize("members", [1, 3])
+def test_damaged_file_leaves_a_gap_until_another_member_has_replaced_it(members: int) -> None:
+    world = small_world(members)
+    user, files = User(world), files_of(world)
+    values = user.count("/a", 100)
+    name = files.names()[2]
+    files.write(name, files.size(name) - 3, b"\xff\xff")
+
+    first = user.past("/a")
+    world.pass_time(1.0)
+
+    assert first.has_gap or first.values == values
+    assert first.values == values[-len(first.values) :]
+    assert (user.past("/a").values == values, user.past("/a").has_gap) == (members == 3, members == 1)
+    assert any(isinstance(event, HistoryShortened) and name in event.reason for event in world.events)
+
+
+def test_member_that_has_received_a_snapshot_copies_the_older_history() -> None:
+    world = small_world(3)
+    user, operator = User(world), User(world, is_operator=True)
+    before = user.count("/a", 30)
+    world.cut_off.add(MemberId(3))
+    values = user.count("/b", 100)
+    operator.do(OpCode.SNAPSHOT)
+    user.set("/a", b"later")
+
+    world.cut_off.clear()
+    world.pass_time(4.0)
+
+    assert world.replicas[MemberId(3)].status().snapshot.index > 0
+    assert User(world, 3).past("/b")[1:] == (False, False)
+    assert User(world, 3).past("/b").values == values
+    assert [data for _, data in User(world, 3).watched("/a")] == [*before, b"later"]
+
+
+def test_start_keeps_only_the_files_that_lead_up_to_the_snapshot() -> None:
+    world = small_world()
+    user, files = User(world), files_of(world)
+    user.count("/a", 100)
+    User(world, is_operator=True).do(OpCode.SNAPSHOT)
+    index, before_snapshot = world.leader.status().snapshot.index, files.names()
+    user.count("/b", 100)
+    files.write(before_snapshot[1], 25, b"\xff\xff")
+    files.create("stray", 3)
+
+    heads = HistoryFiles(world.disks[FIRST].directory, index).heads
+
+    assert [head.name for head in reversed(heads)] == files.names() == before_snapshot[2:]
+    assert heads[0].end == (index, 0)
+
+
+def test_writes_do_not_wait_for_a_stalled_history(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(change_history, "MAX_BACKLOG_BYTES", 100_000)
+    world = small_world()
+    user, end_stall = User(world), stall(world, WriteHistory, monkeypatch)
+
+    values = user.count("/a", 500)
+
+    assert sum(segment.memory for segment in world.leader.machine.history.segments) < 130_000
+    end_stall()
+    past = user.past("/a")
+    assert past.has_gap
+    assert past.values == values[-len(past.values) :]
+
+
+def test_client_that_waits_for_a_stalled_read_gets_an_empty_page(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = small_world()
+    user, other = User(world), User(world)
+    values = user.count("/a", 100)
+    end_stall = stall(world, ReadHistory, monkeypatch)
+
+    user.client.request(OpCode.READ_HISTORY, ReadHistoryRequest("/a", HistoryScope.ZNODE, False, 30, 0, 0, 0, 0, -1))
+    other.create("/b")
+    assert not user.client.frames
+    world.pass_time(archive.MAX_READ_WAIT + 0.05)
+
+    page = HistoryPage.decode(user.client.take()[3])
+    assert (page.changes, page.before, page.has_more, page.has_gap) == ([], 30, True, False)
+    end_stall()
+    assert user.past("/a").values == values
+
+
+def test_last_acls_keep_their_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(archive, "MAX_LAST_ACL_BYTES", 10_000)
+    world = small_world()
+    user = User(world)
+
+    for number in range(200):
+        user.create(f"/{number}")
+        user.set_acl(f"/{number}", (ACL(31, "ip", "10.1.2.3"),))
+        user.delete(f"/{number}")
+
+    assert 0 < world.leader.machine.history.last_acls.memory < 15_000
+    assert user.past("/").has_gap

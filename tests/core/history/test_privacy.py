@@ -1,0 +1,150 @@
+"""The past is as private as it was. Each case is checked in memory and in files, for queries and for watches."""
+
+from collections.abc import Callable
+
+import pytest
+
+from coord_protocol.extensions import NameSessionRequest
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
+from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode
+from tests.core.history.reading import User, files_of, small_world
+
+OWNER, STRANGER = "10.0.0.1", "10.0.0.2"
+SECRET_PATH, SECRET = "/payroll/token-5f1c", b"salary"
+
+
+def only(address: str) -> tuple[ACL, ...]:
+    return (ACL(Permission.ALL, "ip", address),)
+
+
+def closed_parent_is_deleted(owner: User) -> None:
+    owner.create("/payroll", acl=only(OWNER))
+    owner.create(SECRET_PATH, SECRET)
+    owner.delete(SECRET_PATH, "/payroll")
+
+
+def closed_parent_lives_for_one_multi(owner: User) -> None:
+    operations = [
+        (OpCode.CREATE, CreateRequest("/payroll", b"", only(OWNER), 0)),
+        (OpCode.CREATE, CreateRequest(SECRET_PATH, SECRET, OPEN_ACL_UNSAFE, 0)),
+        (OpCode.DELETE, DeleteRequest(SECRET_PATH, -1)),
+        (OpCode.DELETE, DeleteRequest("/payroll", -1)),
+    ]
+    owner.do(OpCode.MULTI, encode_multi_request(operations))  # type: ignore[arg-type]
+
+
+def path_is_created_again_for_the_stranger(owner: User) -> None:
+    closed_parent_is_deleted(owner)
+    owner.create("/payroll", acl=only(STRANGER))
+
+
+def parent_is_given_to_the_stranger(owner: User) -> None:
+    owner.create("/payroll", acl=only(OWNER))
+    owner.create(SECRET_PATH, SECRET)
+    owner.delete(SECRET_PATH)
+    owner.set_acl("/payroll", only(STRANGER))
+
+
+def open_parent_is_replaced_by_a_closed_parent(owner: User) -> None:
+    owner.create("/payroll")
+    owner.create("/payroll/public")
+    owner.delete("/payroll/public", "/payroll")
+    closed_parent_is_deleted(owner)
+
+
+def parent_is_closed_before_the_write_and_opened_later(owner: User) -> None:
+    owner.create("/payroll")
+    owner.create("/payroll/public")
+    owner.set_acl("/payroll", only(OWNER))
+    owner.create(SECRET_PATH, SECRET)
+    owner.delete(SECRET_PATH)
+    owner.set_acl("/payroll", OPEN_ACL_UNSAFE)
+
+
+def parent_is_closed_after_a_mistake_and_deleted(owner: User) -> None:
+    owner.create("/payroll")
+    owner.create(SECRET_PATH, SECRET)
+    owner.set_acl("/payroll", only(OWNER))
+    owner.delete(SECRET_PATH, "/payroll")
+
+
+def znode_is_closed_after_a_mistake_and_created_again(owner: User) -> None:
+    owner.create("/payroll")
+    owner.create(SECRET_PATH, SECRET)
+    owner.set_acl(SECRET_PATH, only(OWNER))
+    owner.delete(SECRET_PATH, "/payroll")
+    owner.create("/payroll")
+
+
+@pytest.mark.parametrize("later_writes", [1, 60], ids=["memory", "files"])
+@pytest.mark.parametrize(
+    "story",
+    [
+        closed_parent_is_deleted,
+        closed_parent_lives_for_one_multi,
+        path_is_created_again_for_the_stranger,
+        parent_is_given_to_the_stranger,
+        open_parent_is_replaced_by_a_closed_parent,
+        parent_is_closed_before_the_write_and_opened_later,
+        parent_is_closed_after_a_mistake_and_deleted,
+        znode_is_closed_after_a_mistake_and_created_again,
+    ],
+)
+def test_stranger_sees_nothing_that_was_closed_to_it(story: Callable[[User], None], later_writes: int) -> None:
+    world = small_world()
+    owner, stranger = User(world, address=OWNER), User(world, address=STRANGER)
+    story(owner)
+    owner.count("/other", later_writes)
+
+    for path in "/", "/payroll":
+        past = stranger.past(path)
+        assert past.is_filtered
+        assert SECRET_PATH not in [change.path for change in past.changes]
+        assert SECRET_PATH not in dict(stranger.watched(path))
+    assert SECRET in User(world, is_operator=True).past("/").values
+
+
+def test_owner_sees_its_deleted_subtree_below_a_parent_that_it_cannot_list() -> None:
+    world = small_world()
+    owner, operator = User(world, address=OWNER), User(world, is_operator=True)
+    operator.create("/tenants", acl=only("10.9.9.9"))
+    operator.create("/tenants/ann")
+    operator.set_acl("/tenants/ann", only(OWNER))
+    owner.create("/tenants/ann/config", SECRET)
+    operator.delete("/tenants/ann/config", "/tenants/ann")
+
+    past = owner.past("/tenants/ann")
+
+    assert SECRET in past.values
+    assert not past.is_filtered
+
+
+def test_member_that_copied_the_files_knows_the_last_acls() -> None:
+    world = small_world(3)
+    owner = User(world, address=OWNER)
+    parent_is_closed_after_a_mistake_and_deleted(owner)
+    owner.count("/other", 60)
+    for name in files_of(world, 2).names():
+        files_of(world, 2).remove(name)
+    operator = User(world, 2, is_operator=True)
+    assert operator.past("/").has_gap
+
+    world.pass_time(3.0)
+
+    assert SECRET in User(world, 2, is_operator=True).past("/").values
+    assert SECRET not in User(world, 2, STRANGER).past("/").values
+
+
+def test_names_of_authors_need_the_permission_to_list_the_root() -> None:
+    world = small_world()
+    owner, stranger = User(world, address=OWNER), User(world, address=STRANGER)
+    owner.do(OpCode.NAME_SESSION, NameSessionRequest("payroll-job"))
+    owner.set_acl("/", only(OWNER))
+    owner.create("/public")
+    owner.set_acl("/", OPEN_ACL_UNSAFE)
+    owner.set("/public", b"")
+
+    authors = [(change.author.name, change.author.address) for change in stranger.past("/public").changes]
+
+    assert authors == [("", ""), ("payroll-job", OWNER)]
