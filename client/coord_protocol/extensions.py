@@ -229,9 +229,13 @@ class RaiseCountersRequest(Record):
 
 
 class ChangeRecord(Record):
-    """One change of a znode. `type` is an `EventType`. A deletion has no data, and its `stat` has no meaning."""
+    """One change of a znode. `type` is an `EventType`. A deletion has no data, and its `stat` has no meaning.
+
+    `time_ms`: the leader's wall clock at the change.
+    """
 
     zxid: int64
+    time_ms: int64
     type: int32
     path: ustring
     data: buffer

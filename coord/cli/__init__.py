@@ -2,7 +2,7 @@
 
     servers      run a server; inspect and operate a running cluster
     recovery     backups, data directories, and repairs of replicated state
-    znodes       read and change znodes, ACLs, policies, quotas, leases and sessions
+    znodes       read and change znodes, ACLs, policies, quotas, leases and sessions, and show their history
     subtrees     export and load a subtree as JSON
     locks        run another program while holding a lock
     demo         local clusters for trying coord out
@@ -45,10 +45,11 @@ SECTIONS = {
         "restore": ("recovery.restore:restore", "Create a new cluster from a backup."),
         "recover": ("recovery.recover:recover", "Create a new cluster after the loss of a majority."),
         "verify": ("recovery.verify:verify", "Check backups and data directories for damage."),
-        "prove": ("servers.prove:prove", "Verify that the history of a cluster was not changed."),
+        "prove": ("servers.prove:prove", "Verify that the log of a cluster was not changed."),
         "repair": ("recovery.repair:repair", "Start a single server without its damaged data."),
         "skip": ("recovery.skip:skip", "Skip a log entry that no member can apply."),
         "replicated": ("recovery.replicated:replicated", "Show replicated state as JSON; skip a command."),
+        "erase-history": ("servers.erase_history:erase_history", "Erase the history of all znodes on all members."),
         "digest": ("servers.digest:digest", "Print the digest of a password, for the super user or an ACL."),
         "import": ("recovery.zookeeper_import:import_", "Create a new cluster from ZooKeeper's data."),
     },
@@ -67,6 +68,7 @@ SECTIONS = {
         "policy": ("znodes.policy:policy", "Choose how a subtree is read and replicated: chain, crdt."),
         "quota": ("znodes.quota:quota", "Limit the znodes and bytes of a subtree."),
         "watch": ("znodes.watch:watch", "Print changes as they happen, or run a command for each."),
+        "history": ("znodes.history:history", "Show the past holders of a lock, or the past values of a znode."),
         "lease": ("znodes.leases:lease", "List, show and revoke leases."),
         "session": ("znodes.leases:session", "List sessions, and close any of them."),
     },

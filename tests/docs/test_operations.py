@@ -37,7 +37,13 @@ coord create -p /queue/n- --sequence > first
 is_voter 4
 grep -q '"leader": 3' list.json
 """,
+    ("history", "Erase a secret"): """
+coord history /database-url --json > history.json
+grep '"gap": {' history.json
+if grep hunter2 history.json; then false; fi
+""",
     ("backup", "Take a backup"): "coord create -p /queue/n- --sequence > second\n",
+    ("backup", "Keep generations"): 'for generation in generations/*; do coord verify "$generation"; done\n',
     ("backup", "Check a backup"): "",
     ("backup", "Restore a single server"): """
 has_kept 6011
@@ -47,7 +53,7 @@ coord rm -r --yes /queue
 """,
     ("backup", "Undo a deletion"): 'coord stat "$(cat first)"\n',
     ("backup", "Restore a cluster"): "has_kept 6031; has_two_followers 127.0.0.1:6031\n",
-    ("history", "Store a head and check it later"): """
+    ("proofs", "Store a head and check it later"): """
 coord prove "$(cat next-head)" --zxid "$(coord stat /kept --json | grep -o '"mzxid": [0-9]*' | cut -d' ' -f2)"
 { coord prove "$(cat head)" --servers 127.0.0.1:6011 2>&1 || true; } | grep 'Error: the history up to'
 for server in $(jobs -p); do kill -9 $server; done; wait || true

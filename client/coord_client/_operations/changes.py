@@ -56,6 +56,9 @@ class ChangeSet(NamedTuple):
     events: tuple[ZnodeEvent, ...]
     """The changes, in the order in which they were made. There is at least one."""
 
+    time_ms: int
+    """Unix time of the transaction in milliseconds, on the clock of the cluster's leader."""
+
 
 class HistoryCursor:
     """A position in the history of some znodes, from which it reads pages. `full` is a path on the server."""
@@ -172,9 +175,9 @@ class ChangeStream:
             watch.add_callback(lambda event: self._cursor.skip_to(event.zxid - 1))
 
     def _take_change_set(self) -> ChangeSet:
-        zxid, events = self._unread[0].zxid, []
-        while self._unread and self._unread[0].zxid == zxid:
+        first, events = self._unread[0], []
+        while self._unread and self._unread[0].zxid == first.zxid:
             change = self._unread.popleft()
             state = (None, None) if change.type == EventType.DELETED else (change.data or b"", change.stat)
             events.append(ZnodeEvent(EventType(change.type), self._session.chroot.to_client(change.path), *state))
-        return ChangeSet(zxid, tuple(events))
+        return ChangeSet(first.zxid, tuple(events), first.time_ms)

@@ -31,13 +31,14 @@ Clock of the leader: a step forward shortens one period. After a step back, the 
 interval after the next call. The election of a leader with a different clock is such a step: if the servers'
 clocks differ by d seconds, two runs can be d seconds closer than stated above. The runs still do not overlap.
 
-Znodes: the data of `path` is the last claim, as JSON. Workers write `path/clock` to get the time, and lock `path/lock`.
+Znodes: the data of `path` is the last claim, as JSON: `last_run` is the time of that claim, and `period_start_ms` is
+the start of its period. Workers write `path/clock` to get the time, and lock `path/lock`.
 """
 
 import json
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import anyio
 
@@ -52,6 +53,7 @@ from coord_client.recipes.holding import Claim, Held
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import BadVersion, LocalProtocolError, MarshallingError, NoNode
 from coord_protocol.paths import join, validate_path
+from coord_protocol.printable import printable_time
 
 SHORTEST_INTERVAL: Final = 0.01  # seconds; the cluster's clock counts milliseconds
 LONGEST_INTERVAL: Final = 1e9  # seconds: 31 years
@@ -140,12 +142,13 @@ class _Worker:
         if self._waits and start_ms > due_ms:
             start_ms = now_ms
         assert self.contender.znode is not None, "the holder of the lock has a znode"
-        return await self._write(start_ms, version, Check(self.contender.znode))
+        run = {"last_run": printable_time(now_ms).isoformat(timespec="milliseconds"), "worker": self._client.name}
+        return await self._write(run, start_ms, version, Check(self.contender.znode))
 
-    async def _write(self, start_ms: int, version: int, *checks: Check) -> bool:
-        """Store the start of the current period. Return False if another client has interfered."""
+    async def _write(self, run: dict[str, Any], start_ms: int, version: int, *checks: Check) -> bool:
+        """Store the last run with the start of its period. Return False if another client has interfered."""
         client = self._client
-        data = json.dumps({"start_ms": start_ms, "worker": client.name, "id": client.session.unique_name()}).encode()
+        data = json.dumps(run | {"period_start_ms": start_ms, "id": client.session.unique_name()}).encode()
         try:
             await until_answered(lambda: client.multi([*checks, Set(self._path, data, version)]))
         except BadVersion:
@@ -160,22 +163,23 @@ class _Worker:
             # The claim is read before the time. So the claim is in the future only if the clock was set back.
             try:
                 data, stat = await client.get(self._path)
-                start_ms = self._start_in(data) if data else None
+                run = self._run_in(data) if data else None
                 now_ms = (await until_answered(lambda: client.put(join(self._path, "clock"), b""))).mtime
             except NoNode:
                 await until_answered(lambda: client.ensure_path(self._path))
                 continue
-            if start_ms is None:
+            if run is None:
                 return _Schedule(now_ms, 0, stat.version)
-            start_ms = max(start_ms, stat.mtime - self._tolerance_ms)  # the claim may have been delayed on its way
+            # The claim may have been delayed on its way.
+            start_ms = max(run["period_start_ms"], stat.mtime - self._tolerance_ms)
             if start_ms <= now_ms:
                 return _Schedule(now_ms, start_ms + self._interval_ms, stat.version)
             log.warning("%s: the last run is in the future; check the clocks of the servers", self._path)
-            await self._write(now_ms, stat.version)
+            await self._write(run, now_ms, stat.version)
 
-    def _start_in(self, data: bytes) -> int:
+    def _run_in(self, data: bytes) -> dict[str, Any]:
         with suppress(ValueError, RecursionError):
             match json.loads(data):
-                case {"start_ms": int(start_ms)}:
-                    return start_ms
+                case {"period_start_ms": int()} as run:
+                    return dict(run)
         raise MarshallingError(self._path, "its data was not written by once_per; give the job its own path")

@@ -34,7 +34,7 @@ def once(
 
     Each tick of cron gives one run, if the machines' clocks and delays differ by less than half a period. Two runs are
     at least half a period apart on the cluster's clock. A run that fails, or whose machine dies, is not repeated before
-    the next period. `coord get PATH` shows the last run.
+    the next period. `coord get PATH` shows the last run, and `coord history PATH` shows the earlier runs.
 
     The command holds a lock: see `coord lock --help` for its environment, signals and exit codes.
     """

@@ -10,10 +10,11 @@ import click
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS
 from coord.backup.survivors import Survivor, losses, most_up_to_date
+from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.progress import progress_bar
 from coord.cli.recovery.bootstrap import BootstrapPlan, bootstrap_options, policy_warnings
-from coord.cli.recovery.options import directories_argument, require_terminal_or_yes, yes_option
+from coord.cli.recovery.options import directories_argument
 from coord.core.backends.crdt.deltas import unmerged_paths
 from coord.core.raft.types import MemberId
 from coord.core.state.machine import Machine

@@ -8,9 +8,9 @@ import click
 from coord.backup.bootstrap import load
 from coord.backup.errors import DATA_ERRORS, BootstrapError
 from coord.backup.survivors import Survivor, losses
+from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.lines import print_lines
-from coord.cli.recovery.options import require_terminal_or_yes, yes_option
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import Integrity, MemberId

@@ -7,10 +7,10 @@ from functools import partial
 import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options
+from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 from coord.cli.common.exit_codes import errors_as_exit_codes
 from coord.cli.common.lines import print_lines
 from coord.cli.common.znode_paths import path_argument
-from coord.cli.recovery.options import require_terminal_or_yes, yes_option
 from coord_client import Client
 from coord_client.recipes.replicated._readable import readable
 from coord_client.recipes.replicated._repairs import RepairRefused, Skip, describe_machine, plan_skip

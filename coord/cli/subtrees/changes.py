@@ -1,11 +1,10 @@
 """The changes that make a subtree equal to a file: find them and show them."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from difflib import unified_diff
-from itertools import islice
 from typing import NamedTuple
 
 from coord.cli.common.acl_option import format_acl
+from coord.cli.common.diffs import diff_lines
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.subtrees.counters import Counters
 from coord.cli.subtrees.document import Content, tree_order
@@ -104,12 +103,4 @@ def lines_of(change: Difference, *, with_details: bool) -> Iterator[str]:
     if new and change.counters:
         yield f"  version: {new.version}" if change.counters.creates < 0 else f"  next_sequence: {new.next_sequence}"
     old_data, new_data = (each.data if each and each.data else b"" for each in (old, new))
-    if old_data == new_data:
-        return
-    try:
-        old_lines, new_lines = (data.decode().split("\n") if data else [] for data in (old_data, new_data))
-    except UnicodeDecodeError:
-        yield f"  binary data: {len(old_data):,} bytes -> {len(new_data):,} bytes"
-        return
-    for line in islice(unified_diff(old_lines, new_lines), 3, None):  # the first three lines are headers
-        yield "  ..." if line.startswith("@@") else f"  {line}"
+    yield from (f"  {line}" for line in diff_lines(old_data, new_data))

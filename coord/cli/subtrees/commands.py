@@ -8,6 +8,7 @@ import click
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
+from coord.cli.common.moments import at_option, did_not_exist
 from coord.cli.common.progress import Tally, progress_bar
 from coord.cli.common.znode_paths import path_argument, znode_path
 from coord.cli.subtrees.changes import Difference, find_changes, find_deletions, lines_of
@@ -16,7 +17,7 @@ from coord.cli.subtrees.crdts import with_crdt_writes
 from coord.cli.subtrees.document import Content, Document, format_document, parse_document
 from coord.cli.subtrees.reading import StoredZnode, read_moment, read_subtree
 from coord.cli.subtrees.writing import check_changes, write_changes
-from coord_client import Client
+from coord_client import OPEN_ACL_UNSAFE, Client, Moment
 from coord_client._operations.policies import crdt_subtrees
 from coord_protocol.errors import BadArguments, NoNode
 from coord_protocol.paths import parent_of, validate_path
@@ -27,9 +28,10 @@ acls_option = click.option("--acls/--no-acls", default=True, show_default=True, 
 
 @click.command()
 @path_argument
+@at_option
 @acls_option
 @cluster_options
-def export(cluster: ClusterOptions, *, path: str, acls: bool) -> None:
+def export(cluster: ClusterOptions, *, path: str, at: Moment | None, acls: bool) -> None:
     """Print a subtree as JSON, for version control or for `coord load`.
 
     The output has one line for each znode, with its data, and with its ACL unless that is world:anyone:cdrwa. Ephemeral
@@ -38,7 +40,14 @@ def export(cluster: ClusterOptions, *, path: str, acls: bool) -> None:
     The output is the state of one moment, with the counters that queues and logs need. On ZooKeeper, the export fails
     if the subtree keeps changing.
 
-    Exits with 1 if the znode does not exist or is ephemeral, and with 4 if an ACL hides a part of the subtree.
+    With --at, the output is the state of a past moment. To return to that state, preview the changes, and load them:
+
+    \b
+        coord export /config --at 2h > before.json
+        coord load before.json --prune --reset-acls --dry-run
+
+    Exits with 1 if the znode does not exist or is ephemeral, or if the history does not reach back to --at. Exits with
+    4 if an ACL hides a part of the subtree.
     """
     tally = Tally()
 
@@ -65,17 +74,27 @@ def export(cluster: ClusterOptions, *, path: str, acls: bool) -> None:
 @click.option("-n", "--dry-run", is_flag=True, help="Show the differences, and change nothing.")
 @click.option("--prune", is_flag=True, help="Also delete the znodes that FILE lacks, except ephemeral znodes.")
 @acls_option
+@click.option("--reset-acls", is_flag=True, help="Give world:anyone:cdrwa to the znodes for which FILE has no ACL.")
 @json_option
 @cluster_options
 def load(
-    cluster: ClusterOptions, *, file: IO[bytes], path: str | None, dry_run: bool, prune: bool, acls: bool, as_json: bool
+    cluster: ClusterOptions,
+    *,
+    file: IO[bytes],
+    path: str | None,
+    dry_run: bool,
+    prune: bool,
+    acls: bool,
+    reset_acls: bool,
+    as_json: bool,
 ) -> None:
     """Create and change znodes until a subtree is equal to FILE, and print each change.
 
     FILE is the output of `coord export`; - is stdin. PATH is the root of the subtree, by default the exported path.
     Its missing parents are created. A znode that is equal already is not written, so its watches do not fire.
 
-    If FILE has no ACL for a znode, an existing znode keeps its ACL, and a new znode gets --default-acl.
+    If FILE has no ACL for a znode, an existing znode keeps its ACL, and a new znode gets --default-acl. With
+    --reset-acls, both get the open ACL that they had in the export. Do not combine it with a file from --no-acls.
 
     Changed ACLs are written first, or last if they only forbid writes. All other changes are one transaction, unless
     they have more than about 0.5 MB. If a larger load is interrupted, run it again.
@@ -86,7 +105,11 @@ def load(
 
     Exits with 2 if FILE is invalid, and with 1 if another client changes one of the znodes meanwhile.
     """
+    if reset_acls and not acls:
+        raise click.UsageError("give --reset-acls or --no-acls, not both")
     root, wanted = _read_file(file, path, cluster.chroot, with_acls=acls)
+    if reset_acls:
+        wanted = {each: content._replace(acl=content.acl or OPEN_ACL_UNSAFE) for each, content in wanted.items()}
     reading, writing = Tally(), Tally()
 
     async def compare(client: Client) -> tuple[dict[str, StoredZnode], dict[str, DataType], bool]:

@@ -7,10 +7,11 @@ from typing import Final, get_args
 import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.moments import at_option, read_past
 from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_documents import data_document, format_id, iso_time, stat_document
 from coord.cli.common.znode_paths import path_argument
-from coord_client import Client, Stat
+from coord_client import Client, Moment, Stat
 from coord_client._operations.policies import crdt_type
 from coord_client._znode import Znode
 from coord_client.reads import ReadConsistency
@@ -30,6 +31,7 @@ BYTES_PER_LINE: Final = 16
 )  # fmt: skip
 @click.option("--max-age", type=Duration(min=0), help="Highest accepted age of the server's state, in seconds.")
 @click.option("--at-least", type=int, metavar="ZXID", help="Read a state that is at least as new as this zxid.")
+@at_option
 @cluster_options
 def get(
     cluster: ClusterOptions,
@@ -39,6 +41,7 @@ def get(
     consistency: ReadConsistency | None,
     max_age: float | None,
     at_least: int | None,
+    at: Moment | None,
 ) -> None:
     """Write a znode's data to stdout, byte for byte.
 
@@ -49,8 +52,14 @@ def get(
 
     With --reads or --max-age, --json also shows which server answered, and the age of its state.
     """
+    is_default = consistency is None and max_age is None and at_least is None
+    if at is not None and not is_default:
+        raise click.UsageError("--at reads the past, and excludes --reads, --max-age and --at-least")
 
     async def read(client: Client) -> tuple[Znode, dict[str, object]]:
+        if at is not None:
+            past = await read_past(client, path, at)
+            return Znode(past.data or b"", past.stat), {}
         if at_least is not None:
             await client.sync(at_least=at_least)
         if consistency is None and max_age is None:
@@ -67,8 +76,8 @@ def get(
             return b"0", {"stat": None}
         return data or (b"0" if await _is_counter(client, path) else b""), {"stat": stat_document(stat), **source}
 
-    is_default = consistency is None and max_age is None and at_least is None
-    data, details = cluster.run(read_or_zero, read_only=consistency == "any", reads=path if is_default else None)
+    reads = path if is_default and at is None else None
+    data, details = cluster.run(read_or_zero, is_list=at is not None, read_only=consistency == "any", reads=reads)
     if as_json:
         click.echo(json.dumps({"path": path, **data_document(data), **details}))
     elif sys.stdout.isatty() or cluster.session is not None:

@@ -3,9 +3,9 @@
 import json
 import os
 import signal
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
-from datetime import UTC, datetime
 from functools import partial
 from math import inf
 from typing import Final, Literal, NamedTuple
@@ -18,15 +18,18 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
 from coord.cli.common.parameters import Parsed
 from coord.cli.common.signals import cancelled_by_signals
-from coord.cli.common.znode_documents import data_document, stat_document
+from coord.cli.common.znode_documents import data_document, iso_time, stat_document
 from coord.cli.common.znode_paths import path_argument, path_variable
 from coord.platform.process import with_descendants
 from coord_client import Client, SessionState, WatchEvent, Znode
-from coord_protocol.errors import NoNode, SessionExpired, WatchOverflow
+from coord_client._operations.changes import HistoryCursor
+from coord_protocol.errors import CoordError, NoNode, SessionExpired, WatchOverflow
+from coord_protocol.paths import parent_of
 from coord_protocol.printable import printable
 
 KILL_AFTER: Final = 2.0  # seconds between SIGTERM and SIGKILL for a command that runs when the watch ends
 STOP_POLL: Final = 0.02  # seconds between two checks whether that command and its descendants have ended
+LOOK_UP_TIMEOUT: Final = 1.0  # seconds by which the look-up of its time may delay an event
 
 
 class _Event(NamedTuple):
@@ -40,6 +43,42 @@ class _Event(NamedTuple):
     """The znode after the change, or at the start; None for a deletion, and without --after."""
     position: int | None = None
     """The zxid as a `ChangeStream.position`; None without --after."""
+    time_ms: int | None = None
+    """Unix time of the change; None if it is not known, and for INITIAL and GAP."""
+
+
+class _EventTimes:
+    """Looks up the times of plain watch events, which have none. An event can be old, for example after a pause of
+    this process, or behind a full pipe."""
+
+    def __init__(self, client: Client, path: str, *, recursive: bool) -> None:
+        self._client = client
+        session = client.session
+        self._cursor = HistoryCursor(
+            session, session.chroot.to_server(path), 0, is_recursive=recursive, omits_data=True
+        )
+        self._times: dict[tuple[int, str], int] = {}
+        """Times of the last page, by the zxid and the path of the events that its changes cause."""
+
+    async def time_of(self, event: WatchEvent) -> int | None:
+        """Return the Unix time of the event in milliseconds; None if the server cannot tell it."""
+        key = event.zxid, event.path
+        if key not in self._times and event.zxid > 0 and self._client.state is SessionState.CONNECTED:
+            self._cursor.skip_to(event.zxid - 1)
+            with suppress(CoordError), trio.move_on_after(LOOK_UP_TIMEOUT):
+                while key not in self._times and self._cursor.after < event.zxid:
+                    if not await self._read_page():
+                        break
+        return self._times.get(key)
+
+    async def _read_page(self) -> bool:
+        """Read the times of the next page. Return whether more pages follow."""
+        page, self._times = await self._cursor.read(), {}
+        # The event of an unmerged CRDT write has the zxid of an earlier change, and would get the time of that change.
+        for change in [] if page.is_partial else page.changes:
+            path = self._client.session.chroot.to_client(change.path)
+            self._times[change.zxid, path] = self._times[change.zxid, parent_of(path)] = change.time_ms
+        return page.has_more
 
 
 Report = Callable[[_Event], Awaitable[None]]
@@ -76,7 +115,7 @@ def watch(
     as_json: bool,
     command: tuple[str, ...],
 ) -> None:
-    """Print a line for each change of a znode, until Ctrl-C: time of arrival, type and path. Or run COMMAND.
+    """Print a line for each change of a znode, until Ctrl-C: time, type and path. Or run COMMAND.
 
     \b
         coord watch /config --initial -- sh -c 'coord get /config > app.conf'
@@ -93,6 +132,9 @@ def watch(
     Without --after, an event does not contain the znode's new data, so read the znode if you need it. A GAP line means
     that events may be missing, because the connection was renewed or events came too fast. After a GAP, read the znodes
     that you depend on again. This works with servers from ZooKeeper 3.6 on.
+
+    The time is the time of the change, on the leader's clock. If the server cannot tell that time, as ZooKeeper cannot,
+    the line has the time at which it is printed, and --json has "is_time_of_change": false.
 
     COMMAND runs once for each event, also for a GAP, one run at a time. Its environment has COORD_EVENT_TYPE,
     COORD_EVENT_PATH, COORD_EVENT_ZXID (empty if unknown) and COORD_SERVERS. Its stdin has the new data with --after,
@@ -128,8 +170,9 @@ async def _follow(client: Client, path: str, recursive: bool, initial: bool, lef
                     await report(_Event("INITIAL" if is_first else "GAP", path))
                     left -= 1
                 is_first = False
+                times = _EventTimes(client, path, recursive=recursive)
                 while left and (event := await anext(events, None)) is not None:
-                    await report(_convert(event))
+                    await report(await _convert(event, times))
                     left -= 1
         except (SessionExpired, WatchOverflow):
             continue  # set a new watch, and report a gap for the events in between
@@ -150,10 +193,11 @@ async def _follow_after(
             await report(_Event("INITIAL", path, start, znode, past.token(start)))
             left -= 1
         while left > 0 and (change_set := await anext(changes, None)) is not None:
-            for event_type, changed, data, stat in change_set.events:
+            zxid, events, time_ms = change_set
+            for event_type, changed, data, stat in events:
                 znode = stat and Znode(data or b"", stat)
-                await report(_Event(event_type.name, changed, change_set.zxid, znode, past.token(change_set.zxid)))
-            left -= len(change_set.events)
+                await report(_Event(event_type.name, changed, zxid, znode, past.token(zxid), time_ms))
+            left -= len(events)
 
 
 async def _report_states(client: Client) -> None:
@@ -164,16 +208,19 @@ async def _report_states(client: Client) -> None:
                 click.echo(f"{state.value}: looking for a server", err=True)
 
 
-def _convert(event: WatchEvent) -> _Event:
+async def _convert(event: WatchEvent, times: _EventTimes) -> _Event:
     if event.is_gap:
         return _Event("GAP", event.path)
-    return _Event(event.type.name, event.path, event.zxid if event.zxid >= 0 else None)
+    return _Event(
+        event.type.name, event.path, event.zxid if event.zxid >= 0 else None, time_ms=await times.time_of(event)
+    )
 
 
 async def _print_event(event: _Event, *, as_json: bool, with_values: bool) -> None:
-    time = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%S.%f}"[:-3] + "Z"
-    words = [time, event.type, event.path, *([str(event.zxid)] if with_values else [])]
-    document: dict[str, object] = {"time": time, "type": event.type, "path": event.path, "zxid": event.zxid}
+    when = iso_time(time.time_ns() // 1_000_000 if event.time_ms is None else event.time_ms)
+    words = [when, event.type, event.path, *([str(event.zxid)] if with_values else [])]
+    document: dict[str, object] = {"time": when, "type": event.type, "path": event.path, "zxid": event.zxid}
+    document["is_time_of_change"] = event.time_ms is not None
     if event.position is not None:
         document["position"] = str(event.position)  # jq and JavaScript would round such a large number
     if event.znode is not None:
@@ -188,7 +235,7 @@ async def _run_command(cluster: ClusterOptions, command: tuple[str, ...], event:
 
     Other clients choose the path, so it is passed in the environment, and never as a part of the command line.
     """
-    kind, path, zxid, znode, position = event
+    kind, path, zxid, znode, position, _ = event
     named = {
         "COORD_EVENT_TYPE": kind,
         "COORD_EVENT_PATH": path_variable(path),

@@ -4,7 +4,9 @@ import base64
 import json
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -307,6 +309,27 @@ def test_watch_after_a_zxid_shows_values(coord_address: str) -> None:
     assert b"DELETED" in shell.ask("watch", "/resumed", "--after", document["position"], "-n1").stdout
     assert (document["data"], document["stat"]["version"]) == ("two\nlines", 1)
     assert shell.coord(*watch, "-n1", "--", "cat").stdout == b"two\nlines"
+
+
+@pytest.mark.parametrize("options", [(), ("--after", "now")])
+def test_late_watch_prints_the_times_of_the_changes(coord_address: str, options: tuple[str, ...]) -> None:
+    shell, path = Shell(coord_address), f"/late-{len(options)}"
+    shell.ask("create", path)
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    with shell.start("watch", path, "--json", "-n3", *options, **pipes) as process:
+        assert process.stderr is not None
+        assert process.stderr.readline().startswith(b"watching")
+        process.send_signal(signal.SIGSTOP)
+        began = time.time()
+        for command in (("set", path, "x"), ("create", f"{path}/child"), ("rm", f"{path}/child")):
+            shell.ask(*command)
+        ended = time.time()
+        time.sleep(0.01)
+        process.send_signal(signal.SIGCONT)
+        events = list(map(json.loads, process.communicate(timeout=TEST_TIMEOUT)[0].splitlines()))
+
+    assert [began - 0.001 <= datetime.fromisoformat(event["time"]).timestamp() <= ended for event in events] == [True] * 3
+    assert all(event["is_time_of_change"] for event in events)
 
 
 def test_missing_path_gets_suggestion(shell: Shell) -> None:

@@ -1,7 +1,9 @@
 """Tests of `once_per`: one run per period, with wrong clocks, long jobs, dead workers and lost replies."""
 
+import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from datetime import datetime
 from itertools import combinations, pairwise
 
 import anyio
@@ -193,12 +195,29 @@ async def test_runs_keep_their_distance_under_faults(seed: int, monkeypatch: pyt
         assert later - earlier >= (second - first - 0.5) * INTERVAL * 1000
 
 
+async def test_record_has_the_time_and_the_worker_of_the_last_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The period begins half a day before the run. After a step of the clock, another worker rewrites the record."""
+    wall_ms, day = MachineClock.wall_ms, 24 * HOUR
+    async with coord.simulated(servers=1) as world:
+        runner, other = await world.connect("runner"), await world.connect("other")
+        assert await gets_run(runner, day)
+        claim = await runner.get(PATH)
+        monkeypatch.setattr(MachineClock, "wall_ms", lambda clock: wall_ms(clock) - 1000 * day)
+        assert not await gets_run(other, day)
+        rewritten = await other.get(PATH)
+
+    assert rewritten.data != claim.data
+    for record in map(json.loads, (claim.data, rewritten.data)):
+        assert datetime.fromisoformat(record["last_run"]).timestamp() == pytest.approx(claim.stat.mtime / 1000, abs=1)
+        assert record["worker"] == runner.name
+
+
 async def test_foreign_data_and_invalid_intervals_are_refused() -> None:
     async with client_of(InlineServer()) as client:
         for interval in (0, -1, float("nan"), float("inf")):
             with pytest.raises(LocalProtocolError, match="the interval must be from"):
                 await gets_run(client, interval)
-        for data in (b"\xff", b"7", b'{"start_ms": "7"}', b"[" * 100_000):
+        for data in (b"\xff", b"7", b'{"period_start_ms": "7"}', b"[" * 100_000):
             await client.put(PATH, data, make_parents=True)
             with pytest.raises(MarshallingError, match="its own path"):
                 await gets_run(client)

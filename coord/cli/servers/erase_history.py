@@ -1,0 +1,31 @@
+"""`coord erase-history`: erase the history of changes.
+
+This is a command without arguments, and not an option of `coord history PATH`, where it would seem to erase one path.
+"""
+
+import click
+
+from coord.cli.common.cluster import ClusterOptions, cluster_options
+from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
+
+
+@click.command(name="erase-history")
+@yes_option
+@cluster_options
+def erase_history(cluster: ClusterOptions, *, yes: bool) -> None:
+    """Erase the history of ALL znodes on all members, for example after a secret was stored by mistake.
+
+    The history of a single path cannot be erased. Afterwards, `coord history` and --at reach back only to this command,
+    and a watch cannot resume from an earlier zxid. The znodes stay as they are, so overwrite or delete a secret first.
+    The members' logs and snapshots, and your backups, may still contain the secret.
+
+    Only for operators. The server's user and root are operators on the server's machine. Elsewhere, set
+    COORD_AUTH=digest:super:PASSWORD.
+    """
+    if cluster.chroot:
+        raise click.UsageError(f"this erases the history of all znodes; name the servers without {cluster.chroot}")
+    require_terminal_or_yes(yes)
+    if not yes:
+        click.confirm(f"Erase the history of ALL znodes on all members of {cluster.servers}?", abort=True, err=True)
+    cluster.run(lambda client: client.history.erase(), writes=True)
+    click.echo("erased the history of all znodes", err=True)
