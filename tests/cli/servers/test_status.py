@@ -9,12 +9,12 @@ from click.testing import CliRunner
 from rich.console import Console
 
 from coord.cli.common.survey import StatusAnswer
-from coord.cli.servers.status import status, table, unfinished_upgrade
+from coord.cli.servers.status import describe_history, status, table, unfinished_upgrade
 from coord.testing.local.cluster import running
 from coord.testing.local.embedded import embedded
 from coord.testing.local.ports import free_ports
 from coord_protocol.address import Address
-from coord_protocol.status import FeatureLevelStatus, MemberStatus, Part, Role
+from coord_protocol.status import FeatureLevelStatus, HistoryStatus, MemberStatus, Part, Role
 from tests import statuses
 from tests.cli.commands import Shell
 from tests.cli.processes import coord
@@ -52,6 +52,18 @@ def rows_of(answers: list[StatusAnswer]) -> list[list[str]]:
     with console.capture() as captured:
         console.print(table(answers))
     return [line.split() for line in captured.get().splitlines() if line.strip()][2:]
+
+
+def test_reach_of_the_history_is_shown_for_each_member_only_if_they_differ() -> None:
+    long = HistoryStatus(zxid=7, since_ms=1_700_000_000_000, max_bytes=2**30)
+    short = replace(long, zxid=90, since_ms=1_700_086_400_000)
+
+    def lines_for(*histories: HistoryStatus) -> list[str]:
+        return describe_history([replace(statuses.LEADER, member=n, history=each) for n, each in enumerate(histories)])
+
+    assert ["2023-11-14" in line for line in lines_for(long, replace(long, bytes=5))] == [True]
+    assert ["2023-11-15" in line for line in lines_for(long, short)] == [False, True]
+    assert lines_for() == []
 
 
 def test_table_lists_members_in_order_with_lag() -> None:

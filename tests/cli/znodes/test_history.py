@@ -1,0 +1,245 @@
+"""`coord history`, `coord erase-history` and --at."""
+
+import time
+from collections.abc import Iterator
+from datetime import datetime
+
+import pytest
+from kazoo.client import KazooClient
+
+from coord.testing.local.embedded import embedded
+from coord_client import ACL
+from coord_client.sync import Client, connect
+from coord_protocol.records import OPEN_ACL_UNSAFE
+from tests.cli.commands import Shell
+
+pytestmark = pytest.mark.e2e
+
+ANN = "digest:ann:a"
+ONLY_ANN = (ACL(31, "auth", ""),)
+
+
+@pytest.fixture
+def shell() -> Iterator[Shell]:
+    """A shell for a server of its own, whose history a test may erase."""
+    with embedded() as server:
+        yield Shell(server.address)
+
+
+@pytest.fixture
+def client(shell: Shell) -> Iterator[Client]:
+    with connect(shell.servers, name="deployer", auth=[("digest", "ann:a")]) as client:
+        yield client
+
+
+def now(client: Client) -> str:
+    """Return the zxid of the present."""
+    return str(client.put("/clock", b"").mzxid)
+
+
+def seconds(text: str) -> float:
+    return datetime.fromisoformat(text).timestamp()
+
+
+def test_lock_lists_its_holders_and_why_they_lost_it(shell: Shell, client: Client) -> None:
+    began = time.time() - 0.001
+    with client.lock("/locks/a") as first:
+        pass
+    kazoo = KazooClient(shell.servers)
+    kazoo.start()
+    kazoo.Lock("/locks/a", "old worker").acquire()
+    client.delete(f"/locks/a/{client.get_children('/locks/a')[0]}")
+    kazoo.stop()
+    kazoo.close()
+
+    with client.lock("/locks/a") as last:
+        document, text = shell.ask("history", "/locks/a", "--json").document, shell.ask("history", "/locks/a").text
+
+    holders = document["holders"]
+    assert [(each["name"], each["reason"]) for each in holders] == [
+        ("deployer", "released"),
+        ("old worker", "deleted"),
+        ("deployer", None),
+    ]
+    assert (holders[0]["token"], holders[2]["token"], holders[2]["until"]) == (first.token, last.token, None)
+    assert began <= seconds(holders[0]["from"]) <= seconds(holders[0]["until"]) <= seconds(holders[1]["from"])
+    assert holders[1]["ended_by"]["name"] == "deployer"
+    assert document["changes"] == []
+    (row,) = (line for line in text.splitlines() if "old worker" in line)
+    assert all(str(holders[1][key]) in row for key in ("token", "from", "until", "reason"))
+
+
+def test_subtree_shows_holders_and_the_changes_of_other_znodes(shell: Shell, client: Client) -> None:
+    with client.lock("/app/lock"):
+        client.create("/app/mode", b"fast")
+
+    document = shell.ask("history", "/app", "--recursive", "--json").document
+    versions = shell.ask("history", "/app/lock", "--recursive", "--versions", "--json").document
+
+    assert [each["path"] for each in document["holders"]] == ["/app/lock"]
+    assert [each["path"] for each in document["changes"]] == ["/app", "/app/mode"]
+    assert (versions["holders"], versions["changes"][-1]["reason"]) == ([], "released")
+
+
+def test_versions_have_time_author_and_diff(shell: Shell, client: Client) -> None:
+    client.create("/config", b"host=a\nport=1")
+    stat = client.set("/config", b"host=a\nport=2")
+    client.set_acl("/config", (*OPEN_ACL_UNSAFE, *ONLY_ANN))
+    client.delete("/config")
+    only_second = ("--since", str(stat.czxid), "--until", str(stat.mzxid))
+
+    changes = shell.ask("history", "/config", "--json").document["changes"]
+    head, *diff = shell.ask("history", "/config", *only_second).lines
+
+    assert [each["type"] for each in changes] == ["CREATED", "DATA_CHANGED", "ACL_CHANGED", "DELETED"]
+    assert (changes[1]["old"]["data"], changes[1]["new"]["data"]) == ("host=a\nport=1", "host=a\nport=2")
+    assert (changes[1]["zxid"], changes[1]["author"]["name"]) == (stat.mzxid, "deployer")
+    assert round(seconds(head.split()[0]) * 1000) == stat.mtime
+    assert "deployer" in head
+    assert diff == ["   host=a", "  -port=1", "  +port=2"]
+
+
+def test_hostile_binary_and_huge_values_are_safe_to_print(shell: Shell) -> None:
+    with connect(shell.servers, name="evil\n\x1b[2J") as evil:
+        for data in ("\x1b]0;title\x07\r\u202e".encode(), b"\xff\x00", b"line\n" * 10_000, b"x" * 1_000_000):
+            evil.put("/value", data)
+        with evil.lock("/lock"):
+            pass
+
+    text = shell.ask("history", "/", "--recursive").text
+    huge = shell.ask("history", "/value", "--json").document["changes"][-1]["new"]
+
+    assert text.replace("\n", "").isprintable()
+    assert all(r"evil\n\x1b[2J" in line for line in text.splitlines() if "evil" in line)
+    assert len(text) < 10_000
+    assert ("data" in huge, huge["stat"]["data_length"]) == (False, 1_000_000)
+
+
+def test_limit_keeps_the_newest_changes_and_says_so(shell: Shell, client: Client) -> None:
+    for number in range(3):
+        client.put("/n", b"%d" % number)
+
+    cut, whole = (shell.ask("history", "/n", "--json", "--max", most).document for most in "23")
+
+    assert [each["new"]["data"] for each in cut["changes"]] == ["1", "2"]
+    assert (cut["is_truncated"], whole["is_truncated"]) == (True, False)
+    assert shell.ask("history", "/n", "--max", "2").text.startswith("MORE")
+
+
+def test_hidden_changes_are_reported_and_fail_reads_of_the_past(shell: Shell, client: Client) -> None:
+    client.create("/app")
+    client.create("/app/key", b"hunter2", acl=ONLY_ANN)
+    before = now(client)
+    client.delete("/app/key")
+    command = ("history", "/app", "--recursive", "--since", before)
+
+    assert shell.ask(*command).text.startswith("HIDDEN")
+    assert shell.ask(*command, "--json").document["is_filtered"]
+    assert "hunter2" not in shell.ask(*command).text
+    assert "hunter2" in shell.ask(*command, COORD_AUTH=ANN).text
+    assert [shell.ask(*each, "--at", before).code for each in (("get", "/app/key"), ("export", "/app"))] == [4, 4]
+
+
+def test_erased_history_is_a_gap(shell: Shell, client: Client) -> None:
+    client.create("/url", b"hunter2")
+    before = now(client)
+    client.set("/url", b"public")
+
+    assert shell.ask("erase-history", "--yes").code == 0
+
+    ended = shell.ask("history", "/url")
+    gap = shell.ask("history", "/url", "--json").document["gap"]
+    assert (ended.code, ended.stderr) == (0, "")
+    assert [line.split(":")[0] for line in ended.lines] == ["GAP"]
+    assert gap["time"] in shell.ask("status").text
+    assert shell.ask("history", "/url", "--since", str(gap["zxid"]), "--json").document["gap"] is None
+    for command in ("get", "ls", "export"):
+        refused = shell.ask(command, "/url", "--at", before)
+        assert (refused.code, refused.stdout) == (1, b"")
+
+
+def test_erasing_needs_confirmation_and_takes_no_path(shell: Shell, client: Client) -> None:
+    client.create("/app", b"kept")
+
+    assert shell.ask("erase-history").code == 2
+    assert shell.ask("erase-history", "/app", "--yes").code == 2
+    assert Shell(f"{shell.servers}/app").ask("erase-history", "--yes").code == 2
+    with shell.on_terminal("erase-history") as terminal:
+        terminal.until_shown("[y/N]")
+        terminal.type("n\n")
+        assert terminal.wait() == 1
+
+    assert "+kept" in shell.ask("history", "/app").text
+
+
+def test_mistyped_path_is_an_error_and_quiet_znode_is_not(shell: Shell, client: Client) -> None:
+    client.create("/config")
+
+    mistyped, quiet = shell.ask("history", "/confg"), shell.ask("history", "/config", "--since", now(client))
+
+    assert (mistyped.code, "/config" in mistyped.stderr) == (1, True)
+    assert (quiet.code, quiet.stdout) == (0, b"")
+
+
+def test_past_is_read_at_a_zxid_a_time_or_a_duration(shell: Shell, client: Client) -> None:
+    client.create("/app/old", b"\xff", make_parents=True)
+    commands = (("get", "/old"), ("get", "/old", "--json"), ("ls", "/"), ("ls", "-l", "/"), ("export", "/"))
+    inside = Shell(f"{shell.servers}/app")
+    expected = [inside.ask(*command).stdout for command in commands]
+    zxid, moment = now(client), datetime.now()
+    time.sleep(0.01)
+    client.delete("/app/old")
+    client.create("/app/new")
+
+    for at in (zxid, hex(int(zxid)), str(moment), moment.astimezone().isoformat()):
+        assert [inside.ask(*command, "--at", at).stdout for command in commands] == expected
+    assert inside.ask("ls", "--at", "0s").lines == ["new"]
+    assert [inside.ask(command, "/new", "--at", zxid).code for command in ("get", "ls", "export")] == [1, 1, 1]
+    assert inside.ask("get", "/new", "--at", "1h").code == 1
+    assert inside.ask("get", "/new", "--at", str(int(time.time()))).code != 0, "a Unix time is no zxid of the past"
+
+
+def test_export_and_load_undo_a_bad_configuration(shell: Shell, client: Client) -> None:
+    for name in ("timeout", "removed", "closed"):
+        client.create(f"/app/{name}", b"good", make_parents=True)
+    client.create("/app/opened", b"secret", acl=ONLY_ANN)
+    good, before = shell.ask("export", "/app", COORD_AUTH=ANN).stdout, now(client)
+    client.set("/app/timeout", b"bad")
+    client.delete("/app/removed")
+    client.create("/app/added/below", make_parents=True)
+    client.set_acl("/app/closed", ONLY_ANN)
+    client.set_acl("/app/opened", OPEN_ACL_UNSAFE)
+    client.create("/app/worker", ephemeral=True)
+    bad = shell.ask("export", "/app", COORD_AUTH=ANN).stdout
+    load = ("load", "-", "--prune", "--reset-acls")
+
+    past = shell.ask("export", "/app", "--at", before, COORD_AUTH=ANN).stdout
+    preview = shell.ask(*load, "--dry-run", stdin=past, COORD_AUTH=ANN)
+
+    assert past == good
+    assert {"change /app/timeout", "  -bad", "  +good", "delete /app/added", "change /app/closed"} <= set(preview.lines)
+    assert shell.ask("export", "/app", COORD_AUTH=ANN).stdout == bad
+    assert shell.ask(*load, stdin=past, COORD_AUTH=ANN).code == 0
+    assert shell.ask("export", "/app", COORD_AUTH=ANN).stdout == good
+    assert client.exists("/app/worker")
+
+
+def test_deleted_subtree_returns_with_acls_and_counters_and_without_locks(shell: Shell, client: Client) -> None:
+    """`rm -r` needs several transactions for this subtree."""
+    client.create("/app/key", b"secret", acl=ONLY_ANN, make_parents=True)
+    client.create("/app/jobs")
+    with client.transaction() as transaction:
+        for number in range(700):
+            transaction.create("/app/jobs/job-", b"%d" % number, sequence=True)
+    client.delete("/app/jobs/job-0000000699")
+    client.create("/app/lock/holder-", ephemeral=True, sequence=True, make_parents=True)
+    good, before = shell.ask("export", "/app", COORD_AUTH=ANN).stdout, now(client)
+    assert shell.ask("rm", "-r", "--yes", "/app", COORD_AUTH=ANN).code == 0
+
+    past = shell.ask("export", "/app", "--at", before, COORD_AUTH=ANN).stdout
+
+    assert past == good
+    assert shell.ask("load", "-", stdin=past, COORD_AUTH=ANN).code == 0
+    assert shell.ask("get", "/app/key").code == 4
+    assert client.get_children("/app/lock") == []
+    assert client.create("/app/jobs/job-", sequence=True) == "/app/jobs/job-0000000700"
