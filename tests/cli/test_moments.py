@@ -42,9 +42,9 @@ def test_time_without_a_zone_is_local_and_time_of_day_is_in_the_past(text: str, 
 def test_number_is_a_zxid_and_duration_has_a_unit() -> None:
     parsed = [parse_moment(text, NOW) for text in ("120", "010", "0x1d", "1d", "120s", "2h ago")]
 
-    assert parsed == [120, 10, 29, timedelta(days=1), timedelta(minutes=2), timedelta(hours=2)]
+    assert parsed == [120, 10, 29, NOW - timedelta(days=1), NOW - timedelta(minutes=2), NOW - timedelta(hours=2)]
 
 
 @pytest.mark.parametrize("text", ["", "-1", "1.5", "25:00", "soon", "0x", "9" * 20, "0001-01-01", "9000-01-01", "999y"])
-def test_invalid_or_future_moment_is_a_usage_error(text: str) -> None:
-    assert Shell("127.0.0.1:1").ask("get", "/", f"--at={text}").code == 2
+def test_invalid_or_future_moment_is_a_usage_error(text: str, coord_address: str) -> None:
+    assert Shell(coord_address).ask("get", "/", f"--at={text}").code == 2

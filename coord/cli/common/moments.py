@@ -15,22 +15,19 @@ from coord_client import Client, Moment, PastZnode
 
 FORMS: Final = "a zxid, a time such as 14:30 or 2025-03-01T14:30Z, or a duration such as 2h"
 
-MAX_CLOCK_LEAD: Final = timedelta(minutes=1)
-"""Time by which the leader's clock may be ahead of this machine's clock. A wrong time zone gives at least 15 min."""
-
 _ZXID: Final = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]+").fullmatch
 _TIME_OF_DAY: Final = re.compile(r"[0-9]{1,2}:[0-9]{2}").match
 
 
-def parse_moment(text: str, now: datetime) -> Moment:
+def parse_moment(text: str, now: datetime) -> int | datetime:
     """Parse a moment. `now` has a time zone. Raises `ValueError`.
 
     A plain number is a zxid, so a duration needs a unit. A time without a zone is local. A time of day is the latest
-    such time up to `now`.
+    such time up to `now`. A duration becomes a time, so that all queries of a command mean the same moment.
 
     >>> now = datetime.fromisoformat("2025-03-01T09:00Z")
     >>> [str(parse_moment(text, now)) for text in ("26", "0x1a", "1h30m", "23:15Z")]
-    ['26', '26', '1:30:00', '2025-02-28 23:15:00+00:00']
+    ['26', '26', '2025-03-01 07:30:00+00:00', '2025-02-28 23:15:00+00:00']
     """
     if _ZXID(text):
         if (zxid := int(text, 16 if "x" in text.lower() else 10)) >= 2**63:
@@ -41,7 +38,7 @@ def parse_moment(text: str, now: datetime) -> Moment:
             return _latest(time.fromisoformat(text if text[2] == ":" else f"0{text}"), now)
         if text[-1:].isalpha():
             with suppress(ValueError):
-                return timedelta(seconds=parse_duration(text.removesuffix(" ago")))
+                return now - timedelta(seconds=parse_duration(text.removesuffix(" ago")))
         return datetime.fromisoformat(text).astimezone(UTC)
     raise ValueError(f"{text!r}: expected {FORMS}")
 
@@ -52,18 +49,8 @@ def _latest(time_of_day: time, now: datetime) -> datetime:
     return moment if moment <= now else datetime.combine(today - timedelta(days=1), time_of_day).astimezone(UTC)
 
 
-def _parse_past(text: str) -> Moment:
-    now = datetime.now(UTC)
-    moment = parse_moment(text, now)
-    if isinstance(moment, datetime) and moment > now + MAX_CLOCK_LEAD:
-        raise ValueError(f"{text!r} is in the future; a time without a zone is local, and Z stands for UTC")
-    return moment
-
-
-past_moment: Final = Parsed("MOMENT", _parse_past)
-any_moment: Final = Parsed("MOMENT", lambda text: parse_moment(text, datetime.now(UTC)))
-
-at_option: Final = click.option("--at", type=past_moment, help=f"Read the past, at {FORMS}.")
+moment_type: Final = Parsed("MOMENT", lambda text: parse_moment(text, datetime.now(UTC)))
+at_option: Final = click.option("--at", type=moment_type, help=f"Read the past, at {FORMS}.")
 
 
 def format_time(moment: datetime) -> str:

@@ -52,9 +52,9 @@ def export(cluster: ClusterOptions, *, path: str, at: Moment | None, acls: bool)
     tally = Tally()
 
     async def read(client: Client) -> dict[str, StoredZnode]:
-        found = await read_moment(client, path, tally, with_acls=acls)
+        found = await read_moment(client, path, tally, with_acls=acls, at=at)
         if not found:
-            raise NoNode(path)
+            raise NoNode(path) if at is None else did_not_exist(path)
         return found
 
     with progress_bar("reading", tally.read):

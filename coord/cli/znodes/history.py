@@ -10,7 +10,7 @@ import click
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.diffs import diff_lines
 from coord.cli.common.formatting import duration
-from coord.cli.common.moments import FORMS, any_moment, format_time, past_moment
+from coord.cli.common.moments import FORMS, format_time, moment_type
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document, format_id, stat_document
 from coord.cli.common.znode_paths import path_argument
@@ -36,8 +36,8 @@ class _Report(NamedTuple):
 
 @click.command()
 @path_argument
-@click.option("--since", type=past_moment, help=f"Begin after this moment: {FORMS}.")
-@click.option("--until", type=any_moment, help="End at this moment.")
+@click.option("--since", type=moment_type, help=f"Begin after this moment: {FORMS}.")
+@click.option("--until", type=moment_type, help="End at this moment.")
 @click.option("-r", "--recursive", is_flag=True, help="Also show everything that is or was below PATH.")
 @click.option("--versions", is_flag=True, help="Show the versions of the znodes, also if they form a lock.")
 @click.option(
@@ -76,7 +76,6 @@ def history(
     """
 
     async def read(client: Client) -> _Report:
-        await client.sync()
         report = await _read(client, path, since, until, most, recursive=recursive, with_holders=not versions)
         if since is None and until is None and not any(report) and await client.exists(path) is None:
             raise NoNode(path)
@@ -115,21 +114,22 @@ async def _read(
         return report
     held = await client.history.holders(path, since=since, until=until, recursive=recursive)
     locks = {holder.path for holder in held.items}
+    queues = {parent_of(holder.znode) for holder in held.items if holder.znode != holder.path}
     return _Report(
         held.items[-most:],
-        [change for change in report.changes if not _is_part_of_locking(change, locks)],
-        max(filter(None, (report.gap, held.gap)), key=lambda gap: gap.zxid, default=None),
+        [change for change in report.changes if not _is_part_of_locking(change, locks, queues)],
+        max(filter(None, (report.gap, held.gap)), default=None),
         report.is_filtered or held.is_filtered,
         report.is_truncated or len(held.items) > most,
     )
 
 
-def _is_part_of_locking(change: PastChange, locks: set[str]) -> bool:
-    """Return whether a change only creates or deletes the znode of a contender, or the empty znode of a lock."""
+def _is_part_of_locking(change: PastChange, locks: set[str], queues: set[str]) -> bool:
+    """Return whether a change only creates or deletes a contender in one of `queues`, or the empty znode of a lock."""
     if change.type not in (EventType.CREATED, EventType.DELETED):
         return False
-    if change.owner is not None:
-        return change.path in locks or parent_of(change.path) in locks
+    if change.owner is not None and parent_of(change.path) in queues:
+        return True
     return change.path in locks and not any(znode and znode.data for znode in (change.old, change.new))
 
 

@@ -11,13 +11,14 @@ import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.lines import print_lines
+from coord.cli.common.moments import at_option, did_not_exist
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import format_id, iso_time, stat_document
 from coord.cli.common.znode_paths import znode_path
-from coord_client import Client, Stat
+from coord_client import Client, Moment, Stat
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoAuth, NoNode
-from coord_protocol.paths import join
+from coord_protocol.paths import join, parent_of, split
 
 
 @click.command()
@@ -25,18 +26,24 @@ from coord_protocol.paths import join
 @click.option(
     "-l", "--long", "is_long", is_flag=True, help="Also show version, size, children, owner and time of change."
 )
+@at_option
 @json_option
 @cluster_options
-def ls(cluster: ClusterOptions, *, path: str, is_long: bool, as_json: bool) -> None:
+def ls(cluster: ClusterOptions, *, path: str, is_long: bool, at: Moment | None, as_json: bool) -> None:
     """List the children of a znode, one per line, sorted by name.
 
-    Exits with 1 if the znode does not exist.
+    Exits with 1 if the znode does not exist. --long with --at reads the whole subtree.
     """
+    run = partial(cluster.run, is_list=True, reads=path if at is None else None)
     if not is_long:
-        names = sorted(cluster.run(lambda client: client.list_children(path), is_list=True, reads=path))
+        names = sorted(
+            run(lambda client: client.list_children(path) if at is None else client.history.children(path, at=at))
+        )
         print_lines([json.dumps(names)] if as_json else names)
         return
-    children = cluster.run(lambda client: _children_with_stats(client, path), is_list=True, reads=path)
+    children = run(
+        lambda client: _children_with_stats(client, path) if at is None else _past_children(client, path, at)
+    )
     if as_json:
         click.echo(json.dumps([{"name": name, **(stat_document(stat) if stat else {})} for name, stat in children]))
     else:
@@ -56,6 +63,13 @@ async def _children_with_stats(client: Client, path: str) -> list[tuple[str, Sta
 
     await for_each(await client.list_children(path), read_stat)
     return sorted(found.items())
+
+
+async def _past_children(client: Client, path: str, at: Moment) -> list[tuple[str, Stat | None]]:
+    znodes = await client.history.read(path, at=at, recursive=True)
+    if znodes.pop(path, None) is None:
+        raise did_not_exist(path)
+    return sorted((split(each)[1], znode.stat) for each, znode in znodes.items() if parent_of(each) == path)
 
 
 def _table(children: list[tuple[str, Stat | None]]) -> PlainTable:

@@ -118,21 +118,26 @@ def _hexadecimal(data: bytes) -> str:
 
 @click.command()
 @path_argument
+@at_option
 @json_option
 @cluster_options
-def stat(cluster: ClusterOptions, *, path: str, as_json: bool) -> None:
+def stat(cluster: ClusterOptions, *, path: str, at: Moment | None, as_json: bool) -> None:
     """Show a znode's metadata.
+
+    With --at, pzxid is only an upper bound if children were created or deleted later.
 
     Exits with 1 if the znode does not exist.
     """
     from coord.cli.common.tables import PlainTable  # noqa: PLC0415  (`get` starts 20 ms sooner without rich)
 
     async def read(client: Client) -> Stat:
+        if at is not None:
+            return (await read_past(client, path, at)).stat
         if (found := await client.exists(path)) is None:
             raise NoNode(path)
         return found
 
-    found = cluster.run(read, reads=path)
+    found = cluster.run(read, reads=path) if at is None else cluster.run(read, is_list=True)
     if as_json:
         click.echo(json.dumps({"path": path, **stat_document(found)}))
         return

@@ -183,7 +183,14 @@ def test_mistyped_path_is_an_error_and_quiet_znode_is_not(shell: Shell, client: 
 
 def test_past_is_read_at_a_zxid_a_time_or_a_duration(shell: Shell, client: Client) -> None:
     client.create("/app/old", b"\xff", make_parents=True)
-    commands = (("get", "/old"), ("get", "/old", "--json"), ("ls", "/"), ("ls", "-l", "/"), ("export", "/"))
+    commands = (
+        ("get", "/old"),
+        ("get", "/old", "--json"),
+        ("stat", "/old"),
+        ("ls", "/"),
+        ("ls", "-l", "/"),
+        ("export", "/"),
+    )
     inside = Shell(f"{shell.servers}/app")
     expected = [inside.ask(*command).stdout for command in commands]
     zxid, moment = now(client), datetime.now()

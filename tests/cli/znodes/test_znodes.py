@@ -328,7 +328,9 @@ def test_late_watch_prints_the_times_of_the_changes(coord_address: str, options:
         process.send_signal(signal.SIGCONT)
         events = list(map(json.loads, process.communicate(timeout=TEST_TIMEOUT)[0].splitlines()))
 
-    assert [began - 0.001 <= datetime.fromisoformat(event["time"]).timestamp() <= ended for event in events] == [True] * 3
+    assert [began - 0.001 <= datetime.fromisoformat(event["time"]).timestamp() <= ended for event in events] == [
+        True
+    ] * 3
     assert all(event["is_time_of_change"] for event in events)
 
 
