@@ -36,6 +36,15 @@ async def until_lock_is(client: Client, *, is_held: bool) -> float:
     return time.time()
 
 
+async def write_elsewhere(client: Client, writes: int) -> None:
+    async def write(number: int) -> None:
+        await client.set(f"/busy/{number % 100}", b"%100d" % number)
+
+    for number in range(100):
+        await client.create(f"/busy/{number}", make_parents=True)
+    await for_each(range(writes), write)
+
+
 @pytest.mark.parametrize(
     "writes", [pytest.param(2000, marks=pytest.mark.ci), pytest.param(200_000, marks=pytest.mark.slow)]
 )
@@ -58,9 +67,7 @@ async def test_each_member_names_the_killed_holder_and_a_deleted_subtree_returns
                 await client.create(f"/shop/items/{number}", b'{"price": %d}' % number, make_parents=True)
             original, before = (await run(shell, "export", "/shop")).stdout, datetime.now().isoformat()
             await run(shell, "rm", "-r", "--yes", "/shop")
-            for number in range(100):
-                await client.create(f"/busy/{number}", make_parents=True)
-            await for_each(range(writes), lambda number: client.set(f"/busy/{number % 100}", b"%100d" % number))
+            await write_elsewhere(client, writes)
         for member in members:
             await run(member, "snapshot")
         for number in cluster.members:

@@ -246,4 +246,6 @@ def _znode_document(znode: PastZnode | None, *, has_data: bool) -> dict[str, Any
 
 
 def _party_document(party: Party | None) -> dict[str, Any] | None:
-    return party and {"id": format_id(party.id), "kind": party.kind, "name": party.name, "address": party.address}
+    if party is None:
+        return None
+    return {"id": format_id(party.id), "kind": party.kind, "name": party.name, "address": party.address}
