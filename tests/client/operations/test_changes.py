@@ -70,7 +70,7 @@ async def test_watch_delivers_past_and_new_changes_with_data_and_stat(world: Cli
             await client.transaction().create("/app/a", b"1").set("/app/a", b"2").delete("/app/a").commit()
             together = await anext(changes)
 
-        assert past == (written.mzxid, ((CHANGED, "/app", b"past", written),))
+        assert past == (written.mzxid, ((CHANGED, "/app", b"past", written),), written.mtime)
         assert brief(together) == [(CREATED, "/app/a", b"1"), (CHANGED, "/app/a", b"2"), (DELETED, "/app/a", None)]
         assert [event.stat and event.stat.version for event in together.events] == [0, 1, None]
 
