@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -74,6 +75,8 @@ def history(
 
     Exits with 1 if the znode has never existed.
     """
+    if _is_later(since, until):  # the result would look like a period without changes
+        raise click.UsageError("--since is later than --until; a time of day is the latest such time in the past")
 
     async def read(client: Client) -> _Report:
         report = await _read(client, path, since, until, most, recursive=recursive, with_holders=not versions)
@@ -94,6 +97,13 @@ def history(
         click.echo("\n".join(map(printable, _lines(change))))
     if not any(report):
         click.echo(printable(f"{path}: no changes{'' if recursive else '; --recursive looks below it'}"), err=True)
+
+
+def _is_later(first: Moment | None, second: Moment | None) -> bool:
+    """Compare two zxids or two times. Return False for other pairs, whose order only the server knows."""
+    if isinstance(first, int) and isinstance(second, int):
+        return first > second
+    return isinstance(first, datetime) and isinstance(second, datetime) and first > second
 
 
 async def _read(

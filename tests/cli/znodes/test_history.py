@@ -10,6 +10,7 @@ from kazoo.client import KazooClient
 from coord.testing.local.embedded import embedded
 from coord_client import ACL
 from coord_client.sync import Client, connect
+from coord_client.sync.recipes import Log, Queue
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from tests.cli.commands import Shell
 
@@ -179,6 +180,7 @@ def test_mistyped_path_is_an_error_and_quiet_znode_is_not(shell: Shell, client: 
 
     assert (mistyped.code, "/config" in mistyped.stderr) == (1, True)
     assert (quiet.code, quiet.stdout) == (0, b"")
+    assert shell.ask("history", "/config", "--since", "1h", "--until", "2h").code == 2
 
 
 def test_past_is_read_at_a_zxid_a_time_or_a_duration(shell: Shell, client: Client) -> None:
@@ -229,6 +231,24 @@ def test_export_and_load_undo_a_bad_configuration(shell: Shell, client: Client) 
     assert shell.ask(*load, stdin=past, COORD_AUTH=ANN).code == 0
     assert shell.ask("export", "/app", COORD_AUTH=ANN).stdout == good
     assert client.exists("/app/worker")
+
+
+def test_deleted_log_and_emptied_queue_continue_at_their_positions(shell: Shell, client: Client) -> None:
+    log, queue = Log(client, "/app/log"), Queue(client, "/app/queue")
+    positions = [log.append(b"entry %d" % number) for number in range(3)]
+    queue.put(b"taken")
+    queue.get()
+    good, before = shell.ask("export", "/app").stdout, now(client)
+    log.append(b"bad")
+    queue.put(b"bad")
+    assert shell.ask("export", "/app", "--at", before).stdout == good
+    shell.ask("rm", "-r", "--yes", "/app")
+
+    past = shell.ask("export", "/app", "--at", before).stdout
+
+    assert past == good
+    assert shell.ask("load", "-", stdin=past).code == 0
+    assert Log(client, "/app/log").append(b"next") == positions[-1] + 1
 
 
 def test_deleted_subtree_returns_with_acls_and_counters_and_without_locks(shell: Shell, client: Client) -> None:
