@@ -180,8 +180,8 @@ def test_upgrade_keeps_the_password(tmp_path: Path) -> None:
     ("values", "state_mib", "memory"),
     [
         ("", 256, "2832Mi"),
-        ("limits.stateMiB=2048", 2048, "11584Mi"),
-        ("resources.limits.memory=2.75Gi", 256, "2.75Gi"),
+        ("limits.stateMiB=2048", 2048, "11792Mi"),
+        ("resources.limits.memory=2.875Gi", 256, "2.875Gi"),
         ("resources=null", 256, "2832Mi"),
     ],
 )

@@ -12,6 +12,7 @@ from the other members, the newest file first. So replacing the members one by o
 """
 
 from dataclasses import replace
+from functools import partial
 from math import inf
 from typing import Annotated, Final
 
@@ -24,11 +25,11 @@ from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import HistoryFile, HistoryRead, HistoryWritten, ReadHistory, WriteHistory
 from coord.core.replica.events import HistoryShortened
 from coord.core.replica.inputs import DiskSpaceChanged
-from coord.core.replica.messages import FetchHistory, HistoryCopy
+from coord.core.replica.messages import MAX_COPIED_BYTES, FetchHistory, HistoryCopy
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state.history.change_history import FileRead, last_acl_of
 from coord.core.state.history.changes import Position, Segment
-from coord.core.state.history.files import FileHead, decode_body, encode_body, encode_segment
+from coord.core.state.history.files import FileHead, decode_body, decode_head, encode_body, encode_head, encode_segment
 from coord_protocol.status import HistoryStatus, ServerStatus
 
 FILE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 1024 * 1024
@@ -297,34 +298,38 @@ class Backfill:
         """Send the wanted file, or say that it is missing. If it does not exist yet, the sender asks again."""
         history, before = self._history, Position(fetch.zxid, fetch.skip)
         if before <= history.stored_from:
-            self._context.outbox.send(sender, HistoryCopy(fetch, None, b""))
+            self._context.outbox.send(sender, HistoryCopy(fetch, b"", b""))
         elif (head := history.file_before(before)) is None:
             machine = self._context.machine
             if before.zxid <= machine.applied_index:
                 history.flush(machine.applied_index, machine.wall_ms)
         else:
             read = history.read(head)
-
-            def send() -> None:
-                if read.body is not None:
-                    self._context.outbox.send(sender, HistoryCopy(fetch, head, read.body))
-
             if read.body is None:
-                read.waiters.append(send)
-            send()
+                read.waiters.append(partial(self._send, sender, fetch, read))
+            self._send(sender, fetch, read)
+
+    def _send(self, receiver: MemberId, fetch: FetchHistory, read: FileRead) -> None:
+        """Send a file, if the disk has read it."""
+        if read.body is not None:
+            head = encode_head(read.head)
+            fits = len(head) + len(read.body) <= MAX_COPIED_BYTES
+            copy = HistoryCopy(fetch, head, read.body) if fits else HistoryCopy(fetch, b"", b"")
+            self._context.outbox.send(receiver, copy)
 
     def on_copy(self, sender: MemberId, copy: HistoryCopy) -> None:
         before = Position(copy.fetch.zxid, copy.fetch.skip)
         if self._ask_at == inf or before != self._history.stored_from:
             return
         self._history.has_work = True
-        if copy.head is None:
+        if not copy.head:
             self._lacking.add(sender)
             self._ask_at = -inf
             return
         try:
-            decode_body(copy.head, copy.body)
+            head = decode_head(copy.head)
+            decode_body(head, copy.body)
         except ValueError as error:
             raise MalformedMessage(f"a file of the history is invalid: {error}") from None
-        self._file, self._ask_at = HistoryFile(copy.head, copy.body), inf
+        self._file, self._ask_at = HistoryFile(head, copy.body), inf
         self._requests -= 1  # this member gets the next request too

@@ -12,11 +12,13 @@ from coord.core.limits import Limit
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.raft.messages import Append, Message
 from coord.core.raft.types import MAX_BATCH_BYTES, Index, LogId, MemberId, Number, WireStruct
-from coord.core.state.history.files import FileHead
 from coord.core.state.members import MAX_MEMBERS
 
 MAX_CHUNK_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1 << 20
 """Four times the requested length; limits the memory that another member can make us use."""
+
+MAX_COPIED_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 16 << 20
+"""Size of the largest file of the history that a member sends. Only znodes of several megabytes make larger files."""
 
 MAX_DELTAS = 1 << 20
 """Maximum number of deltas in each list of `Deltas`. Each process that has ended leaves only a few unmerged deltas."""
@@ -158,11 +160,11 @@ class FetchHistory(WireStruct, frozen=True, tag=79):
 
 
 class HistoryCopy(WireStruct, frozen=True, tag=80):
-    """Answer to `fetch`. `head` is None if the sender does not have that part of the history."""
+    """Answer to `fetch`. `head` is an encoded `FileHead`, or empty if the sender cannot send that file."""
 
     fetch: FetchHistory
-    head: FileHead | None
-    body: bytes
+    head: Annotated[bytes, Meta(max_length=MAX_COPIED_BYTES)]
+    body: Annotated[bytes, Meta(max_length=MAX_COPIED_BYTES)]
 
 
 ReplicaMessage = (

@@ -9,8 +9,6 @@ crash leaves it incomplete, it is newer than the newest snapshot, and the next s
 from contextlib import suppress
 from typing import Final
 
-import msgspec
-
 from coord.core.replica.disk_requests import HistoryFile, HistoryRead, HistoryWritten, ReadHistory, WriteHistory
 from coord.core.state.history.changes import Position
 from coord.core.state.history.files import FileHead, decode_body, decode_head, encode_head
@@ -85,7 +83,7 @@ class HistoryFiles:
         return HistoryRead(None, ())
 
     def _head_of(self, name: str) -> FileHead | None:
-        with suppress(OSError, msgspec.DecodeError):
+        with suppress(OSError, ValueError):
             if piece := self._piece(name, 0, _HEAD):
                 return decode_head(piece.data)
         return None

@@ -4,12 +4,16 @@ import errno
 from collections.abc import Callable
 
 import pytest
+from msgspec.structs import replace
 
 from coord.core.raft.types import MemberId
 from coord.core.replica import archive
 from coord.core.replica.disk_requests import DiskRequest, ReadHistory, WriteHistory
-from coord.core.replica.events import HistoryShortened
+from coord.core.replica.events import HistoryShortened, PeerRefused
+from coord.core.replica.inputs import FromPeer
+from coord.core.replica.messages import FetchHistory, HistoryCopy
 from coord.core.state.history import change_history
+from coord.core.state.history.files import encode_head
 from coord.server.storage.history_files import HistoryFiles
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
@@ -233,6 +237,27 @@ def test_member_that_has_received_a_snapshot_copies_the_older_history() -> None:
     assert User(world, 3).past("/b")[1:] == (False, False)
     assert User(world, 3).past("/b").values == values
     assert [data for _, data in User(world, 3).watched("/a")] == [*before, b"later"]
+
+
+@pytest.mark.parametrize("part", ["head", "body"])
+def test_invalid_copy_is_refused(part: str) -> None:
+    world = small_world(3)
+    User(world).count("/a", 50)
+    history = world.replicas[FIRST].machine.history
+    head = history.files[0]
+    body = world.disks[FIRST].history.read(ReadHistory(head)).body
+    assert body is not None
+    files_of(world).remove(head.name)
+    world.unheard.add(FIRST)
+    history.read(head)
+    world.settle()
+    valid = HistoryCopy(FetchHistory(*head.end), encode_head(head), body)
+
+    world.give(FIRST, FromPeer(MemberId(2), [replace(valid, **{part: getattr(valid, part)[:-1]})]))
+    world.settle()
+
+    assert isinstance(world.events[-1], PeerRefused)
+    assert history.stored_from == head.end
 
 
 def test_start_keeps_only_the_files_that_lead_up_to_the_snapshot() -> None:

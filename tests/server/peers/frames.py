@@ -71,6 +71,8 @@ EXAMPLES: dict[str, tuple[int, dict[str, Any]]] = {
     ),
     "ChainReport": (77, {"index": 7, "stable": 6}),
     "RelayedAppend": (78, {"append": [0, 3, 7, 2, 6, 4, [[8, 2, 3, b"ab", False]], 0], "route": [2, 3]}),
+    "FetchHistory": (79, {"zxid": 7, "skip": 2}),
+    "HistoryCopy": (80, {"fetch": [79, 7, 2], "head": b"head", "body": b"body"}),
 }
 """Tag and fields of a valid message of each class, as they are sent. A change needs a new version of the protocol."""
 

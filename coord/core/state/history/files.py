@@ -6,7 +6,7 @@ one path leaves out nearly all changes.
 
 from collections.abc import Iterable, Sequence
 from functools import cached_property
-from typing import Any, Final, Self
+from typing import Any, Final, Self, TypeVar
 
 import msgspec
 from msgspec import Raw
@@ -20,6 +20,8 @@ from coord.core.state.leases import Identification
 from coord.core.state.znode import NO_EXPIRY, Znode
 from coord_protocol.extensions import DeletionReason
 from coord_protocol.records import EventType
+
+_T = TypeVar("_T")
 
 
 class FileHead(msgspec.Struct, frozen=True, array_like=True):
@@ -163,12 +165,8 @@ def encode_body(segments: Iterable[Raw]) -> bytes:
 
 def decode_body(head: FileHead, body: bytes) -> list[Segment]:
     """Return the segments from `head.start` to `head.end`. Raises `ValueError` if the body does not have them."""
-    try:
-        all_stored = _decode_segments(body)
-    except msgspec.DecodeError as error:
-        raise ValueError(str(error)) from None
     segments, position = [], head.start
-    for stored in all_stored:
+    for stored in _decode(_SEGMENTS, body):
         if stored.start != position or stored.end <= position or len(stored.zxids) != len(stored.paths):
             break
         end, changes = min(stored.end, head.end), _StoredChanges(stored)
@@ -183,11 +181,21 @@ def encode_head(head: FileHead) -> bytes:
     return _encode(head)
 
 
+def decode_head(data: bytes) -> FileHead:
+    """Raises `ValueError`."""
+    return _decode(_HEAD, data)
+
+
+def _decode(decoder: "msgspec.msgpack.Decoder[_T]", data: bytes) -> _T:
+    try:
+        return decoder.decode(data)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise ValueError(str(error)) from None
+
+
 _encode: Final = msgspec.msgpack.Encoder().encode
-_decode_segments: Final = msgspec.msgpack.Decoder(list[_StoredSegment]).decode
+_HEAD: Final = msgspec.msgpack.Decoder(FileHead)
+_SEGMENTS: Final = msgspec.msgpack.Decoder(list[_StoredSegment])
 _decode_acls: Final = msgspec.msgpack.Decoder(list[Acl]).decode
 _decode_list: Final = msgspec.msgpack.Decoder(list[Raw]).decode
 _decode_row: Final = msgspec.msgpack.Decoder(_Row).decode
-
-decode_head: Final = msgspec.msgpack.Decoder(FileHead).decode
-"""Raises `msgspec.DecodeError`."""
