@@ -23,6 +23,7 @@ from itertools import islice
 from operator import lt
 from typing import Annotated, Final, NamedTuple, TypeVar
 
+import msgspec
 from sortedcontainers import SortedList
 
 from coord.core.limits import Limit
@@ -84,7 +85,7 @@ MAX_RECORDED_NAME: Final = 200
 """Number of characters of a name that the history records with each change."""
 
 
-class Identification(NamedTuple):
+class Identification(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A session or lease as the history of changes records it."""
 
     id: int

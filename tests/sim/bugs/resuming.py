@@ -31,7 +31,7 @@ def end_of_a_lease_is_not_in_the_history(patch: pytest.MonkeyPatch) -> None:
     record = ChangeHistory.record
 
     def record_some(self: ChangeHistory, change: RecordedChange) -> None:
-        if change.type is not EventType.DELETED or not change.znode.owner:
+        if change.type != EventType.DELETED or change.owner is None:
             record(self, change)
 
     patch.setattr(ChangeHistory, "record", record_some)

@@ -105,7 +105,7 @@ class _Selection:
     def may_see(self, change: RecordedChange) -> bool:
         """Return whether the client could read the znode, and list its ancestors from the root of the request down, at
         the time of the change, and whether it still can. A deleted znode keeps its last ACL."""
-        acls = [change.znode.acl, *(acl for length, acl in change.ancestor_acls if length >= len(self._root))]
+        acls = [change.acl, *(acl for length, acl in change.ancestor_acls if length >= len(self._root))]
         acls += self._later_acls(change)
         self._work += change.path.count("/") + sum(map(len, acls))
         return all(permits(acl, READ, self._caller.identities) for acl in acls)
@@ -251,12 +251,12 @@ def _add_changes(
             change = selection.take(segment, index)
             if not request.is_recursive and change.path != request.path and change.type not in _CHANGES_OF_CHILDREN:
                 continue
-            if change.type is EventType.NONE or not selection.may_see(change):
+            if change.type == EventType.NONE or not selection.may_see(change):
                 page.is_partial = True
                 continue
-            data = None if request.omits_data or change.type is EventType.DELETED else change.znode.data
+            data = None if request.omits_data or change.type == EventType.DELETED else change.data
             selection.size += len(change.path.encode()) + len(data or b"")
-            stat = change.znode.stat()
+            stat = change.znode().stat()
             page.changes.append(ChangeRecord(change.zxid, change.time_ms, change.type, change.path, data, stat))
         position = segment.end
         if selection.is_full:
@@ -280,7 +280,7 @@ def _add_history(
             change = selection.take(segment, index)
             if 0 < request.since_ms >= change.time_ms:
                 return None
-            if 0 < request.until_ms < change.time_ms or (request.only_ephemeral and not change.znode.owner):
+            if 0 < request.until_ms < change.time_ms or (request.only_ephemeral and change.owner is None):
                 continue
             if selection.may_see(change):
                 page.changes.append(_record_of(change, selection, caller, request.max_data_bytes))
@@ -300,8 +300,7 @@ def _record_of(change: RecordedChange, selection: _Selection, caller: Caller, ma
         selection.size += len(data or b"")
         return [ZnodeVersion(data, znode.stat())]
 
-    znode = change.znode
-    selection.size += len(change.path.encode()) + memory_of(znode.acl)
+    selection.size += len(change.path.encode()) + memory_of(change.acl)
     return HistoryRecord(
         change.zxid,
         change.time_ms,
@@ -310,9 +309,9 @@ def _record_of(change: RecordedChange, selection: _Selection, caller: Caller, ma
         change.reason,
         selection.party(change, change.author),
         selection.party(change, change.owner),
-        [] if change.type is EventType.CREATED else version_of(change.replaced or znode),
-        [] if change.type is EventType.DELETED else version_of(znode),
-        shown_to(znode.acl, caller.identities),
+        [] if change.type == EventType.CREATED else version_of(change.old_znode()),
+        [] if change.type == EventType.DELETED else version_of(change.znode()),
+        shown_to(change.acl, caller.identities),
     )
 
 

@@ -12,14 +12,14 @@ from operator import attrgetter
 from typing import Annotated, Final
 
 from coord.core.limits import Limit
-from coord.core.state.acl import OPEN, READ, memory_of, permits
+from coord.core.state.acl import READ, memory_of, permits
 from coord.core.state.history.changes import Position, RecordedChange, Segment
 from coord.core.state.history.files import FileHead
 from coord.core.state.history.last_acls import LastAcl, LastAcls
 from coord_protocol.records import EventType
 
 MEMORY_BYTES: Final[Annotated[int, Limit(smallest=5000)]] = 16 * 1024 * 1024
-"""Default memory limit for the newest changes: about 15,000 changes of small znodes."""
+"""Default memory limit for the newest changes: about 18,000 changes of small znodes."""
 
 MAX_BACKLOG_BYTES: Final[Annotated[int, Limit(smallest=20_000)]] = 256 * 1024 * 1024
 """Further memory for changes that wait for the disk. One transaction can delete that much data at once. Above this
@@ -31,8 +31,8 @@ SEGMENT_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 512 * 1024
 MAX_CACHED_FILES: Final[Annotated[int, Limit(smallest=1)]] = 4
 """Number of files that stay in memory after a read. A client often needs several pages of one file."""
 
-CHANGE_BYTES: Final = 800
-"""Memory of a recorded change with its two znodes, without path, data and ACLs (measured)."""
+CHANGE_BYTES: Final = 600
+"""Memory of a recorded change, without path, data and ACLs (measured)."""
 
 PRESENT: Final = Position(1 << 63)
 """End of the open segment."""
@@ -98,15 +98,14 @@ class ChangeHistory:
 
     def record(self, change: RecordedChange) -> None:
         """Add the newest change."""
-        znode, old, path = change.znode, change.replaced, change.path
+        path, replaced = change.path, change.replaced
         self._changes.append(change)
         self._zxids.append(change.zxid)
         self._paths.append(path)
-        # A znode may cache a reply with a copy of its data. A character takes up to four bytes.
-        size = CHANGE_BYTES + 4 * len(path) + 2 * len(znode.data or b"")
-        if old is not None:
-            size += 2 * len(old.data or b"")
-        if znode.acl is not OPEN or change.ancestor_acls:
+        size = CHANGE_BYTES + 4 * len(path) + len(change.data or b"")  # a character takes up to four bytes
+        if replaced is not None:
+            size += len(replaced[0] or b"")
+        if change.access is not None:
             size += self._record_acls(change)
         self._room -= size
         if self._room <= 0:
@@ -123,7 +122,7 @@ class ChangeHistory:
         if (entry := last_acl_of(change)) is not None:
             self.last_acls.add_newest(entry)
         size = 0
-        for acl in change.znode.acl, *[acl for _, acl in change.ancestor_acls]:
+        for acl in change.acl, *[acl for _, acl in change.ancestor_acls]:
             if id(acl) not in self._acl_ids:
                 self._acl_ids.add(id(acl))
                 size += memory_of(acl)
@@ -239,7 +238,6 @@ class ChangeHistory:
 
 def last_acl_of(change: RecordedChange) -> LastAcl | None:
     """Return the entry that `LastAcls` needs for a change, or None."""
-    znode = change.znode
-    if znode.aversion and change.type is EventType.DELETED and not permits(znode.acl, READ, ()):
-        return LastAcl(change.path, change.zxid, znode.acl)
+    if change.aversion and change.type == EventType.DELETED and not permits(change.acl, READ, ()):
+        return LastAcl(change.path, change.zxid, change.acl)
     return None

@@ -6,13 +6,13 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from coord.core.raft.types import Number
+from coord.core.state.acl import OPEN, Acl
 from coord.core.state.leases import Identification
 from coord.core.state.tree import AncestorAcls
-from coord.core.state.znode import Znode
-from coord_protocol.extensions import DeletionReason
-from coord_protocol.records import EventType
+from coord.core.state.znode import NO_EXPIRY, Znode
 
 
 class Position(NamedTuple):
@@ -30,10 +30,23 @@ class Position(NamedTuple):
         return self.zxid + bool(self.skip)
 
 
-class RecordedChange(msgspec.Struct, gc=False):
+class Access:
+    """The ACLs of a znode and of its ancestors at the time of a change.
+
+    This is a plain class, so that msgspec leaves its encoding to a hook, which stores each ACL once in a segment.
+    """
+
+    __slots__ = ("acl", "ancestor_acls")
+
+    def __init__(self, acl: Acl, ancestor_acls: AncestorAcls) -> None:
+        self.acl = acl
+        self.ancestor_acls = ancestor_acls
+
+
+class RecordedChange(msgspec.Struct, array_like=True, gc=False):
     """The creation, the write of data, the deletion, or the replacement of the ACL of one znode.
 
-    It refers to the immutable znodes that the tree had, so recording a change copies no data.
+    The record is flat, so that msgspec encodes a whole segment in one call. It shares its data with the tree.
     """
 
     zxid: int
@@ -41,26 +54,58 @@ class RecordedChange(msgspec.Struct, gc=False):
     time_ms: int
     """The leader's wall clock."""
 
-    type: EventType
-    """NONE for the replacement of an ACL, which is no event for clients."""
+    type: int
+    """An `EventType`. NONE stands for the replacement of an ACL, which is no event for clients."""
 
     path: str
 
-    znode: Znode
-    """The znode after a creation or a write, or before a deletion. For a new ACL, the old znode without its data."""
-
-    replaced: Znode | None
-    """The znode before a write of data; None for other changes."""
-
-    ancestor_acls: AncestorAcls
+    reason: int
+    """A `DeletionReason`."""
 
     author: Identification | None
     """The session that has sent the command; None if the cluster has made the change."""
 
-    owner: Identification | None = None
+    owner: Identification | None
     """The session or lease that owns the znode."""
 
-    reason: DeletionReason = DeletionReason.NONE
+    access: Access | None
+    """None if the znode has the open ACL, and every client may list its ancestors."""
+
+    # The znode after a creation or a write, or before a deletion. For a new ACL, the old znode without its data.
+    data: bytes | None
+    czxid: int
+    mzxid: int
+    pzxid: int
+    ctime_ms: int
+    mtime_ms: int
+    version: int
+    aversion: int
+    creates: int
+    child_count: int
+
+    replaced: tuple[bytes | None, int, int, int, int] | None
+    """The values that a write has replaced: data, mzxid, mtime_ms, version and creates. None for other changes."""
+
+    @property
+    def acl(self) -> Acl:
+        return OPEN if self.access is None else self.access.acl
+
+    @property
+    def ancestor_acls(self) -> AncestorAcls:
+        return () if self.access is None else self.access.ancestor_acls
+
+    def znode(self) -> Znode:
+        """Return the znode that the fields from `data` on describe."""
+        zxids, times = (self.czxid, self.mzxid, self.pzxid), (self.ctime_ms, self.mtime_ms)
+        counters, owner = (self.version, self.aversion, self.creates), 0 if self.owner is None else self.owner.id
+        return Znode(self.data, self.acl, *zxids, *times, *counters, owner, NO_EXPIRY, None, self.child_count)
+
+    def old_znode(self) -> Znode:
+        """Return the znode before the change, which must not be a creation."""
+        if self.replaced is None:
+            return self.znode()
+        data, mzxid, mtime_ms, version, creates = self.replaced
+        return replace(self.znode(), data=data, mzxid=mzxid, mtime_ms=mtime_ms, version=version, creates=creates)
 
 
 @dataclass(slots=True)

@@ -13,13 +13,9 @@ from msgspec import Raw
 from msgspec.structs import replace
 
 from coord.core.raft.types import Number
-from coord.core.state.acl import OPEN, Acl, shared
-from coord.core.state.history.changes import Position, RecordedChange, Segment
+from coord.core.state.acl import Acl, shared
+from coord.core.state.history.changes import Access, Position, RecordedChange, Segment
 from coord.core.state.history.last_acls import LastAcl
-from coord.core.state.leases import Identification
-from coord.core.state.znode import NO_EXPIRY, Znode
-from coord_protocol.extensions import DeletionReason
-from coord_protocol.records import EventType
 
 _T = TypeVar("_T")
 
@@ -54,23 +50,6 @@ class FileHead(msgspec.Struct, frozen=True, array_like=True):
         return replace(self, end=end, last_acls=last_acls)
 
 
-class _Row(msgspec.Struct, array_like=True, gc=False):
-    """A change without its zxid and path. ACLs are indexes into the segment's table."""
-
-    time_ms: int
-    type: EventType
-    reason: DeletionReason
-    author: Identification | None
-    owner: Identification | None
-    acl: int
-    ancestor_acls: list[tuple[int, int]]
-    data: bytes | None
-    numbers: tuple[int, int, int, int, int, int, int, int, int, int]
-    """The znode's fields from `czxid` to `owner`, and `child_count`."""
-    replaced: tuple[bytes | None, int, int, int, int] | None
-    """The fields that a write has replaced: data, mzxid, mtime_ms, version and creates."""
-
-
 class _StoredSegment(msgspec.Struct, array_like=True, gc=False):
     """A segment in a file. Its ACLs and rows are still encoded."""
 
@@ -95,31 +74,26 @@ class _StoredChanges(Sequence[RecordedChange]):
         return _decode_list(self._stored.rows)
 
     @cached_property
-    def _acls(self) -> list[Acl]:
-        return _decode_acls(self._stored.acls)
+    def _decoder(self) -> "msgspec.msgpack.Decoder[RecordedChange]":
+        acls = _decode_acls(self._stored.acls)
+
+        def access_of(_: type, indexes: Any) -> Access:
+            acl, ancestors = indexes
+            return Access(acls[acl], tuple((length, acls[index]) for length, index in ancestors))
+
+        return msgspec.msgpack.Decoder(RecordedChange, dec_hook=access_of)
 
     def __len__(self) -> int:
         return len(self._stored.zxids)
 
     def __getitem__(self, index: Any) -> Any:
-        row, acls = _decode_row(self._rows[index]), self._acls
-        *numbers, child_count = row.numbers
-        znode = Znode(row.data, acls[row.acl], *numbers, NO_EXPIRY, None, child_count)  # type: ignore[arg-type,call-arg]
-        replaced = None
-        if row.replaced is not None:
-            data, mzxid, mtime_ms, version, creates = row.replaced
-            replaced = replace(znode, data=data, mzxid=mzxid, mtime_ms=mtime_ms, version=version, creates=creates)
-        ancestor_acls = tuple((length, acls[acl]) for length, acl in row.ancestor_acls)
-        zxid, path = self._stored.zxids[index], self._stored.paths[index]
-        return RecordedChange(
-            zxid, row.time_ms, row.type, path, znode, replaced, ancestor_acls, row.author, row.owner, row.reason
-        )
+        return self._decoder.decode(self._rows[index])
 
 
 def encode_segment(segment: Segment) -> Raw:
     """Return a segment as `encode_body` takes it."""
-    acls: list[Acl] = [OPEN]
-    indexes = {id(OPEN): 0}  # by identity, because hashing a long ACL for each change would take too long
+    acls: list[Acl] = []
+    indexes: dict[int, int] = {}  # by identity, because hashing a long ACL for each change would take too long
 
     def index_of(acl: Acl) -> int:
         if id(acl) not in indexes:
@@ -127,34 +101,10 @@ def encode_segment(segment: Segment) -> Raw:
             acls.append(acl)
         return indexes[id(acl)]
 
-    rows = []
-    for change in segment.changes:
-        znode, old = change.znode, change.replaced
-        # A tuple with the fields of `_Row`.
-        row = (
-            change.time_ms,
-            change.type,
-            change.reason,
-            change.author,
-            change.owner,
-            0 if znode.acl is OPEN else index_of(znode.acl),
-            change.ancestor_acls and [(length, index_of(acl)) for length, acl in change.ancestor_acls],
-            znode.data,
-            (
-                znode.czxid,
-                znode.mzxid,
-                znode.pzxid,
-                znode.ctime_ms,
-                znode.mtime_ms,
-                znode.version,
-                znode.aversion,
-                znode.creates,
-                znode.owner,
-                znode.child_count,
-            ),
-            old and (old.data, old.mzxid, old.mtime_ms, old.version, old.creates),
-        )
-        rows.append(row)
+    def indexes_of(access: Access) -> object:
+        return index_of(access.acl), [(length, index_of(acl)) for length, acl in access.ancestor_acls]
+
+    rows = Raw(msgspec.msgpack.encode(segment.changes, enc_hook=indexes_of))
     limits = segment.start, segment.start_ms, segment.end, segment.end_ms
     return Raw(_encode((*limits, segment.zxids, segment.paths, acls, rows)))
 
@@ -198,4 +148,3 @@ _HEAD: Final = msgspec.msgpack.Decoder(FileHead)
 _SEGMENTS: Final = msgspec.msgpack.Decoder(list[_StoredSegment])
 _decode_acls: Final = msgspec.msgpack.Decoder(list[Acl]).decode
 _decode_list: Final = msgspec.msgpack.Decoder(list[Raw]).decode
-_decode_row: Final = msgspec.msgpack.Decoder(_Row).decode

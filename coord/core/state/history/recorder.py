@@ -1,15 +1,22 @@
 """Describes the changes of the state machine for the history."""
 
+from typing import Final
+
 from msgspec.structs import replace
 
-from coord.core.state.history.changes import RecordedChange
+from coord.core.state.acl import OPEN
+from coord.core.state.history.changes import Access, RecordedChange
 from coord.core.state.leases import EndReason, Lease, Leases, Session
 from coord.core.state.tree import Tree
 from coord.core.state.znode import Znode
 from coord_protocol.extensions import DeletionReason
 from coord_protocol.records import EventType
 
-_REASONS = {
+# Plain numbers, because reading a member of an Enum, and encoding it, each take as long as a function call.
+_CREATED: Final = int(EventType.CREATED)
+_DATA_CHANGED: Final = int(EventType.DATA_CHANGED)
+
+_REASONS: Final = {
     EndReason.EXPIRED: DeletionReason.EXPIRED,
     EndReason.CLOSED: DeletionReason.SESSION_CLOSED,
     EndReason.RELEASED: DeletionReason.RELEASED,
@@ -28,22 +35,32 @@ class Recorder:
 
     def written(self, path: str, zxid: int, znode: Znode, old: Znode | None, author: Session | None) -> RecordedChange:
         """Describe a write of data, or a creation if `old` is None."""
+        ancestor_acls = self._tree.ancestor_acls(path) if self._tree.has_hidden_znodes else ()
         return RecordedChange(
             zxid,
             self.time_ms,
             _CREATED if old is None else _DATA_CHANGED,
             path,
-            znode,
-            old,
-            self._tree.ancestor_acls(path),
+            0,
             None if author is None else author.identification or author.describe(),
             self._leases.table[znode.owner].describe() if znode.owner else None,
+            Access(znode.acl, ancestor_acls) if ancestor_acls or znode.acl is not OPEN else None,
+            znode.data,
+            znode.czxid,
+            znode.mzxid,
+            znode.pzxid,
+            znode.ctime_ms,
+            znode.mtime_ms,
+            znode.version,
+            znode.aversion,
+            znode.creates,
+            znode.child_count,
+            None if old is None else (old.data, old.mzxid, old.mtime_ms, old.version, old.creates),
         )
 
     def acl_replaced(self, path: str, zxid: int, old: Znode, author: Session) -> RecordedChange:
         """Describe a new ACL. Without the data, a short command cannot cause a long record."""
-        change = self.written(path, zxid, replace(old, data=None, body=None, siblings=None), None, author)
-        return replace(change, type=EventType.NONE)
+        return replace(self.written(path, zxid, old, None, author), type=EventType.NONE, data=None)
 
     def deleted(self, path: str, zxid: int, old: Znode, author: Session) -> RecordedChange:
         """Describe a client's delete."""
@@ -54,11 +71,7 @@ class Recorder:
         self, path: str, zxid: int, old: Znode, author: Session | None, owner: Lease | None, how: EndReason
     ) -> RecordedChange:
         """Describe the deletion of a znode whose `owner` has ended, or which has expired by itself."""
-        by, of = (None if one is None else one.describe() for one in (author, owner))
-        acls = self._tree.ancestor_acls(path)
-        return RecordedChange(zxid, self.time_ms, EventType.DELETED, path, old, None, acls, by, of, _REASONS[how])
-
-
-# In Python 3.11, each access to a member of an Enum takes as long as a function call.
-_CREATED = EventType.CREATED
-_DATA_CHANGED = EventType.DATA_CHANGED
+        change = self.written(path, zxid, replace(old, owner=0), None, author)  # the owner has left the table
+        change.type, change.reason = EventType.DELETED, _REASONS[how]
+        change.owner = None if owner is None else owner.describe()
+        return change
