@@ -150,7 +150,7 @@ class Archive(Subsystem):
         first, last = segments[0], segments[-1]
         last_acls = []
         if self._history.last_acls.memory:
-            last_acls = [entry for one in segments for change in one.changes if (entry := last_acl_of(change))]
+            last_acls = [entry for one in segments for row in one.rows if (entry := last_acl_of(row))]
         end_ms = min(last.end_ms, self._context.clock.wall_ms)  # a leader's clock may be years ahead
         return HistoryFile(FileHead(first.start, first.start_ms, last.end, end_ms, len(body), last_acls), body)
 

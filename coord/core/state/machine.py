@@ -424,7 +424,8 @@ class Machine:
         old = self.znodes.get(path)
         outcome = set_data(self.tree, self.leases, session, path, content, version, zxid, self.wall_ms)
         if type(outcome) is Znode:
-            self.history.record(self._recorder.written(path, zxid, outcome, old, session))
+            if not self.history.repeat_write(path, outcome, old, session):
+                self.history.record(self._recorder.written(path, zxid, outcome, old, session))
             if self._watching:
                 self.watches.fire_data_changed(path, zxid, outcome.acl)
         return outcome

@@ -104,10 +104,6 @@ class Tree:
         self.alerts: list[Alert] = []
         """Alerts since the caller last cleared the list. Not replicated."""
 
-        self.has_hidden_znodes = False
-        """False if all znodes so far had the open ACL, apart from the system znodes that every client may read. Then
-        `ancestor_acls` is not needed, which saves 3 % of a pipelined write. Derived."""
-
         self._ancestor_acls: dict[str, AncestorAcls] = {}
         """Results of `ancestor_acls` by the path of the parent, with "" for the root."""
 
@@ -124,7 +120,6 @@ class Tree:
     def index_all(self) -> None:
         """Derive the memory, the quotas and the policies from the znodes and sizes of a loaded tree."""
         self.memory = self._count_memory()
-        self.has_hidden_znodes = True
         self.quotas = Quotas(self.znodes, self.sizes) if self.znodes[QUOTA_PATH].children else None
         self.policies = Policies(self.znodes) if POLICY_PATH in self.znodes else None
 
@@ -268,7 +263,6 @@ class Tree:
         length = len(znode.data or b"")
         if znode.acl is not old.acl:
             self._ancestor_acls.clear()
-            self.has_hidden_znodes = True
         if path != ROOT:  # the root is not below any znode
             overhead = 0 if znode.acl is old.acl else overhead_of(path, znode.acl) - overhead_of(path, old.acl)
             self._count(parent_of(path), 0, length - len(old.data or b""), overhead)
@@ -325,8 +319,6 @@ class Tree:
         """Add a znode to the derived values."""
         length = len(znode.data or b"")
         self._count(parent_path, 1, length, overhead_of(path, znode.acl))
-        if znode.acl is not OPEN:
-            self.has_hidden_znodes = True
         self.longest_data = max(self.longest_data, length)
         if znode.expiry:
             self.expirable[path] = None

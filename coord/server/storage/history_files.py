@@ -13,7 +13,7 @@ from coord.core.replica.disk_requests import HistoryFile, HistoryRead, HistoryWr
 from coord.core.state.history.changes import Position
 from coord.core.state.history.files import FileHead, decode_body, decode_head, encode_head
 from coord.server.storage.files import Files
-from coord.server.storage.snapshot_format import STATE, Piece, encode_piece, intact_piece
+from coord.server.storage.snapshot_format import STATE, Piece, encode_piece, intact_piece, piece_head
 
 HISTORY_NAME: Final = "history"
 
@@ -69,9 +69,10 @@ class HistoryFiles:
 
     def _write(self, file: HistoryFile) -> None:
         name = file.head.name
-        data = encode_piece(0, _HEAD, STATE, encode_head(file.head)) + encode_piece(0, _BODY, STATE, file.body)
-        self._files.create(name, len(data))
-        self._files.write(name, 0, data)
+        heads = encode_piece(0, _HEAD, STATE, encode_head(file.head)) + piece_head(0, _BODY, STATE, file.body)
+        self._files.create(name, len(heads) + len(file.body))
+        self._files.write(name, 0, heads)
+        self._files.write(name, len(heads), file.body)
         self._files.sync(name)
 
     def read(self, request: ReadHistory) -> HistoryRead:

@@ -74,9 +74,14 @@ def name_of(log_id: LogId, ending: str = "snap") -> str:
 
 
 def encode_piece(id_: int, number: int, kind: int, data: bytes) -> bytes:
+    return piece_head(id_, number, kind, data) + data
+
+
+def piece_head(id_: int, number: int, kind: int, data: bytes) -> bytes:
+    """Return the bytes that precede `data` in a piece."""
     fields = PIECE_FIELDS.pack(number, kind, len(data))
     check = crc32(data, crc32(fields, _seed(id_, number)))
-    return PIECE_HEAD.pack(MAGIC, check, number, kind, len(data)) + data
+    return PIECE_HEAD.pack(MAGIC, check, number, kind, len(data))
 
 
 def _seed(id_: int, number: int) -> int:

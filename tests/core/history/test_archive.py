@@ -57,13 +57,30 @@ def test_changes_are_read_from_files_in_both_directions() -> None:
     world = small_world()
     user = User(world)
 
-    values = user.count("/a", 100)
+    values = user.count("/a", 200)
 
     past = user.past("/a")
     assert len(files_of(world).names()) > 3
     assert (past.values, past.has_gap) == (values, False)
     assert [version.data for change in past.changes for version in change.old_znode] == values[:-1]
     assert [data for _, data in user.watched("/a")] == values
+
+
+def test_repeated_writes_have_the_stats_that_the_tree_had() -> None:
+    world = World()
+    users, stats = [User(world), User(world)], []
+    users[0].create("/a")
+    for number in range(12):
+        world.pass_time(0.01)
+        if number % 5 == 4:
+            users[0].create(f"/a/{number}")
+        old = world.leader.machine.znodes["/a"].stat()
+        users[number % 2].set("/a", bytes(number))
+        stats.append((users[number % 2].id, old, world.leader.machine.znodes["/a"].stat()))
+
+    writes = [change for change in users[0].past("/a").changes if change.old_znode]
+
+    assert [(one.author.id, one.old_znode[0].stat, one.new_znode[0].stat) for one in writes] == stats
 
 
 def test_transaction_that_spans_many_files_is_read_whole() -> None:
@@ -143,7 +160,7 @@ def test_history_that_is_turned_off_writes_no_files() -> None:
     world = small_world(max_bytes=0)
     user = User(world)
 
-    values = user.count("/a", 100)
+    values = user.count("/a", 200)
 
     assert files_of(world).names() == []
     assert user.past("/a").has_gap
@@ -172,7 +189,7 @@ def test_erasure_reaches_a_member_that_was_away() -> None:
 def test_history_gives_way_before_the_disk_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
     world = small_world()
     user = User(world)
-    user.count("/a", 100)
+    user.count("/a", 200)
 
     with monkeypatch.context() as patch:
         patch.setattr(world.disks[FIRST].directory, "free_bytes", lambda: archive.RESERVED_DISK_BYTES // 2)
@@ -208,7 +225,7 @@ def test_failed_write_leaves_a_gap_and_stops_nothing(monkeypatch: pytest.MonkeyP
 def test_damaged_file_leaves_a_gap_until_another_member_has_replaced_it(members: int) -> None:
     world = small_world(members)
     user, files = User(world), files_of(world)
-    values = user.count("/a", 100)
+    values = user.count("/a", 200)
     name = files.names()[2]
     files.write(name, files.size(name) - 3, b"\xff\xff")
 
@@ -263,7 +280,7 @@ def test_invalid_copy_is_refused(part: str) -> None:
 def test_start_keeps_only_the_files_that_lead_up_to_the_snapshot() -> None:
     world = small_world()
     user, files = User(world), files_of(world)
-    user.count("/a", 100)
+    user.count("/a", 200)
     User(world, is_operator=True).do(OpCode.SNAPSHOT)
     index, before_snapshot = world.leader.status().snapshot.index, files.names()
     user.count("/b", 100)
@@ -293,7 +310,7 @@ def test_writes_do_not_wait_for_a_stalled_history(monkeypatch: pytest.MonkeyPatc
 def test_client_that_waits_for_a_stalled_read_gets_an_empty_page(monkeypatch: pytest.MonkeyPatch) -> None:
     world = small_world()
     user, other = User(world), User(world)
-    values = user.count("/a", 100)
+    values = user.count("/a", 200)
     end_stall = stall(world, ReadHistory, monkeypatch)
 
     user.client.request(OpCode.READ_HISTORY, ReadHistoryRequest("/a", HistoryScope.ZNODE, False, 30, 0, 0, 0, 0, -1))

@@ -9,6 +9,7 @@ from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode
 from tests.core.history.reading import User, files_of, small_world
+from tests.core.world import World
 
 OWNER, STRANGER = "10.0.0.1", "10.0.0.2"
 SECRET_PATH, SECRET = "/payroll/token-5f1c", b"salary"
@@ -62,6 +63,15 @@ def parent_is_closed_before_the_write_and_opened_later(owner: User) -> None:
     owner.set_acl("/payroll", OPEN_ACL_UNSAFE)
 
 
+def parent_is_closed_between_two_writes_and_opened_later(owner: User) -> None:
+    owner.create("/payroll")
+    owner.count("/payroll/rate", 3)
+    owner.set_acl("/payroll", only(OWNER))
+    owner.set("/payroll/rate", SECRET)
+    owner.delete("/payroll/rate")
+    owner.set_acl("/payroll", OPEN_ACL_UNSAFE)
+
+
 def parent_is_closed_after_a_mistake_and_deleted(owner: User) -> None:
     owner.create("/payroll")
     owner.create(SECRET_PATH, SECRET)
@@ -87,12 +97,13 @@ def znode_is_closed_after_a_mistake_and_created_again(owner: User) -> None:
         parent_is_given_to_the_stranger,
         open_parent_is_replaced_by_a_closed_parent,
         parent_is_closed_before_the_write_and_opened_later,
+        parent_is_closed_between_two_writes_and_opened_later,
         parent_is_closed_after_a_mistake_and_deleted,
         znode_is_closed_after_a_mistake_and_created_again,
     ],
 )
 def test_stranger_sees_nothing_that_was_closed_to_it(story: Callable[[User], None], later_writes: int) -> None:
-    world = small_world()
+    world = small_world() if later_writes > 1 else World()
     owner, stranger = User(world, address=OWNER), User(world, address=STRANGER)
     story(owner)
     owner.count("/other", later_writes)
@@ -101,7 +112,8 @@ def test_stranger_sees_nothing_that_was_closed_to_it(story: Callable[[User], Non
         past = stranger.past(path)
         assert past.is_filtered
         assert SECRET_PATH not in [change.path for change in past.changes]
-        assert SECRET_PATH not in dict(stranger.watched(path))
+        assert SECRET not in past.values
+        assert (SECRET_PATH, SECRET) not in stranger.watched(path)
     assert SECRET in User(world, is_operator=True).past("/").values
 
 

@@ -100,7 +100,7 @@ class _Selection:
 
     def take(self, segment: Segment, index: int) -> RecordedChange:
         self._work += _WORK_PER_CHANGE
-        return segment.changes[index]
+        return segment.change(index)
 
     def may_see(self, change: RecordedChange) -> bool:
         """Return whether the client could read the znode, and list its ancestors from the root of the request down, at

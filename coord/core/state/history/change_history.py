@@ -13,13 +13,15 @@ from typing import Annotated, Final
 
 from coord.core.limits import Limit
 from coord.core.state.acl import READ, memory_of, permits
-from coord.core.state.history.changes import Position, RecordedChange, Segment
+from coord.core.state.history.changes import Position, RecordedChange, RepeatedWrite, Row, Segment
 from coord.core.state.history.files import FileHead
 from coord.core.state.history.last_acls import LastAcl, LastAcls
+from coord.core.state.leases import Session
+from coord.core.state.znode import Znode
 from coord_protocol.records import EventType
 
 MEMORY_BYTES: Final[Annotated[int, Limit(smallest=5000)]] = 16 * 1024 * 1024
-"""Default memory limit for the newest changes: about 18,000 changes of small znodes."""
+"""Default memory limit for the newest changes: about 20,000 changes of small znodes."""
 
 MAX_BACKLOG_BYTES: Final[Annotated[int, Limit(smallest=20_000)]] = 256 * 1024 * 1024
 """Further memory for changes that wait for the disk. One transaction can delete that much data at once. Above this
@@ -34,9 +36,13 @@ MAX_CACHED_FILES: Final[Annotated[int, Limit(smallest=1)]] = 4
 CHANGE_BYTES: Final = 600
 """Memory of a recorded change, without path, data and ACLs (measured)."""
 
+REPEATED_WRITE_BYTES: Final = 350
+"""The same for a `RepeatedWrite`."""
+
 PRESENT: Final = Position(1 << 63)
 """End of the open segment."""
 
+_NEW_ACL: Final = int(EventType.NONE)
 _START: Final = attrgetter("start")
 _END: Final = attrgetter("end")
 
@@ -54,6 +60,17 @@ class FileRead:
 
     waiters: list[Callable[[], None]] = field(default_factory=list)
     """Functions to call when the disk has answered, or has taken too long."""
+
+
+@dataclass(slots=True)
+class _Run:
+    """Consecutive writes of one znode in the open segment. See `RepeatedWrite` for the indexes."""
+
+    znode: Znode
+    """The result of the last write. Any other change of the znode replaces this object in the tree."""
+
+    first: int
+    last: int
 
 
 class ChangeHistory:
@@ -99,7 +116,7 @@ class ChangeHistory:
     def record(self, change: RecordedChange) -> None:
         """Add the newest change."""
         path, replaced = change.path, change.replaced
-        self._changes.append(change)
+        self._rows.append(change)
         self._zxids.append(change.zxid)
         self._paths.append(path)
         size = CHANGE_BYTES + 4 * len(path) + len(change.data or b"")  # a character takes up to four bytes
@@ -107,9 +124,28 @@ class ChangeHistory:
             size += len(replaced[0] or b"")
         if change.access is not None:
             size += self._record_acls(change)
+        if change.type == _NEW_ACL:
+            self._runs.clear()  # the descendants of the znode have other `ancestor_acls` now
         self._room -= size
         if self._room <= 0:
             self._close(self._recorded_until, change.time_ms)
+
+    def repeat_write(self, path: str, znode: Znode, old: Znode | None, author: Session) -> bool:
+        """Add a setData as a `RepeatedWrite`, if that is possible. Otherwise return False: the caller must then
+        `record` the write."""
+        run, index = self._runs.get(path), len(self._rows)
+        if run is None or run.znode is not old or znode.owner:  # an owner can change its name
+            self._runs[path] = _Run(znode, index, index)
+            return False
+        zxid, data, by = znode.mzxid, znode.data, author.identification or author.describe()
+        self._rows.append(RepeatedWrite(zxid, znode.mtime_ms, by, data, znode.version, run.first, run.last))
+        self._zxids.append(zxid)
+        self._paths.append(path)
+        run.znode, run.last = znode, index
+        self._room -= REPEATED_WRITE_BYTES + 4 * len(path) + len(data or b"")
+        if self._room <= 0:
+            self._close(self._recorded_until, znode.mtime_ms)
+        return True
 
     @property
     def _recorded_until(self) -> Position:
@@ -142,12 +178,13 @@ class ChangeHistory:
         self.skip_storing(Position(zxid))
 
     def _open(self, start: Position, time_ms: int) -> None:
-        self._changes: list[RecordedChange] = []
+        self._rows: list[Row] = []
+        self._runs: dict[str, _Run] = {}
         self._zxids: list[int] = []
         self._paths: list[str] = []
         self._acl_ids: set[int] = set()
         self._room = self._segment_bytes = min(SEGMENT_BYTES, self.memory_bytes // 8)
-        self.segments.append(Segment(start, time_ms, PRESENT, 0, self._zxids, self._paths, self._changes))
+        self.segments.append(Segment(start, time_ms, PRESENT, 0, self._zxids, self._paths, self._rows))
 
     def _close(self, end: Position, time_ms: int) -> None:
         segment = self.segments[-1]
@@ -236,8 +273,8 @@ class ChangeHistory:
             self._cache.popleft()
 
 
-def last_acl_of(change: RecordedChange) -> LastAcl | None:
+def last_acl_of(change: Row) -> LastAcl | None:
     """Return the entry that `LastAcls` needs for a change, or None."""
-    if change.aversion and change.type == EventType.DELETED and not permits(change.acl, READ, ()):
-        return LastAcl(change.path, change.zxid, change.acl)
-    return None
+    if isinstance(change, RepeatedWrite) or not change.aversion or change.type != EventType.DELETED:
+        return None
+    return None if permits(change.acl, READ, ()) else LastAcl(change.path, change.zxid, change.acl)

@@ -43,7 +43,7 @@ class Access:
         self.ancestor_acls = ancestor_acls
 
 
-class RecordedChange(msgspec.Struct, array_like=True, gc=False):
+class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row", tag=0):
     """The creation, the write of data, the deletion, or the replacement of the ACL of one znode.
 
     The record is flat, so that msgspec encodes a whole segment in one call. It shares its data with the tree.
@@ -108,6 +108,27 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False):
         return replace(self.znode(), data=data, mzxid=mzxid, mtime_ms=mtime_ms, version=version, creates=creates)
 
 
+class RepeatedWrite(msgspec.Struct, array_like=True, gc=False, tag_field="row", tag=1):
+    """A write of data that follows another write of the same znode in the same segment, without other changes to that
+    znode in between. Most writes of a busy cluster are of this kind. They take half the time and space of a
+    `RecordedChange` (measured)."""
+
+    zxid: int
+    time_ms: int
+    author: Identification
+    data: bytes | None
+    version: int
+
+    first: int
+    """Index of the `RecordedChange` that has the znode's other fields."""
+
+    previous: int
+    """Index of the write that this write has replaced."""
+
+
+Row = RecordedChange | RepeatedWrite
+
+
 @dataclass(slots=True)
 class Segment:
     """All changes between two positions. `zxids` and `paths` allow a search that decodes no change of a file."""
@@ -121,10 +142,28 @@ class Segment:
     end_ms: int
     zxids: Sequence[int]
     paths: Sequence[str]
-    changes: Sequence[RecordedChange]
+    rows: Sequence[Row]
 
     memory: int = 0
     """Estimated memory of the changes in bytes; 0 in a file."""
+
+    def change(self, index: int) -> RecordedChange:
+        row = self.rows[index]
+        if isinstance(row, RecordedChange):
+            return row
+        first, old = self.rows[row.first], self.rows[row.previous]
+        assert isinstance(first, RecordedChange), "repeated writes begin with a complete record"
+        return replace(
+            first,
+            zxid=row.zxid,
+            time_ms=row.time_ms,
+            author=row.author,
+            data=row.data,
+            mzxid=row.zxid,
+            mtime_ms=row.time_ms,
+            version=row.version,
+            replaced=(old.data, old.zxid, old.time_ms, old.version, first.creates),
+        )
 
     def index_of(self, position: Position) -> int:
         """Return the number of the segment's changes that are before `position`."""

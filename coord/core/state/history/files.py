@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from coord.core.raft.types import Number
 from coord.core.state.acl import Acl, shared
-from coord.core.state.history.changes import Access, Position, RecordedChange, Segment
+from coord.core.state.history.changes import Access, Position, Row, Segment
 from coord.core.state.history.last_acls import LastAcl
 
 _T = TypeVar("_T")
@@ -63,8 +63,8 @@ class _StoredSegment(msgspec.Struct, array_like=True, gc=False):
     rows: Raw
 
 
-class _StoredChanges(Sequence[RecordedChange]):
-    """The changes of a stored segment. Each change is decoded when it is used."""
+class _StoredRows(Sequence[Row]):
+    """The rows of a stored segment. Each row is decoded when it is used."""
 
     def __init__(self, stored: _StoredSegment) -> None:
         self._stored = stored
@@ -74,14 +74,14 @@ class _StoredChanges(Sequence[RecordedChange]):
         return _decode_list(self._stored.rows)
 
     @cached_property
-    def _decoder(self) -> "msgspec.msgpack.Decoder[RecordedChange]":
+    def _decoder(self) -> "msgspec.msgpack.Decoder[Row]":
         acls = _decode_acls(self._stored.acls)
 
         def access_of(_: type, indexes: Any) -> Access:
             acl, ancestors = indexes
             return Access(acls[acl], tuple((length, acls[index]) for length, index in ancestors))
 
-        return msgspec.msgpack.Decoder(RecordedChange, dec_hook=access_of)
+        return msgspec.msgpack.Decoder(Row, dec_hook=access_of)
 
     def __len__(self) -> int:
         return len(self._stored.zxids)
@@ -104,7 +104,7 @@ def encode_segment(segment: Segment) -> Raw:
     def indexes_of(access: Access) -> object:
         return index_of(access.acl), [(length, index_of(acl)) for length, acl in access.ancestor_acls]
 
-    rows = Raw(msgspec.msgpack.encode(segment.changes, enc_hook=indexes_of))
+    rows = Raw(msgspec.msgpack.encode(segment.rows, enc_hook=indexes_of))
     limits = segment.start, segment.start_ms, segment.end, segment.end_ms
     return Raw(_encode((*limits, segment.zxids, segment.paths, acls, rows)))
 
@@ -119,8 +119,8 @@ def decode_body(head: FileHead, body: bytes) -> list[Segment]:
     for stored in _decode(_SEGMENTS, body):
         if stored.start != position or stored.end <= position or len(stored.zxids) != len(stored.paths):
             break
-        end, changes = min(stored.end, head.end), _StoredChanges(stored)
-        segments.append(Segment(position, stored.start_ms, end, stored.end_ms, stored.zxids, stored.paths, changes))
+        end, rows = min(stored.end, head.end), _StoredRows(stored)
+        segments.append(Segment(position, stored.start_ms, end, stored.end_ms, stored.zxids, stored.paths, rows))
         if end == head.end:
             return segments
         position = end
