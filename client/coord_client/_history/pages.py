@@ -30,7 +30,7 @@ from coord_protocol.requests import OpCode
 ALL_DATA: Final = -1
 
 CLOCK_TOLERANCE: Final = timedelta(seconds=2)
-"""Lead of the leader's clock that is accepted, so that the time of a recent change does not count as the future."""
+"""Time by which a moment may be ahead of the server's clock. It may come from the client's or the leader's clock."""
 
 EXPECTED_REACH: Final = timedelta(days=1)
 """A query without `since` asks other members only if the own member's history is shorter, although it has room."""
@@ -95,14 +95,16 @@ class HistoryReader:
             return Bound(zxid=self._session.past.zxid_of(moment))
         if not isinstance(moment, datetime | timedelta):
             raise wrong_type(name, moment, "a zxid (an int), a datetime or a timedelta")
-        now = datetime.now(UTC)
+        now = time_of((await read_status(self._session)).wall_ms)
         try:
             time = now - moment if isinstance(moment, timedelta) else moment.astimezone(UTC)
         except (OverflowError, ValueError):
             raise LocalProtocolError(f"{path}: {name} is out of range: {moment}; pass a recent time") from None
         if time > now + CLOCK_TOLERANCE and not may_be_future:
-            shown = time.isoformat(timespec="seconds")
-            raise LocalProtocolError(f"{path}: {shown} is in the future; pass a past time, or check the time zone")
+            raise LocalProtocolError(
+                f"{path}: {time.isoformat(timespec='seconds')} is in the future, because the server's time is"
+                f" {now.isoformat(timespec='seconds')}; pass an earlier time, or check the time zone"
+            )
         return Bound(ms=max((time - EPOCH) // MILLISECOND, 1))
 
     async def read(
@@ -161,10 +163,9 @@ class HistoryReader:
         if is_requested:
             return True
         # Each history has a beginning. If the limits of age or size have set it, the other members have about the same.
-        if gap.time < datetime.now(UTC) - EXPECTED_REACH:
-            return False
-        history = (await read_status(self._session)).history
-        return history.bytes < history.max_bytes / 2
+        status = await read_status(self._session)
+        is_young = gap.time > time_of(status.wall_ms) - EXPECTED_REACH
+        return is_young and status.history.bytes < status.history.max_bytes / 2
 
 
 async def _read_page(record: ReadHistoryRequest, session: Session) -> HistoryPage:

@@ -33,8 +33,8 @@ class _Undo:
             self.znodes.pop(path, None)
         elif change.type != EventType.NONE:
             self.znodes[path] = old
-        elif path in self.znodes:
-            self.znodes[path] = old._replace(data=self.znodes[path].data)
+        elif later := self.znodes.get(path):  # the record of a new ACL has no data
+            self.znodes[path] = PastZnode(later.data, old.stat._replace(data_length=later.stat.data_length), old.acl)
         self._exact.add(path)
         if change.type in (EventType.CREATED, EventType.DELETED) and path != "/":
             self._uncount(parent_of(path), change)

@@ -33,8 +33,14 @@ from sphinx.util import logging
 from sphinx.util.docutils import SphinxDirective
 from sphinx.util.nodes import make_refnode
 
+from coord_protocol.jute import Record
+
 PACKAGES: Final = ("coord", "coord_client", "coord_client.recipes", "coord_client.sync")
-WITH_CONSTANTS: Final = ("coord_protocol.records", "coord_client._operations.transaction")
+WITH_CONSTANTS: Final = (
+    "coord_protocol.records",
+    "coord_client._operations.transaction",
+    "coord_client._history.results",
+)
 """Modules that assign the constants and type aliases that the packages export."""
 
 FIXTURES: Final = "coord.testing.local.pytest_plugin"
@@ -63,10 +69,9 @@ CREATED_BY_COORD: Final = {
     *("CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
     *("CommandStream", "Held", "Item", "Leadership", "Lockable", "LogReader", "Registration", "Replicated"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
-    *("JoiningMember", "LeaseInfo", "SnapshotResponse"),  # the constructor of a record is compiled at its first use
-    "ServerStatus",
+    *("ClusterHistory", "ServerStatus"),
 }
-"""Classes whose constructors are left out, like the constructors of exceptions and enums."""
+"""Classes whose constructors are left out, like the constructors of exceptions, enums and records."""
 
 log = logging.getLogger(__name__)
 
@@ -99,7 +104,7 @@ def members_of(kind: type) -> dict[str, type]:
 def has_public_constructor(kind: type) -> bool:
     """Whether users call the class."""
     is_enum = hasattr(kind, "__members__")
-    return not (is_enum or issubclass(kind, BaseException) or kind.__name__ in CREATED_BY_COORD)
+    return not (is_enum or issubclass(kind, BaseException | Record) or kind.__name__ in CREATED_BY_COORD)
 
 
 def mentions(doc: str, name: str) -> bool:
@@ -277,7 +282,8 @@ def link_names(app: Sphinx, tree: nodes.document, page: str) -> None:
     if not any(entry.docname == page for entry in objects.values()):
         return
     targets = dict(objects)
-    for name, entry in objects.items():
+    # Two classes can have the same name, such as `Party`. The class on this page is preferred.
+    for name, entry in sorted(objects.items(), key=lambda item: item[1].docname != page):
         if found := re.search(r"\.([A-Z].*)", name):  # `Lock` and `Lock.holder` without their package
             targets.setdefault(found[1], entry)
     for literal in list(tree.findall(nodes.literal)):

@@ -18,7 +18,6 @@ from coord_protocol.extensions import (
     LeaseInfoRequest,
     LeaseListRequest,
     LeaseListResponse,
-    NameSessionRequest,
 )
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.policies import POLICY_PATH

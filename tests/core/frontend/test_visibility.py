@@ -12,7 +12,6 @@ from coord_protocol.requests import (
     AddWatchRequest,
     CreateMode,
     CreateRequest,
-    DeleteRequest,
     ExistsRequest,
     OpCode,
     SetACLRequest,

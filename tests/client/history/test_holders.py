@@ -1,0 +1,275 @@
+"""The past holders of locks, elections, semaphores and leases."""
+
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import Any, NamedTuple
+
+import anyio
+import pytest
+from anyio.abc import TaskGroup
+from kazoo.client import KazooClient
+
+from coord_client import Client, DeletionReason, HoldingKind, Tenure, connect
+from coord_client.recipes import DoubleBarrier, ReadWriteLock, Semaphore
+from coord_client.recipes.holding import Lockable
+from coord_protocol.paths import OVERFLOW_SEQUENCE
+from tests.client.backends import on_both_backends
+from tests.client.contenders import PATH, curators, standing
+from tests.client.inline_server import UNREADABLE, InlineServer
+from tests.client.opening import client_of
+from tests.client.ways import ClientWorld, in_every_way
+
+RELEASED, DELETED, EXPIRED = DeletionReason.RELEASED, DeletionReason.DELETED, DeletionReason.EXPIRED
+
+
+class Scene(NamedTuple):
+    server: InlineServer
+    observer: Client
+    clients: dict[str, Client]
+    tasks: TaskGroup
+
+    async def queue(self, *locks: Lockable[Any]) -> None:
+        """Let the contenders ask for their locks, a second apart."""
+        for lock in locks:
+            self.tasks.start_soon(lock.acquire)
+            await anyio.sleep(1)
+
+    async def release(self, *locks: Lockable[Any]) -> None:
+        """Release the locks, a second apart."""
+        for lock in locks:
+            await lock.release()
+            await anyio.sleep(1)
+
+    async def holders(self, path: str = PATH, **options: Any) -> list[Tenure]:
+        return (await self.observer.history.holders(path, **options)).items
+
+
+@asynccontextmanager
+async def scene() -> AsyncIterator[Scene]:
+    server = InlineServer(has_operators=True)
+    async with server.expiring_in_time(), AsyncExitStack() as stack:
+        observer = await stack.enter_async_context(client_of(server, name="observer"))
+        clients = {name: await stack.enter_async_context(client_of(server, name=name)) for name in "abcd"}
+        async with anyio.create_task_group() as tasks:
+            yield Scene(server, observer, clients, tasks)
+            tasks.cancel_scope.cancel()
+
+
+def ends(tenures: list[Tenure]) -> list[tuple[str, DeletionReason | None]]:
+    return [(tenure.name, tenure.reason) for tenure in tenures]
+
+
+@on_both_backends
+async def test_holder_begins_when_its_predecessor_ends_and_waiters_are_left_out() -> None:
+    async with scene() as at:
+        a, _, c, d = (client.lock(PATH, name=f"job {name}") for name, client in at.clients.items())
+        token = (await a.acquire()).token
+        with anyio.move_on_after(1):
+            await at.clients["b"].lock(PATH).acquire()
+        await at.queue(c, d)
+        at.server.cut_off.add("a")
+        await anyio.sleep(15)
+
+        first, second = tenures = await at.holders()
+
+        assert ends(tenures) == [("job a", EXPIRED), ("job c", None)]
+        assert (first.path, first.kind, first.token, first.ended_by) == (PATH, HoldingKind.LOCK, token, None)
+        assert (first.owner.name, second.owner.name) == ("a", "c")
+        assert (second.since, second.until) == (first.until, None)
+
+
+@on_both_backends
+async def test_tenure_keeps_its_beginning_before_the_period_and_loses_it_before_the_history() -> None:
+    async with scene() as at:
+        a, b, c, _ = (client.lock(PATH) for client in at.clients.values())
+        await at.queue(a, b, c)
+        during_a = at.server.zxid
+        await at.release(a)
+        during_b = at.server.zxid
+        await at.release(b)
+        first, second, third = await at.holders()
+
+        assert await at.holders(since=during_b) == [second, third]
+        assert await at.holders(since=at.server.zxid) == [third]
+        assert await at.holders(since=second.until) == [third]
+        assert await at.holders(until=during_a) == [first]
+        assert await at.holders(since=during_b, until=second.since) == [second]
+
+        await at.observer.history.erase()
+        history = await at.observer.history.holders(PATH)
+        assert history.items == [third._replace(since=None)]
+        assert history.gap is not None
+        assert (await at.observer.history.holders(PATH, since=at.server.zxid)).gap is None
+
+
+@on_both_backends
+async def test_readers_hold_together_and_wait_for_an_earlier_writer() -> None:
+    async with scene() as at:
+        a, b, c, d = (ReadWriteLock(client, PATH) for client in at.clients.values())
+        await at.queue(a.read(), b.read(), c.write(), d.read())
+        assert ends(await at.holders()) == [("a", None), ("b", None)]
+        await at.release(b.read(), a.read(), c.write())
+
+        first, _, writer, last = tenures = await at.holders()
+
+        assert [tenure.name for tenure in tenures] == list("abcd")
+        assert (writer.since, last.since) == (first.until, writer.until)
+
+
+@on_both_backends
+async def test_candidate_that_a_hand_over_skips_has_not_led() -> None:
+    async with scene() as at:
+        a, b, c, _ = (client.election(PATH) for client in at.clients.values())
+        async with a as leadership:
+            await at.queue(b, c)
+            await leadership.hand_over("c")
+        await anyio.sleep(1)
+
+        tenures = await at.holders()
+
+        assert ends(tenures) == [("a", RELEASED), ("c", None)]
+        assert {tenure.kind for tenure in tenures} == {HoldingKind.ELECTION}
+
+
+@on_both_backends
+async def test_waiter_that_ends_with_the_holder_has_not_held() -> None:
+    async with scene() as at:
+        client = at.clients["a"]
+        for name in b"holder", b"waiter":
+            await client.create(f"{PATH}/lock-", name, ephemeral=True, sequence=True, make_parents=True)
+        await at.observer.end_lease(client.session_id)
+
+        [tenure] = await at.holders()
+
+        assert ends([tenure]) == [("holder", DeletionReason.REVOKED)]
+        assert tenure.ended_by is not None
+        assert tenure.ended_by.name == "observer"
+
+
+@on_both_backends
+async def test_holders_are_found_after_their_containers_are_deleted() -> None:
+    async with scene() as at:
+        a, b, c, _ = at.clients.values()
+        for client in a, b:  # both get the sequence number 0
+            async with client.lock("/jobs/lock"), Semaphore(client, "/jobs/slots", 2), DoubleBarrier(c, "/jobs/go", 1):
+                await anyio.sleep(1)
+            await anyio.sleep(60)
+            assert not {"/jobs/lock", "/jobs/slots"} & set(at.server.znodes)
+
+        assert ends(await at.holders("/jobs/lock")) == ends(await at.holders("/jobs/slots"))
+        assert await at.holders("/jobs") == []
+        found = [(each.path, each.kind, each.name) for each in await at.holders("/jobs", recursive=True)]
+        assert [each for each in found if each[0] in ("/jobs/lock", "/jobs/slots") or each[2] != "c"] == [
+            (path, kind, name) for name in "ab" for path, kind in (("/jobs/lock", "lock"), ("/jobs/slots", "semaphore"))
+        ]
+
+
+@on_both_backends
+async def test_semaphore_has_several_holders_and_its_queue_has_none() -> None:
+    async with scene() as at:
+        a, b, c, d = (Semaphore(client, PATH, 2) for client in at.clients.values())
+        await at.queue(a, b, c, d)
+        await at.release(a)
+
+        tenures = await at.holders("/", recursive=True)
+
+        assert ends(tenures) == [("a", RELEASED), ("b", None), ("c", None)]
+        assert await at.holders() == tenures
+
+
+@on_both_backends
+async def test_order_continues_beyond_the_overflow_of_sequence_numbers() -> None:
+    async with scene() as at:
+        client = at.clients["a"]
+        await client.create(PATH)
+        for name, number in (b"a", OVERFLOW_SEQUENCE - 1), (b"b", OVERFLOW_SEQUENCE + 1), (b"c", -(2**31)):
+            await client.create(f"{PATH}/{'0' * 32}__lock__{number}", name, ephemeral=True)
+
+        # After ZooKeeper's overflow, kazoo's lock really has two holders.
+        assert ends(await at.holders()) == [("a", None), ("c", None)]
+
+
+@on_both_backends
+async def test_znode_of_a_lease_is_released_only_by_its_creator() -> None:
+    async with scene() as at:
+        client, other = at.clients["a"], at.clients["b"]
+        async with client.lease(5, name="nightly") as lease:
+            await lease.create(PATH, b"db7")
+            created = at.server.zxid
+            await client.delete(PATH)
+            await lease.create(PATH)
+            await other.delete(PATH)
+            _, stat = await lease.create(PATH, include_stat=True)
+            lease.detach()
+        await anyio.sleep(30)
+
+        tenures = await at.holders(since=created)
+
+        assert ends(tenures) == [("nightly", RELEASED), ("nightly", DELETED), ("nightly", EXPIRED)]
+        assert (tenures[-1].kind, tenures[-1].token, tenures[-1].owner.id) == (HoldingKind.LEASE, stat.czxid, lease.id)
+
+
+@on_both_backends
+async def test_hidden_contender_is_reported() -> None:
+    async with client_of(InlineServer()) as client:
+        await client.create(PATH)
+        await client.create(f"{PATH}/lock-", ephemeral=True, sequence=True, acl=UNREADABLE)
+
+        history = await client.history.holders(PATH, since=client.token())
+
+        assert (history.items, history.is_filtered) == ([], True)
+
+
+@pytest.mark.e2e
+async def test_holders_of_kazoo_have_their_identifiers(coord_address: str) -> None:
+    def use_kazoo() -> None:
+        kazoo = KazooClient(coord_address)
+        kazoo.start()
+        try:
+            with kazoo.Lock("/kazoo/lock", "first"):
+                assert not kazoo.Lock("/kazoo/lock", "impatient").acquire(blocking=False)
+            kazoo.Election("/kazoo/election", "leader").run(lambda: None)
+            kazoo.ReadLock("/kazoo/shared", "reader").acquire()
+            kazoo.Semaphore("/kazoo/slots", "loader", max_leases=2).acquire()
+        finally:
+            kazoo.stop()
+            kazoo.close()
+
+    await anyio.to_thread.run_sync(use_kazoo)
+    async with connect(f"{coord_address}/kazoo") as client:
+        tenures = (await client.history.holders("/", recursive=True)).items
+
+    assert [(each.path, each.kind, each.name, each.reason) for each in tenures] == [
+        ("/lock", "lock", "first", RELEASED),
+        ("/election", "lock", "leader", RELEASED),
+        ("/shared", "lock", "reader", DeletionReason.SESSION_CLOSED),
+        ("/slots", "semaphore", "loader", DeletionReason.SESSION_CLOSED),
+    ]
+
+
+@pytest.mark.needs("java", "curator", "ci group")
+@in_every_way(extensions=True, ways=["trio"])
+async def test_holders_of_curator_follow_each_other(world: ClientWorld) -> None:
+    async with world.connect() as client:
+        for recipe, kind, queue in (
+            ("mutex", "lock", ""),
+            ("latch", "election", ""),
+            ("semaphore", "semaphore", "/leases"),
+        ):
+            since = client.token()
+            async with curators(world, recipe) as first, curators(world, recipe) as second:
+                await first.acquire()
+                async with anyio.create_task_group() as tasks:
+                    tasks.start_soon(second.acquire)
+                    await standing(client, 2, PATH + queue)
+                    assert len((await client.history.holders(PATH, since=since)).items) == 1
+                    await first.release()
+                await second.release()
+                await standing(client, 0, PATH + queue)
+
+            one, two = (await client.history.holders(PATH, since=since)).items
+
+            assert [(each.path, each.kind, each.reason) for each in (one, two)] == [(PATH, kind, RELEASED)] * 2
+            assert one.until is not None
+            assert two.since is not None
+            assert two.since >= one.until
