@@ -159,7 +159,7 @@ class HistoryReader:
         """Return whether to ask other members for the changes before the own member's gap."""
         past, zxid, valid_until = self._searched
         if past is self._session.past and gap.zxid <= zxid and anyio.current_time() < valid_until:
-            return False  # no member reached further, and a history never grows into the past
+            return False  # no member reached further, so none of them can have these changes now
         if is_requested:
             return True
         # Each history has a beginning. If the limits of age or size have set it, the other members have about the same.

@@ -534,8 +534,8 @@ class ClusterHistory:
     """The past of the cluster's znodes. `Client.history` returns it.
 
     A *moment* is a zxid (`int`), a time (`datetime`; local if it has no time zone), or a distance into the past
-    (`timedelta`). Times are compared with the clock of the leader that made a change. A `since` or `at` in the future
-    raises `LocalProtocolError`.
+    (`timedelta`). Times are on the servers' clocks. A moment in the future raises `LocalProtocolError`, except for a
+    time as `until`.
 
     If the connected member's history does not reach back far enough, a query continues at the other members. It uses a
     second session for that, so the client's own session and its locks are not affected.
@@ -584,7 +584,8 @@ class ClusterHistory:
         of its changes since then.
 
         `Stat.pzxid` is only an upper bound if children were created or deleted later. Without `recursive`, the fields
-        about children can be from a later time if ACLs hide a child."""
+        about children can be from a later time if ACLs hide a child. A CRDT znode can show writes that are not merged
+        yet, because these writes are not in the history."""
 
     def children(self, path: str, *, at: Moment) -> list[str]:
         """Return the sorted names of the children that `path` had at the moment `at`.

@@ -11,17 +11,19 @@ import trio
 
 import coord
 from coord.core.raft.types import MemberId
-from coord.server.storage.history_files import HISTORY_NAME
+from coord.testing.sim import cluster
 from coord.testing.sim.simulated import SimulatedWorld
 from coord_client import Client, HistoryCompacted, connect
 from coord_client._history import pages
 from coord_client._operations.changes import ChangeStream
 from coord_client._session.dialing import ByteStream
+from coord_client.recipes import Log
 from coord_protocol.address import Address
 from tests.client.opening import calm
 
 VERSIONS = 14
-"""Versions of 100 kB after which the members have taken a snapshot."""
+SHORT_HISTORY = 1_000_000
+"""Bytes for the history of member 3: less than half of the versions, which have 100 kB each."""
 
 ALICE = [("digest", "alice:secret")]
 
@@ -57,15 +59,14 @@ class Scene(NamedTuple):
 @asynccontextmanager
 async def scene() -> AsyncIterator[Scene]:
     async with coord.simulated() as world:
-        writer = await world.connect(servers=[1, 2])
-        zxids = []
-        for _ in range(VERSIONS):
-            zxids.append((await writer.put("/document", bytes(100_000))).mzxid)
-            await trio.sleep(0.1)
         world.kill(3)
-        del world._cluster.servers[MemberId(3)].image.subdirectories[HISTORY_NAME]
-        world.start(3)
-        await trio.sleep(3)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(cluster, "MAX_HISTORY_BYTES", SHORT_HISTORY)
+            patch.setattr(cluster, "MEMORY_BYTES", SHORT_HISTORY)
+            world.start(3)
+        writer = await world.connect(servers=[1, 2])
+        zxids = [(await writer.put("/document", bytes(100_000))).mzxid for _ in range(VERSIONS)]
+        await trio.sleep(1)
         zxids.append((await writer.put("/document", b"last")).mzxid)
         assert (await (await world.connect(servers=[3])).status()).history.zxid > zxids[1]
         yield Scene(world, writer, zxids, await world.connect(), [])
@@ -80,9 +81,8 @@ async def test_watch_and_queries_use_another_member_and_leave_the_session_alone(
             later = await at.writer.set("/document", b"later")
             assert (await anext(changes)).zxid == later.mzxid
             assert (len(at.dialled), len(await client.leases())) == (2, sessions)
-        for since in None, 0:
-            history = await client.history.changes("/document", since=since, max_data_bytes=0)
-            assert ([each.zxid for each in history.items], history.gap) == ([*at.zxids, later.mzxid], None)
+        history = await client.history.changes("/document", since=0, max_data_bytes=0)
+        assert ([each.zxid for each in history.items], history.gap) == ([*at.zxids, later.mzxid], None)
         assert (await client.history.read("/document", at=at.zxids[0]))["/document"].stat.version == 0
 
         assert (client.session.connections, len(await client.leases())) == (1, sessions)
@@ -147,16 +147,42 @@ async def test_leaving_a_watch_ends_its_search() -> None:
         assert len(await client.leases()) == sessions
 
 
-async def test_no_member_is_asked_for_a_caller_with_a_fallback_or_for_an_old_beginning() -> None:
+async def test_reader_of_a_log_asks_no_other_member() -> None:
     async with scene() as at, at.connect() as client:
-        with pytest.raises(HistoryCompacted):  # the reader of a log opens its stream like this
-            await anext(ChangeStream(client.session, "/document", at.zxids[0], recursive=True))
-        for server in at.world._cluster.servers.values():
-            server.clock.set_wall(2 * 24 * 3600 * 1000)
+        log, entries = Log(at.writer, "/log"), Log(client, "/log").follow()
+        await log.append(b"first")
+        await anext(entries)
+        async with trio.open_nursery() as tasks:
+            tasks.start_soon(entries.__anext__)
+            await trio.sleep(1)
+            await log.append(b"second")
+        for _ in range(VERSIONS):
+            await log.append(bytes(100_000))
+        await trio.sleep(1)
 
-        assert (await client.history.changes("/document")).gap is not None
+        assert (await anext(entries)).position == 3
 
         assert len(at.dialled) == 1
+
+
+async def test_query_without_since_searches_only_once_and_only_for_an_unusually_short_history() -> None:
+    async with scene() as at:
+        for server in at.world._cluster.servers.values():
+            assert server.process is not None
+            machine = server.process.replica.machine
+            machine.history.restart(machine.applied_index, machine.wall_ms)
+
+        async def count_visits() -> int:
+            at.dialled.clear()
+            async with at.connect((1, 2, 3)) as client:
+                for _ in range(3):
+                    assert (await client.history.changes("/document")).gap is not None
+            return len(at.dialled) - 1
+
+        assert await count_visits() == 2
+        for server in at.world._cluster.servers.values():
+            server.clock.set_wall(2 * 24 * 3600 * 1000)
+        assert await count_visits() == 0
 
 
 async def test_time_stands_for_one_moment_although_the_clock_has_stepped_back() -> None:
