@@ -540,6 +540,9 @@ class ClusterHistory:
     If the connected member's history does not reach back far enough, a query continues at the other members. It uses a
     second session for that, so the client's own session and its locks are not affected.
 
+    A query covers all writes that were acknowledged before the call, unless a client with `read_only` is connected to a
+    server without a quorum.
+
     All methods raise `ExtensionUnavailable` on ZooKeeper. The queries raise `NoAuth` if `path` is unreadable."""
 
     def changes(

@@ -36,7 +36,7 @@ async def read_moment(
     client: Client, root: str, tally: Tally, *, with_acls: bool, at: Moment | None = None
 ) -> dict[str, StoredZnode]:
     """Like `read_subtree`, but the persistent znodes are the state of one moment: `at`, or else the present."""
-    await client.session.wait_connected()
+    await client.sync()
     if at is None and not client.session.has_extensions:
         return await _read_until_unchanged(client, root, tally, with_acls=with_acls)
     on_step = await _count_in(tally, client, root)

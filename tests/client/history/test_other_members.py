@@ -140,11 +140,13 @@ async def test_leaving_a_watch_ends_its_search() -> None:
                 pass
 
         async with trio.open_nursery() as tasks, client.watch("/document", after=at.zxids[0]) as changes:
-            at.world.delay(1, 0.2)
+            at.world.partition({at.machine}, {1})
             tasks.start_soon(read_all, changes)
             await trio.sleep(0.1)
+        at.world.heal()
+        await trio.sleep(client.session.timeout + 1)
 
-        assert len(await client.leases()) == sessions
+        assert (len(at.dialled), len(await client.leases())) == (2, sessions)
 
 
 async def test_reader_of_a_log_asks_no_other_member() -> None:
