@@ -36,13 +36,20 @@ from coord_protocol.errors import (
     RequestTimeout,
     SessionExpired,
 )
-from coord_protocol.paths import join, parent_of
+from coord_protocol.paths import join, parent_of, split
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 
 RECEIPTS: Final = "/_receipts"
 PROTECTED_RECEIPTS: Final = "/_protected_receipts"
+_PREFIX: Final = "_receipt-"
 _ALL_MAY_CREATE: Final = ACL(Permission.CREATE, "world", "anyone")
 _LAST_VERSION: Final = 2**31 - 1  # later versions are negative, and -1 would match any version
+
+
+def is_receipt(path: str) -> bool:
+    """Return whether the znode at a path of the server is a receipt. Its client may have a chroot."""
+    parent, name = split(path)
+    return parent.endswith((RECEIPTS, PROTECTED_RECEIPTS)) or name.startswith(_PREFIX)
 
 
 class _ReceiptUnusable(Exception):
@@ -145,7 +152,7 @@ class IdempotentCommits:
         for component in home.split("/")[1:]:
             parent = join(parent, component)
             with suppress(NoAuth, NoNode):
-                return await self._create_at(join(parent, f"_receipt-{name}"), lambda create: client.multi([create]))
+                return await self._create_at(join(parent, f"{_PREFIX}{name}"), lambda create: client.multi([create]))
         raise NoAuth(home, "the client must create a receipt: give it the permission CREATE here or on an ancestor")
 
     async def _create_at(self, path: str, apply: Callable[[Create], Awaitable[object]]) -> _Receipt:

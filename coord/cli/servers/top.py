@@ -1,22 +1,26 @@
-"""`coord top`: a live view of locks, waiting clients, members and rates."""
+"""`coord top`: a live view of locks, waiting clients, members, events and the tree."""
 
 import io
+import json
 import re
 import sys
-from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 import click
 import trio
 from rich.console import Console
 
 from coord.cli.common.cluster import ClusterOptions, connection_options
-from coord.cli.common.exit_codes import Failure
+from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.parameters import Duration
 from coord.cli.common.survey import describe_problems, exit_code_without_status
+from coord.cli.common.znode_documents import format_id, iso_time
 from coord.cli.tui.app import App, sample_once
 from coord.cli.tui.frame import CUT, Frame
-from coord.cli.tui.screen import Screen, Sort
+from coord.cli.tui.holdings import Holding, QueuedZnode
+from coord.cli.tui.model import ClusterView
+from coord.cli.tui.screen import Page, Screen, Sort, rows_of
 from coord.cli.tui.terminal import Terminal
 from coord.cli.tui.view import ScreenSize, view
 
@@ -27,6 +31,7 @@ _WEB_FONTS = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image would 
 
 @click.command(name="top")
 @click.option("--once", is_flag=True, help="Print one frame with all rows, and exit.")
+@click.option("--json", "as_json", is_flag=True, help="Print the list of holders as JSON, and exit.")
 @click.option(
     "--svg", type=click.Path(dir_okay=False, writable=True, path_type=Path),
     help="Save the last frame as an SVG image when you quit, or with --once the only one.",
@@ -43,11 +48,14 @@ _WEB_FONTS = re.compile(r"@font-face \{.*?\}", re.DOTALL)  # rich's image would 
     help="Sort order of the list.",
 )  # fmt: skip
 @connection_options
-def top(cluster: ClusterOptions, *, once: bool, svg: Path | None, interval: float, wanted: str, sort: str) -> None:
-    """Watch a cluster: locks, leases and their holders, waiting clients, members, rates and events.
+def top(
+    cluster: ClusterOptions, *, once: bool, as_json: bool, svg: Path | None, interval: float, wanted: str, sort: str
+) -> None:
+    """Watch a cluster: locks, leases and their holders, waiting clients, members, rates, events and the tree.
 
-    Enter shows details, / filters, s sorts, p pauses, ? shows help, q quits. Operators can close a session or revoke a
-    lease with x, after a confirmation.
+    The keys 1, 2 and 3 show the holders, the events and the tree. Enter opens the selected row, for example the
+    timeline of a lock, and Escape returns. / filters, s sorts, p pauses, ? shows help, q quits. Operators can close a
+    session or revoke a lease with x, after a confirmation.
 
     The view keeps running when servers fail, and reconnects to them later. It uses no colours if NO_COLOR is set.
     """
@@ -55,10 +63,15 @@ def top(cluster: ClusterOptions, *, once: bool, svg: Path | None, interval: floa
         raise click.BadParameter(
             f"{svg.parent} is not a directory; create it, or save the image elsewhere", param_hint="--svg"
         )
+    if as_json and svg is not None:
+        raise click.UsageError("--json draws no frame; leave out --svg")
+    screen = Screen(Page(filter=wanted), sort=Sort(sort), zone=None)
+    if as_json:
+        click.echo(json.dumps(_document(_sample(cluster, 0.0), screen)))
+        return
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="replace")  # a terminal without Unicode shows question marks
     console = Console(highlight=False)
-    screen = Screen(sort=Sort(sort), filter=wanted, zone=datetime.now().astimezone().tzinfo or UTC)
     frame: Frame | None
     if once:
         frame = _frame_of_now(cluster, interval, screen, console)
@@ -70,13 +83,59 @@ def top(cluster: ClusterOptions, *, once: bool, svg: Path | None, interval: floa
         _save(frame, svg)
 
 
-def _frame_of_now(cluster: ClusterOptions, interval: float, screen: Screen, console: Console) -> Frame:
+def _sample(cluster: ClusterOptions, interval: float) -> ClusterView:
     model, answers = trio.run(sample_once, cluster, interval)
     if not model.answering:
         message = "\n".join(
             [f"no server of {cluster.servers} reports its status; check --servers", *describe_problems(answers)]
         )
         raise Failure(message, exit_code_without_status(answers))
+    return model
+
+
+def _document(model: ClusterView, screen: Screen) -> dict[str, Any]:
+    """Return the list of holders for JSON. Raises `Failure` if it is unknown, because it must not look empty."""
+    if model.are_holdings_old:
+        raise Failure("no server can list the holders; `coord status` shows why", ExitCode.UNREACHABLE)
+    return {
+        "time": iso_time(model.wall_ms),
+        "why_incomplete": model.why_incomplete or None,
+        "holdings": [_holding_document(model, holding) for holding in rows_of(model.holdings, screen)],
+    }
+
+
+def _holding_document(model: ClusterView, holding: Holding) -> dict[str, Any]:
+    def holder(each: QueuedZnode) -> dict[str, Any]:
+        since = model.holds_since(holding, each)
+        return _contender_document(model, each) | {
+            "held_since": None if since is None else iso_time(since),
+            "held_ms": None if since is None else max(model.wall_ms - since, 0),
+        }
+
+    return {
+        "kind": holding.kind,
+        "path": holding.path or None,
+        "permits": holding.permits or None,
+        "holders": list(map(holder, holding.holders)),
+        "waiting": [_contender_document(model, each) for each in holding.waiting],
+    }
+
+
+def _contender_document(model: ClusterView, contender: QueuedZnode) -> dict[str, Any]:
+    lease, detail = contender.lease, model.details.get(contender.znode)
+    return {
+        "name": contender.name,
+        "znode": contender.znode or None,
+        "token": None if detail is None else detail.token,
+        "created": None if detail is None else iso_time(detail.created_ms),
+        "owner": {"id": format_id(lease.lease_id), "kind": lease.kind, "name": lease.name, "address": lease.address},
+        "ttl_ms": lease.ttl_ms,
+        "remaining_ms": lease.remaining_ms,
+    }
+
+
+def _frame_of_now(cluster: ClusterOptions, interval: float, screen: Screen, console: Console) -> Frame:
+    model = _sample(cluster, interval)
     if sys.stdout.isatty():
         return view(model, screen, ScreenSize(console.width, None))
     frames = (view(model, screen, ScreenSize(width, None)) for width in WIDTHS_IN_PIPE)

@@ -1,18 +1,21 @@
-"""`coord top`: a terminal screen that shows locks, their holders and queues, and the state of the cluster.
+"""`coord top`: a terminal screen that shows the cluster, its locks and its tree, and their past.
 
     poll        queries all members once a second, each in its own long-lived session
     reading     reads the znodes that contain the names of holders
+    past        follows the servers' history of changes, for the events about holders
+    inspection  reads the data of one page: the timeline of a lock, a directory, or the versions of a znode
     revocation  closes a session or revokes a lease
     holdings    turns the list of sessions and leases into locks, elections, semaphores and groups
-    events      merges the events that the members report
-    history     turns consecutive samples into rates and lock hand-overs, and returns the model
+    events      merges the events that the members report, and turns past holders into events
+    history     turns consecutive samples into rates, and returns the model
     model       the data to show, as plain dataclasses
-    screen      the user's choices (sorting, filter, selection), and the effect of each key
-    view        (model, screen, size) → frame. Its parts: members, subtrees, listing, details, question;
-                lower layers: frame, layout, styles
+    screen      the user's choices (page, sorting, filter, selection), and the effect of each key
+    view        (model, screen, size) → frame. Its parts: members, subtrees, listing, details, timeline,
+                event_list, tree, question; lower layers: frame, layout, styles
     keys        decodes the terminal's bytes into keys
     terminal    the real terminal: reads keys, writes frames, and restores the terminal at the end
     app         connects all parts
 
-All modules except `poll`, `reading`, `revocation`, `terminal` and `app` are pure: they have no I/O and no clock.
+All modules except `poll`, `reading`, `past`, `inspection`, `revocation`, `terminal` and `app` are pure: they have
+no I/O and no clock.
 """

@@ -1,9 +1,11 @@
 """Main loop of `coord top`: queries the cluster in the background, handles keys and signals, and draws new frames."""
 
+import math
 import os
 import signal
+from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from typing import Any, Final
 
 import trio
 
@@ -11,14 +13,25 @@ from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.survey import StatusAnswer
 from coord.cli.tui.frame import Frame
 from coord.cli.tui.history import SampleHistory
-from coord.cli.tui.model import ClusterView
+from coord.cli.tui.holdings import LEASE_ID_PREFIX, Holding
+from coord.cli.tui.inspection import REPLICATED, read_entries, read_names, read_timeline, read_versions
+from coord.cli.tui.model import ClusterView, Directory, Timeline, Versions
+from coord.cli.tui.past import HistoryFollower
 from coord.cli.tui.poll import ClusterPoller, following
 from coord.cli.tui.revocation import end
-from coord.cli.tui.screen import Question, Screen, opened, press
+from coord.cli.tui.screen import Question, Screen, View, names_of, opened, position_in, press, rows_of
 from coord.cli.tui.terminal import Terminal
 from coord.cli.tui.view import ScreenSize, view
+from coord_client import Client, HoldingKind
+from coord_protocol.errors import CoordError, NoAuth
+from coord_protocol.paths import join, split
 
 SIGNALS: Final = (signal.SIGWINCH, signal.SIGTSTP, signal.SIGCONT, signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+HISTORY_SHARE: Final = 0.25  # of each interval, in which the holders of locks are read
+ONCE_HISTORY_SECONDS: Final = 5.0  # the same for `--once`, which has only one update
+PAGE_TIMEOUT: Final = 10.0  # seconds to read the data of a page
+PREVIEW_DELAY: Final = 0.15  # seconds; the history of a znode is not read while the user scrolls past it
 
 
 class App:
@@ -32,8 +45,12 @@ class App:
         self._interval = interval
         self._terminal = terminal
         self._history = SampleHistory()
+        self._follower = HistoryFollower()
         self._newest = self._shown = ClusterView(at=0.0, wall_ms=0)
-        """The newest model, and the model on the screen. They differ while the screen is paused."""
+        """The model of the newest sample, and the model on the screen, which also has the past and the page's data."""
+        self._is_sampled = trio.Event()
+        self._page_read = trio.CancelScope()
+        """Scope that reads the data of the page, and then waits for the next interval."""
         self._is_new = trio.Event()
         """Set when the screen must be drawn again."""
 
@@ -45,6 +62,8 @@ class App:
             with self._terminal.taken():
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._poll, cluster)
+                    nursery.start_soon(self._follow, cluster)
+                    nursery.start_soon(self._keep_page_fresh, cluster)
                     nursery.start_soon(self._read_keys, cluster, nursery)
                     nursery.start_soon(self._handle_signals)
                     while not self.screen.is_done:
@@ -59,11 +78,92 @@ class App:
         await cluster.settle()
         while True:
             next_round = trio.current_time() + self._interval
-            self._newest = self._history.observe(await cluster.sample(self._opened_znodes()))
-            if not self.screen.is_paused:
-                self._shown = self._newest
-            self._is_new.set()
+            model = self._history.observe(await cluster.sample(self._opened_znodes()))
+            if model.cluster_id != self._newest.cluster_id:
+                self._follower, self._shown = HistoryFollower(), model  # another cluster has another past
+            self._newest = model
+            self._is_sampled.set()
+            self._show_newest()
             await trio.sleep_until(next_round)
+
+    async def _follow(self, cluster: ClusterPoller) -> None:
+        """Read the history after each sample. A slow query delays no sample."""
+        while True:
+            await self._is_sampled.wait()
+            self._is_sampled = trio.Event()
+            await self._follower.update(cluster.clients, self._nearest_first(), self._interval * HISTORY_SHARE)
+            if self._follower.is_filtered:
+                cluster.ask_for_operator_rights()
+            self._show_newest()
+
+    def _nearest_first(self) -> list[Holding]:
+        """Return all holdings, those next to the selected row of the list first."""
+        page = (*self.screen.previous, self.screen.page)[0]
+        ids = [holding.id for holding in rows_of(self._newest.holdings, replace(self.screen, page=page))]
+        selected = position_in(ids, page)
+        distances = {id_: abs(place - selected) for place, id_ in enumerate(ids)}
+        return sorted(self._newest.holdings, key=lambda holding: distances.get(holding.id, len(ids)))
+
+    def _show_newest(self) -> None:
+        if not self.screen.is_paused:
+            shown = self._shown
+            self._shown = replace(
+                self._follower.added_to(self._newest),
+                timeline=shown.timeline,
+                directory=shown.directory,
+                versions=shown.versions,
+                page_problem=shown.page_problem,
+            )
+        self._is_new.set()
+
+    async def _keep_page_fresh(self, cluster: ClusterPoller) -> None:
+        """Read the data of the page in each interval, and at once when the user has chosen something else."""
+        while True:
+            with trio.CancelScope() as self._page_read:
+                problem = "no server can be read"
+                try:
+                    if clients := cluster.clients:
+                        with trio.fail_after(PAGE_TIMEOUT):
+                            await self._read_page(clients[0])
+                        problem = ""
+                except (CoordError, trio.TooSlowError) as error:
+                    problem = str(error) or "no answer"
+                self._show(page_problem=problem)
+                await trio.sleep(math.inf if self.screen.is_paused else self._interval)
+
+    async def _read_page(self, client: Client) -> None:
+        page = self.screen.page
+        path = page.subject
+        if page.view is View.DETAILS and not path.startswith(LEASE_ID_PREFIX):
+            holding = opened(self._shown.holdings, self.screen)
+            known = self._shown.timeline if self._shown.timeline.path == path else Timeline(path)
+            is_group = holding is not None and holding.kind is HoldingKind.GROUP
+            self._show(timeline=await read_timeline(client, known, is_group=is_group))
+        elif page.view is View.TREE:
+            listed = self._shown.directory if self._shown.directory.path == path else Directory(path)
+            listed = await read_names(client, listed)
+            self._show(directory=listed)
+            if names := names_of(listed, page):
+                position, height = position_in(names, page), self._terminal.size[1]
+                near = names[max(position - height, 0) : position + height]
+                self._show(directory=await read_entries(client, listed, near))
+                await trio.sleep(PREVIEW_DELAY)
+                with suppress(NoAuth):  # the list says so
+                    await self._read_versions(client, join(path, names[position]))
+        elif page.view is View.VALUE:
+            await self._read_versions(client, path)
+
+    async def _read_versions(self, client: Client, path: str) -> None:
+        known = self._shown.versions if self._shown.versions.path == path else Versions(path)
+        entry = self._shown.directory.entries.get(split(path)[1])
+        with_state = self.screen.page.view is View.VALUE and entry is not None and entry.summary.startswith(REPLICATED)
+        self._show(versions=await read_versions(client, known, with_state=with_state))
+
+    def _show(self, **fields: Any) -> None:
+        """Replace fields of the model on the screen."""
+        if any(getattr(self._shown, name) != value for name, value in fields.items()):
+            self._shown = replace(self._shown, **fields)
+            self._is_new.set()
 
     def _opened_znodes(self) -> set[str]:
         """Return the znodes of the holding whose details are shown."""
@@ -72,13 +172,17 @@ class App:
 
     async def _read_keys(self, cluster: ClusterPoller, nursery: trio.Nursery) -> None:
         while (keys := await self._terminal.pressed()) is not None:
+            before = self.screen
             for key in keys:
                 self.screen = press(self.screen, key, self._shown)
                 if (question := self.screen.question) is not None and question.is_confirmed:
                     self.screen = replace(self.screen, question=None, notice="waiting for the cluster")
                     nursery.start_soon(self._end, cluster, question)
-            if not self.screen.is_paused:
-                self._shown = self._newest
+            if (self.screen.page, self.screen.is_paused) != (before.page, before.is_paused):
+                self._show(page_problem="")
+                self._page_read.cancel()
+            if before.is_paused:
+                self._show_newest()
             self._is_new.set()
         self._quit()
 
@@ -120,6 +224,9 @@ async def sample_once(servers: ClusterOptions, interval: float) -> tuple[Cluster
         model = history.observe(await cluster.sample(()))
         if model.answering:
             await trio.sleep(interval)
-            model = history.observe(await cluster.sample(()))
+            model = history.observe(await cluster.with_all_details(await cluster.sample(())))
+            follower = HistoryFollower()
+            await follower.update(cluster.clients, model.holdings, ONCE_HISTORY_SECONDS)
+            model = follower.added_to(model)
         answers = cluster.answers
     return model, answers

@@ -1,4 +1,4 @@
-"""Details of one holding: its holders, their fencing tokens and times, and its queue."""
+"""Details of one holding: its holders, their fencing tokens and times, its queue, and its past holders."""
 
 from typing import Final
 
@@ -6,9 +6,11 @@ from coord.cli.common.formatting import count, duration
 from coord.cli.tui.frame import DOT, SELECTED, Line, shortened
 from coord.cli.tui.holdings import LEASE_ID_PREFIX, WITH_QUEUE, Holding, QueuedZnode
 from coord.cli.tui.layout import NARROW, Column, heading, row, ruled, visible, widths_of
+from coord.cli.tui.listing import held_for
 from coord.cli.tui.model import ClusterView
-from coord.cli.tui.screen import Screen, contender_position, opened
+from coord.cli.tui.screen import Screen, opened, position_in, row_ids
 from coord.cli.tui.styles import LABEL, TITLE, TROUBLE, remaining_bar
+from coord.cli.tui.timeline import timeline
 from coord_client import HoldingKind
 from coord_protocol.printable import printable
 
@@ -18,17 +20,22 @@ MIN_TITLE_PATH: Final = 12  # cells that the title keeps for the path, however n
 _HOLDS: Final = {HoldingKind.ELECTION: "leads", HoldingKind.GROUP: "is in"}
 
 
-def details(model: ClusterView, screen: Screen, width: int, room: int | None) -> list[Line]:
-    """Return at most `room` lines of the details, with the contenders around the selected one."""
-    holding = opened(model.holdings, screen)
+def details(model: ClusterView, screen: Screen, width: int, room: int) -> list[Line]:
+    """Return at most `room` lines: the contenders around the selected one, and below them the past holders."""
+    holding, id_ = opened(model.holdings, screen), screen.page.subject
+    has_past = not id_.startswith(LEASE_ID_PREFIX)  # the history has only znodes
     if holding is None:
-        id_ = screen.opened_id
-        what = f"session or lease {int(id_[1:]):#x}" if id_.startswith(LEASE_ID_PREFIX) else id_
-        gone: list[Line] = [[(printable(what), TITLE)], [], [("  not held any more", TROUBLE)]]
-        return gone[:room]
+        what = shortened(id_, max(width - 12, 1), is_path=True) if has_past else f"session or lease {int(id_[1:]):#x}"
+        lines = [ruled(what, TROUBLE, f" {DOT} not held", width)]
+    else:
+        lines = _present(model, screen, holding, width, max(room * 2 // 5, min(room, 5)) if has_past else room)
+    return [*lines, *(timeline(model, screen, width, max(room - len(lines), 0)) if has_past else ())][:room]
+
+
+def _present(model: ClusterView, screen: Screen, holding: Holding, width: int, room: int) -> list[Line]:
     contenders = holding.contenders
     holder_count = len(holding.holders)
-    selected = contender_position(holding, screen)
+    selected = position_in(row_ids(model, screen), screen.page)  # may be a past holder
     shown = visible(len(contenders), selected, room)
     order = {contenders[position].znode: position for position in shown}
 
@@ -36,11 +43,15 @@ def details(model: ClusterView, screen: Screen, width: int, room: int | None) ->
         position = order[contender.znode]
         return _HOLDS.get(holding.kind, "holds") if position < holder_count else f"{position - holder_count + 1}."
 
+    def held(contender: QueuedZnode, _: int) -> str:
+        return held_for(model, holding, contender) if order[contender.znode] < holder_count else ""
+
     znode_rank = 1 if holding.kind is HoldingKind.GROUP else 7  # the znode of a group member often names its address
     columns: list[Column[QueuedZnode]] = [
         Column("", lambda each, _: SELECTED if order[each.znode] == selected else "", 1),
         Column("", place, 5),
-        Column("who", lambda each, _: each.name, 20 if width > NARROW else 14, share=2, most=48, is_path=True),
+        Column("who", lambda each, _: each.name, 18 if width > NARROW else 12, share=2, most=48, is_path=True),
+        Column("held", held, 7, rank=1, to_right=True),
         Column("", lambda each, cells: remaining_bar(each.lease, cells), 6, share=1, most=16, rank=5),
         Column("left", lambda each, _: duration(each.lease.remaining_ms / 1000), 7, to_right=True),
         Column("ttl", lambda each, _: duration(each.lease.ttl_ms / 1000), 7, rank=6, to_right=True),
@@ -53,7 +64,7 @@ def details(model: ClusterView, screen: Screen, width: int, room: int | None) ->
     placed = widths_of(columns, width)
     lines: list[Line] = [_title(holding, width), heading(placed)]
     lines += [row(placed, contenders[position], "bold" if position < holder_count else "") for position in shown]
-    return (lines + _about(model, contenders[selected]))[:room]
+    return (lines + _about(model, contenders[selected if selected < len(contenders) else 0]))[:room]
 
 
 def _title(holding: Holding, width: int) -> Line:
@@ -74,18 +85,20 @@ def _title(holding: Holding, width: int) -> Line:
 
 
 def _about(model: ClusterView, contender: QueuedZnode) -> list[Line]:
-    """Return lines with the contender's other znodes, and the data of its znode and lease."""
+    """Return lines with the name of the contender's session, its other znodes, and the data of its znode and lease."""
     lease = contender.lease
-    lines: list[Line] = [[]]
+    lines: list[Line] = []
+    if lease.name and lease.name != contender.name:
+        lines.append([(f"  its {lease.kind} is ", LABEL), (lease.name, "")])
     others = [path for path in lease.znodes if path != contender.znode]
     if others:
         lines.append([("  it also has ", LABEL), (", ".join(printable(each) for each in others[:8]), "")])
     detail = model.details.get(contender.znode)
-    if detail is not None and detail.data_bytes:
+    if detail is not None and detail.data_bytes and not contender.identifier:
         lines.append([("  its data is ", LABEL), (_shown(detail.data) or f"{count(detail.data_bytes)} bytes long", "")])
     if lease.meta:
         lines.append([("  lease metadata ", LABEL), (_shown(lease.meta), "")])
-    return lines if len(lines) > 1 else []
+    return lines
 
 
 def _shown(data: bytes) -> str:

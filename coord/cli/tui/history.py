@@ -1,4 +1,4 @@
-"""Turns consecutive samples into models, with request rates, lock hand-overs and durations.
+"""Turns consecutive samples into models, with request rates and durations.
 
 A server reports counters since its start. Rates are the differences between two samples. There is no rate without an
 earlier sample, or if the server has restarted in between.
@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from coord.cli.common.diagnosis import diagnose, lag_of, leader_status
 from coord.cli.common.survey import member_ids
-from coord.cli.tui.events import Events, hand_overs
+from coord.cli.tui.events import MemberEvents
 from coord.cli.tui.holdings import Holding, holdings_of
 from coord.cli.tui.model import ClusterView, MemberView, Sample, ServerAnswer
 from coord_protocol.status import ServerStatus
@@ -68,7 +68,7 @@ class SampleHistory:
         """Rates by server address."""
         self._requests: deque[float | None] = deque(maxlen=KEPT)
         self._latency_ms: deque[float | None] = deque(maxlen=KEPT)
-        self._events = Events()
+        self._events = MemberEvents()
         self._holdings: Sequence[Holding] = ()
         self._wall_ms = 0
 
@@ -77,17 +77,10 @@ class SampleHistory:
         statuses = [answer.status for answer in sample.answers if answer.status is not None and not answer.why_silent]
         self._wall_ms = max([self._wall_ms, *(status.wall_ms for status in statuses)])
         self._add_rates(sample.answers)
-        has_unfiltered = not all(status.is_filtered for status in statuses)
         for status in statuses:
-            # All members report the end of a lease, but a status that ACLs have filtered uses another text, so the
-            # event would appear twice.
-            omits_leases = has_unfiltered and status.is_filtered
-            self._events.add_reports(event for event in status.events if not (omits_leases and event.lease))
+            self._events.add(status.events)
         if sample.leases is not None:
-            holdings = holdings_of(sample.leases, {path: detail.data for path, detail in sample.details.items()})
-            for event in () if sample.is_cut_short else hand_overs(self._holdings, holdings, self._wall_ms):
-                self._events.add(event)
-            self._holdings = holdings
+            self._holdings = holdings_of(sample.leases, {path: each.data for path, each in sample.details.items()})
         diagnosis = diagnose(statuses)
         model = ClusterView(
             at=sample.at,

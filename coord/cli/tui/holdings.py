@@ -7,7 +7,7 @@ sessions or leases count as a group.
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from coord_client import HoldingKind
+from coord_client import HoldingKind, Party
 from coord_client.recipes._recognition import (
     CURATOR_PERMITS,
     CURATOR_QUEUE,
@@ -35,6 +35,14 @@ NO_GROUPS: Final = frozenset({"", "taken"})
 WITH_QUEUE: Final = frozenset({HoldingKind.LOCK, HoldingKind.ELECTION, HoldingKind.SEMAPHORE})
 
 
+def name_of(identifier: str, owner: Party) -> str:
+    """Return the name to show for a contender: its own name, or else the name of its session or lease.
+
+    Only coord's clients name their sessions, so the last resort is the address and the id.
+    """
+    return identifier or owner.name or f"{owner.address} {owner.id:#x}".lstrip()
+
+
 class QueuedZnode(NamedTuple):
     """Session or lease with one of its znodes. `znode` is "" for a session or lease without znodes."""
 
@@ -45,8 +53,8 @@ class QueuedZnode(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Name to show for the owner. Only coord's clients name their sessions, so there are fallbacks."""
-        return self.lease.name or self.identifier or f"{self.lease.address} {self.lease.lease_id:#x}".lstrip()
+        lease = self.lease
+        return name_of(self.identifier, Party(lease.lease_id, lease.kind, lease.name, lease.address))
 
     @property
     def basename(self) -> str:
@@ -107,21 +115,20 @@ def holdings_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[
 
 
 def paths_to_read(leases: Iterable[LeaseInfo]) -> dict[str, int]:
-    """Return the paths whose data `holdings_of` uses, the heads of all queues first.
+    """Return the ephemeral znodes, and the parents that may be semaphores; the heads of all queues first.
 
     Each path maps to the id of a session or lease that uses the znode. If that id changes, the znode may have been
     created again with other data.
     """
     paths = {}
-    unnamed: dict[str, list[tuple[int, str, int]]] = {}
+    children: dict[str, list[tuple[int, str, int]]] = {}
     for lease in leases:
         for znode in lease.znodes:
             parent, name = split(znode)
             if is_permit(name):
                 paths[parent] = lease.lease_id
-            if not lease.name and has_identifier(name):
-                unnamed.setdefault(parent, []).append((number_of(name), znode, lease.lease_id))
-    places = sorted(place for siblings in unnamed.values() for place in enumerate(sorted(siblings)))
+            children.setdefault(parent, []).append((number_of(name), znode, lease.lease_id))
+    places = sorted(place for siblings in children.values() for place in enumerate(sorted(siblings)))
     return paths | {znode: owner for _, (_, znode, owner) in places}
 
 
@@ -166,8 +173,13 @@ def _holdings_below(path: str, children: list[QueuedZnode]) -> list[Holding]:
     queue = _take(children, is_queued)
     if not queue and _is_group(path, children):
         return [Holding(path, HoldingKind.GROUP, [_group_member(child) for child in children])]
-    znodes = [Holding(child.znode, HoldingKind.ZNODE, (child,)) for child in children]
+    znodes = [single_znode(child) for child in children]
     return [_lock_or_election(path, queue), *znodes] if queue else znodes
+
+
+def single_znode(child: QueuedZnode) -> Holding:
+    """Return the holding for a znode that belongs to no recipe."""
+    return Holding(child.znode, HoldingKind.LEASE if child.lease.kind == "lease" else HoldingKind.ZNODE, (child,))
 
 
 def _is_group(path: str, children: Sequence[QueuedZnode]) -> bool:

@@ -2,12 +2,15 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from datetime import tzinfo
 from typing import Generic, TypeVar
 
 from rich.cells import cell_len
 
-from coord.cli.tui.frame import RULE, Line, fitted, shortened
-from coord.cli.tui.styles import HEADING, LABEL
+from coord.cli.common.formatting import count
+from coord.cli.tui.frame import DOT, RULE, Line, fitted, shortened
+from coord.cli.tui.styles import HEADING, LABEL, TITLE, TROUBLE
+from coord_protocol.printable import printable_time
 
 T = TypeVar("T")
 
@@ -105,3 +108,23 @@ def ruled(title: str, style: str, text: str, width: int) -> Line:
     """Return a line with a title, a text, and a rule up to the end of the line."""
     text = shortened(text, width - cell_len(title) - 2)
     return [(title, style), (text, ""), (" ", ""), (RULE * width, LABEL)]
+
+
+def list_title(title: str, problem: str, matching: int, total: int, order: str, wanted: str, width: int) -> Line:
+    """Return the title of a list. `problem` says why rows are missing, and `wanted` is the filter."""
+    number = count(matching) if matching == total else f"{count(matching)} of {count(total)}"
+    facts = [number, order, f'filter "{wanted}"' if wanted else ""]
+    if problem:
+        title += f" (incomplete: {problem})"
+    return ruled(title, TROUBLE if problem else TITLE, " " + f" {DOT} ".join(filter(None, facts)), width)
+
+
+def clock(ms: int, now_ms: int, zone: tzinfo | None) -> str:
+    """Format a time of day, with its date unless that is the date of `now_ms`. The zone None is the local zone.
+
+    >>> from datetime import UTC
+    >>> clock(90_000_000, 100_000_000, UTC), clock(80_000_000, 100_000_000, UTC)
+    ('01:00:00', '01-01 22:13:20')
+    """
+    time, now = (printable_time(each).astimezone(zone) for each in (ms, now_ms))
+    return time.strftime("%H:%M:%S" if time.date() == now.date() else "%m-%d %H:%M:%S")

@@ -5,13 +5,13 @@ from typing import Final
 
 from rich.cells import cell_len
 
-from coord.cli.common.formatting import count, duration
-from coord.cli.tui.frame import CUT, DOT, RULE, SELECTED, Line
-from coord.cli.tui.holdings import Holding
-from coord.cli.tui.layout import NARROW, Column, heading, row, ruled, visible, widths_of
+from coord.cli.common.formatting import duration
+from coord.cli.tui.frame import CUT, RULE, SELECTED, Line
+from coord.cli.tui.holdings import Holding, QueuedZnode, single_znode
+from coord.cli.tui.layout import NARROW, Column, heading, list_title, row, visible, widths_of
 from coord.cli.tui.model import ClusterView
-from coord.cli.tui.screen import Screen, Sort, position_of, rows_of
-from coord.cli.tui.styles import LABEL, TITLE, TROUBLE, remaining_bar
+from coord.cli.tui.screen import Screen, Sort, position_in, rows_of
+from coord.cli.tui.styles import LABEL, remaining_bar
 from coord_client import HoldingKind
 from coord_protocol.printable import printable
 
@@ -20,12 +20,12 @@ _ABBREVIATIONS: Final = {HoldingKind.ELECTION: "elect", HoldingKind.SEMAPHORE: "
 
 def listing(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: int, room: int | None) -> list[Line]:
     """Return the rows around the selected one that fit into `room` lines, or all rows if `room` is None."""
-    position = position_of(rows, screen)
+    position = position_in([holding.id for holding in rows], screen.page)
     shown = [rows[each] for each in visible(len(rows), position, room)]
     selected = rows[position] if rows and room is not None else None  # `--once` has no selection
     if room is None:
         shown = [line for holding in shown for line in _with_members(holding)]
-    placed = widths_of(_columns(shown, selected, width), width)
+    placed = widths_of(_columns(model, shown, selected, width), width)
     lines = [
         _list_heading(model, screen, len(rows), width),
         heading(placed),
@@ -33,17 +33,19 @@ def listing(model: ClusterView, screen: Screen, rows: Sequence[Holding], width: 
     ]
     if not rows and model.members:
         empty = "the present holders are unknown" if model.are_holdings_old else "nothing is held"
-        lines.append([(f"  {'nothing matches the filter' if screen.filter else empty}", LABEL)])
+        lines.append([(f"  {'nothing matches the filter' if screen.page.filter else empty}", LABEL)])
     return lines[:room]
 
 
 def _with_members(holding: Holding) -> list[Holding]:
     """Return the holding and, for a group, a row for each member."""
     members = holding.holders if holding.kind is HoldingKind.GROUP else ()
-    return [holding, *(Holding(member.znode, HoldingKind.ZNODE, (member,)) for member in members)]
+    return [holding, *map(single_znode, members)]
 
 
-def _columns(shown: Sequence[Holding], selected: Holding | None, width: int) -> list[Column[Holding]]:
+def _columns(
+    model: ClusterView, shown: Sequence[Holding], selected: Holding | None, width: int
+) -> list[Column[Holding]]:
     """Return the columns of the list. The holder's column grows with the longest name, and may displace the bar."""
     longest = max((cell_len(printable(_holder(holding))) for holding in shown), default=0)
     for_holder = max(min(longest, (width - 20) * 2 // 5), 10)  # up to 10 cells of 40, and 24 of 80
@@ -59,7 +61,7 @@ def _columns(shown: Sequence[Holding], selected: Holding | None, width: int) -> 
         Column(
             "path",
             lambda holding, _: holding.path or RULE,
-            20 if width >= 80 else 12,
+            16 if width >= 80 else 12,
             share=4,
             most=for_path,
             is_path=True,
@@ -67,24 +69,26 @@ def _columns(shown: Sequence[Holding], selected: Holding | None, width: int) -> 
         Column(
             "holder", lambda holding, _: _holder(holding), for_holder, share=2, most=max(for_holder, 32), is_path=True
         ),
-        Column("", lambda holding, cells: remaining_bar(holding.first_to_expire, cells), 6, share=1, most=16, rank=3),
-        Column("left", lambda holding, _: _left(holding), 7, rank=2, to_right=True),
+        Column("held", lambda holding, _: held_for(model, holding, holding.holders[0]), 7, rank=2, to_right=True),
+        Column("", lambda holding, cells: remaining_bar(holding.first_to_expire, cells), 6, share=1, most=16, rank=4),
+        Column("left", lambda holding, _: _left(holding), 7, rank=3, to_right=True),
         waiting,
     ]
 
 
 def _list_heading(model: ClusterView, screen: Screen, matching: int, width: int) -> Line:
-    what = "LAST KNOWN" if model.are_holdings_old else "HELD"
-    if model.why_incomplete:
-        what += f" (incomplete: {model.why_incomplete})"
-    style = TROUBLE if model.are_holdings_old or model.why_incomplete else TITLE
-    listed = len(rows_of(model.holdings, Screen(shows_idle=screen.shows_idle))) if screen.filter else matching
-    number = count(matching) if matching == listed else f"{count(matching)} of {count(listed)}"
+    listed = len(rows_of(model.holdings, Screen(shows_idle=screen.shows_idle))) if screen.page.filter else matching
     order = "the longest queue first" if screen.sort is Sort.WAITING else f"by {screen.sort}"
-    text = f" {number} {DOT} {order}"
-    if screen.filter:
-        text += f' {DOT} filter "{printable(screen.filter)}"'
-    return ruled(what, style, text, width)
+    what = "LAST KNOWN" if model.are_holdings_old else "HELD"
+    return list_title(what, model.why_incomplete, matching, listed, order, screen.page.filter, width)
+
+
+def held_for(model: ClusterView, holding: Holding, holder: QueuedZnode) -> str:
+    """Return how long `holder` has held. If the history does not know it, the age of its znode is an upper bound."""
+    if (since := model.holds_since(holding, holder)) is not None:
+        return duration(max(model.wall_ms - since, 0) / 1000)
+    detail = model.details.get(holder.znode)
+    return "" if detail is None else f"≤{duration(max(model.wall_ms - detail.created_ms, 0) / 1000)}"
 
 
 def _holder(holding: Holding) -> str:

@@ -6,16 +6,27 @@ in `_ms` are milliseconds since 1970 on a server's wall clock.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
+from enum import StrEnum
 from typing import Final, NamedTuple
 
 from coord.cli.common.diagnosis import Diagnosis
-from coord.cli.tui.holdings import Holding
+from coord.cli.tui.holdings import WITH_QUEUE, Holding, QueuedZnode
+from coord_client import Stat, Tenure
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import ServerStatus
 
 OWN_NAME: Final = "coord top"
-"""Name of the sessions that `coord top` opens. These sessions hold nothing, so their expiry is not shown as an
-event."""
+"""Name of the sessions that `coord top` opens."""
+
+NO_HISTORY: Final = "the servers' history lacks the earlier changes"
+NOT_LOADED: Final = "earlier changes are left out; see `coord history`"
+"""The two reasons for a gap."""
+
+
+def ms_of(time: datetime) -> int:
+    """Return a time in ms since 1970."""
+    return round(time.timestamp() * 1000)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +46,7 @@ class ServerAnswer:
 
 @dataclass(frozen=True, slots=True)
 class Detail:
-    """Data of the znode of a contender or semaphore."""
+    """Data of an ephemeral znode, or of the znode of a semaphore."""
 
     token: int
     """Zxid at which the znode was created. It is the fencing token once the contender holds the lock."""
@@ -60,22 +71,120 @@ class Sample:
     """All sessions and leases; None if no server could return them."""
 
     details: Mapping[str, Detail] = field(default_factory=dict)
-    """Details by znode, for `paths_to_read` and for the holding that the user has opened."""
+    """Details by znode, for `paths_to_read`, as far as they have been read."""
 
     is_cut_short: bool = False
     """Whether `leases` lacks leases or znodes, because reading all of them would have taken too long."""
 
 
+class Topic(StrEnum):
+    """Kind of an event."""
+
+    MEMBER = "member"
+    """An event that a member has reported, such as an election."""
+
+    HAND_OVER = "hand-over"
+    """A holder has acquired or released something."""
+
+    LOSS = "loss"
+    """A holding has ended against the will of its holder."""
+
+    GAP = "gap"
+    """Earlier events are missing."""
+
+
 class ClusterEvent(NamedTuple):
-    """An event, merged from the reports of all members that observed it."""
+    """One line of the list of events. The order of the tuples is the order of the events."""
 
     at_ms: int
-    what: str
-    """`EventKind`, or "lock" if a lock has changed its holder."""
+    order: int
+    """Order among the events of one millisecond. The end of a tenure precedes the beginning of the next tenure."""
 
+    topic: Topic
     text: str
     why: str
     """Cause of the event; "" if unknown."""
+
+    path: str = ""
+    """Path of the lock or znode; "" for other events."""
+
+    is_trouble: bool = False
+
+    @property
+    def id(self) -> str:
+        return f"{self.at_ms} {self.order} {self.text}"
+
+
+@dataclass(frozen=True, slots=True)
+class Timeline:
+    """The past and present holders of one lock, group or znode."""
+
+    path: str = ""
+    tenures: Sequence[Tenure] = ()
+    """Tenures, the newest first."""
+
+    gap: tuple[int, str] | None = None
+    """Time in ms before which tenures are missing, and the reason."""
+
+    zxid: int | None = None
+    """Zxid up to which the tenures were read; None before the first read."""
+
+    is_filtered: bool = False
+
+
+class Entry(NamedTuple):
+    """One child in a `Directory`."""
+
+    stat: Stat | None
+    """None if the znode is not readable."""
+
+    data: bytes = b""
+    """Data of the znode; empty if it is too long."""
+
+    newest_children: Sequence[str] = ()
+    summary: str = ""
+    """Description of a queue, a log or a replicated object; "" for other znodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Directory:
+    """The children of one znode."""
+
+    path: str = ""
+    stat: Stat | None = None
+    """None before the first read."""
+
+    names: Sequence[str] = ()
+    """Sorted names of the children; only the newest if there are very many."""
+
+    entries: Mapping[str, Entry] = field(default_factory=dict)
+    """The children around the selected one, by name."""
+
+
+class ZnodeLine(NamedTuple):
+    """One line of a znode's history: a change with its time, or a line of that change's diff."""
+
+    text: str
+    at_ms: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Versions:
+    """The value of one znode and its newest changes, as lines."""
+
+    path: str = ""
+    version: tuple[int, int] | None = None
+    """The znode's mzxid and aversion; None before the first read."""
+
+    value: Sequence[str] = ()
+    state: Sequence[str] = ()
+    """Snapshot and commands of a replicated object; empty for other znodes."""
+
+    changes: Sequence[ZnodeLine] = ()
+
+    @property
+    def value_lines(self) -> Sequence[str]:
+        return self.state or self.value
 
 
 Series = Sequence[float | None]
@@ -149,7 +258,25 @@ class ClusterView:
     events: Sequence[ClusterEvent] = ()
     """Recent events, the oldest first."""
 
+    why_events_missing: str = ""
+    """Reason why the events about holders are not up to date, or incomplete; otherwise ""."""
+
     details: Mapping[str, Detail] = field(default_factory=dict)
+
+    held_since: Mapping[str, int | None] = field(default_factory=dict)
+    """Time in ms at which each holder became the holder, by its znode; None if the history does not know it."""
+
+    timeline: Timeline = Timeline()
+    directory: Directory = Directory()
+    versions: Versions = Versions()
+
+    page_problem: str = ""
+    """Reason why the last read of `timeline`, `directory` or `versions` has failed; otherwise ""."""
+
+    def holds_since(self, holding: Holding, holder: QueuedZnode) -> int | None:
+        """Return the time in ms at which `holder` became a holder; None if it is unknown."""
+        since, detail = self.held_since.get(holder.znode), self.details.get(holder.znode)
+        return detail.created_ms if since is None and detail and holding.kind not in WITH_QUEUE else since
 
     @property
     def answering(self) -> int:

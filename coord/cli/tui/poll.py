@@ -10,6 +10,7 @@ wait for it. The server is queried again after it has answered.
 
 from collections.abc import AsyncIterator, Collection, Iterable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -43,6 +44,7 @@ RETRY_TIMEOUT: Final = 0.5  # seconds per query, to get a connection
 CONNECT_TIMEOUT: Final = 2.0
 STATUS_TIMEOUT: Final = 1.0  # seconds to connect for a query without a session, and again for its answer
 RECONNECT_DELAY: Final = 0.5  # seconds between attempts to open a session
+ALL_DETAILS_TIMEOUT: Final = 5.0  # seconds
 CLOSE_TIMEOUT: Final = 0.5  # seconds to close the sessions
 
 LATE: Final = "late"
@@ -68,7 +70,7 @@ class ServerPoller:
         self.is_operator = False
         """Whether `client` uses the server's operator socket."""
         self.needs_operator_rights = False
-        """Whether ACLs have hidden a part of the list of leases. `run` then tries the operator socket, once for each
+        """Whether ACLs have hidden leases or changes. `run` then tries the operator socket, once for each
         session."""
         self._is_stopped = False
         self._asked = trio.Event()
@@ -226,12 +228,23 @@ class ClusterPoller:
                     await self._reader.update(client, leases, opened_znodes)
                 break
         if any(lease.is_filtered for lease in leases or ()):
-            for source in self.sources:
-                source.needs_operator_rights = True
+            self.ask_for_operator_rights()
         answers = list(map(_with_history, self.sources, self.answers))
         if len(self._servers.addresses) == 1:
             answers = _without_repeats(answers)
         return Sample(trio.current_time(), answers, leases, self._reader.details, is_cut_short)
+
+    async def with_all_details(self, sample: Sample) -> Sample:
+        """Return the sample with the details that its limits have left out."""
+        with trio.move_on_after(ALL_DETAILS_TIMEOUT):
+            while sample.leases and self.clients and await self._reader.update(self.clients[0], sample.leases, ()):
+                pass
+        return replace(sample, details=self._reader.details)
+
+    def ask_for_operator_rights(self) -> None:
+        """Try the operator sockets, because ACLs have hidden something."""
+        for source in self.sources:
+            source.needs_operator_rights = True
 
     @property
     def clients(self) -> list[Client]:

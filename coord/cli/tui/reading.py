@@ -1,4 +1,4 @@
-"""Reads the znodes that the screen needs: identifiers of holders, numbers of permits, and fencing tokens.
+"""Reads the znodes that the screen needs: names of contenders, numbers of permits, fencing tokens and times.
 
 Recipes do not change this data, so each znode is read once. The limits bound the load on the server.
 """
@@ -31,15 +31,16 @@ class DetailReader:
     def details(self) -> dict[str, Detail]:
         return {path: detail for (path, _), detail in self._known.items() if detail is not None}
 
-    async def update(self, client: Client, leases: Sequence[LeaseInfo], opened_znodes: Collection[str]) -> None:
+    async def update(self, client: Client, leases: Sequence[LeaseInfo], opened_znodes: Collection[str]) -> bool:
         """Read the missing details of znodes, beginning with `opened_znodes`, and drop the unused details.
 
-        If the call is cancelled, the details that it has read so far are kept.
+        Returns whether more details are left for the next call. If the call is cancelled, the details that it has read
+        so far are kept.
         """
         wanted = {znode: lease.lease_id for lease in leases for znode in lease.znodes if znode in opened_znodes}
         wanted |= paths_to_read(leases)
         self._known = {key: self._known[key] for key in wanted.items() if key in self._known}
-        missing = [key for key in wanted.items() if key not in self._known][:MAX_ZNODES_PER_SAMPLE]
+        missing = [key for key in wanted.items() if key not in self._known]
 
         async def read(keys: Sequence[tuple[str, int]]) -> None:
             for path, owner in keys:
@@ -48,7 +49,8 @@ class DetailReader:
 
         async with trio.open_nursery() as nursery:
             for first in range(min(CONCURRENT_READS, len(missing))):
-                nursery.start_soon(read, missing[first::CONCURRENT_READS])
+                nursery.start_soon(read, missing[first:MAX_ZNODES_PER_SAMPLE:CONCURRENT_READS])
+        return len(missing) > MAX_ZNODES_PER_SAMPLE
 
 
 async def _read(client: Client, path: str) -> Detail | None:

@@ -1,4 +1,8 @@
-"""The user's choices, and the effect of each key. Pure: a state and a key give the next state."""
+"""The user's choices, and the effect of each key. Pure: a state and a key give the next state.
+
+The navigation follows k9s. The screen shows one *page*. A number or a `:` command chooses a view, Enter opens a page
+for the selected row, and Escape returns to the previous page, with its filter and its selection.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -7,14 +11,48 @@ from enum import StrEnum
 from typing import Any, Final
 
 from coord.cli.tui.holdings import WITH_QUEUE, Holding, QueuedZnode
-from coord.cli.tui.model import ClusterView
-from coord_client import HoldingKind
+from coord.cli.tui.model import ClusterEvent, ClusterView, Directory, Topic
+from coord_client import HoldingKind, Tenure
+from coord_protocol.paths import is_valid_path, join, split
 
 PAGE: Final = 10  # lines
 
 CONFIRMATION: Final = "yes"
 """Answer that ends a session or lease. A single `y` would be dangerous: a user who types the filter "proxy" without the
 `/` presses `x` and then `y`."""
+
+
+class View(StrEnum):
+    """Kind of a page."""
+
+    HOLDERS = "holders"
+    EVENTS = "events"
+    TREE = "tree"
+
+    DETAILS = "details"
+    """One holding, with its past holders."""
+
+    VALUE = "value"
+    """One znode, with its history."""
+
+
+MAIN_VIEWS: Final = {"1": View.HOLDERS, "2": View.EVENTS, "3": View.TREE}
+"""The views that have a key and a command."""
+
+
+@dataclass(frozen=True, slots=True)
+class Page:
+    """One view, with its selection and its filter."""
+
+    view: View = View.HOLDERS
+    subject: str = ""
+    """`Holding.id` for the details, or the path for the tree and for a value."""
+
+    selected: str = ""
+    """One of `row_ids`. If that row is not there (any more), the first row is selected."""
+
+    filter: str = ""
+    """Text that a row must contain to be listed; "" lists all."""
 
 
 class Sort(StrEnum):
@@ -57,41 +95,37 @@ class Question:
 class Screen:
     """The state of the user interface: what is shown, sorted, filtered and selected."""
 
+    page: Page = Page()
+    previous: tuple[Page, ...] = ()
+    """The pages to which Escape returns, the last one first."""
+
     sort: Sort = Sort.WAITING
-    filter: str = ""
-    """Text that the path or a holder's name must contain for a holding to be listed; "" lists all."""
 
     is_typing: bool = False
     """Whether the user is typing the filter, so that keys are added to it."""
 
+    command: str | None = None
+    """Text that the user has typed after `:`; None unless the user is typing a command."""
+
     shows_idle: bool = False
     """Whether sessions that hold nothing are listed, too."""
-
-    selected: str = ""
-    """`Holding.id` of the selected line. If it is not in the list (any more), the first line is selected."""
-
-    opened_id: str = ""
-    """`Holding.id` of the holding whose details are shown; empty if the list is shown."""
-
-    contender: str = ""
-    """Znode of the selected line of the details. If it is not there (any more), the first line is selected."""
 
     question: Question | None = None
 
     notice: str = ""
-    """Outcome of the last question, shown until the next key."""
+    """Outcome of the last question or command, shown until the next key."""
 
     is_paused: bool = False
     shows_help: bool = False
     is_done: bool = False
 
-    zone: tzinfo = UTC
-    """Time zone for times of day."""
+    zone: tzinfo | None = UTC
+    """Time zone for times of day; None for the local zone."""
 
 
 def rows_of(holdings: Sequence[Holding], screen: Screen) -> list[Holding]:
     """Return the holdings that the list shows, in order."""
-    wanted = screen.filter
+    wanted = screen.page.filter
     rows = [
         holding
         for holding in holdings
@@ -104,22 +138,57 @@ def rows_of(holdings: Sequence[Holding], screen: Screen) -> list[Holding]:
 
 def _has_holder(holding: Holding, wanted: str) -> bool:
     is_group = holding.kind is HoldingKind.GROUP
-    return any(wanted in each.name or (is_group and wanted in each.znode) for each in holding.holders)
+    return any(
+        wanted in each.name or wanted in each.lease.name or (is_group and wanted in each.znode)
+        for each in holding.holders
+    )
+
+
+def events_of(model: ClusterView, page: Page) -> list[ClusterEvent]:
+    """Return the events that the page lists, the newest first. No filter hides a gap."""
+    return [
+        event
+        for event in reversed(model.events)
+        if event.topic is Topic.GAP or page.filter in f"{event.text}: {event.why}"
+    ]
+
+
+def names_of(directory: Directory, page: Page) -> list[str]:
+    """Return the names that a page of the tree lists."""
+    return [name for name in directory.names if page.filter in name] if directory.path == page.subject else []
 
 
 def opened(holdings: Sequence[Holding], screen: Screen) -> Holding | None:
-    """Return the holding whose details are shown, or None if the list is shown or the holding has ended."""
-    return next((holding for holding in holdings if holding.id == screen.opened_id), None)
+    """Return the holding whose details are shown, or None if another view is shown or the holding has ended."""
+    page = screen.page
+    return next((each for each in holdings if page.view is View.DETAILS and each.id == page.subject), None)
 
 
-def contender_position(holding: Holding, screen: Screen) -> int:
-    """Return the position of the selected line of the details, or 0 if that contender has left."""
-    return next((position for position, each in enumerate(holding.contenders) if each.znode == screen.contender), 0)
+def tenure_id(tenure: Tenure) -> str:
+    return f"{tenure.token} {tenure.znode}"
 
 
-def position_of(rows: Sequence[Holding], screen: Screen) -> int:
-    """Return the position of the selected line, or 0 if it is not in the list."""
-    return next((position for position, holding in enumerate(rows) if holding.id == screen.selected), 0)
+def row_ids(model: ClusterView, screen: Screen) -> list[str]:
+    """Return an id for each row of the page, in order. A row keeps its id when the model changes."""
+    page = screen.page
+    match page.view:
+        case View.HOLDERS:
+            return [holding.id for holding in rows_of(model.holdings, screen)]
+        case View.EVENTS:
+            return [event.id for event in events_of(model, page)]
+        case View.TREE:
+            return names_of(model.directory, page)
+        case View.DETAILS:
+            holding = opened(model.holdings, screen)
+            tenures = model.timeline.tenures if model.timeline.path == page.subject else ()
+            return [*(each.znode for each in (holding.contenders if holding else ())), *map(tenure_id, tenures)]
+        case View.VALUE:
+            return list(map(str, range(len(model.versions.value_lines) + len(model.versions.changes))))
+
+
+def position_in(ids: Sequence[str], page: Page) -> int:
+    """Return the position of the selected row, or 0 if it is not among `ids`."""
+    return ids.index(page.selected) if page.selected in ids else 0
 
 
 def press(screen: Screen, key: str, model: ClusterView) -> Screen:
@@ -132,55 +201,100 @@ def press(screen: Screen, key: str, model: ClusterView) -> Screen:
         return replace(screen, question=question, notice=screen.notice if question else "cancelled")
     screen = replace(screen, notice="")
     if screen.is_typing:
-        return _type(screen, key)
+        wanted = _typed(screen.page.filter, key)
+        return replace(screen, page=replace(screen.page, filter=wanted), is_typing=key not in ("enter", "esc"))
+    if screen.command is not None:
+        command = _typed(screen.command, key)
+        screen = replace(screen, command=None if key in ("enter", "esc") else command)
+        return _run(screen, command) if key == "enter" else screen
     match key:
         case "q":
             return replace(screen, is_done=True)
-        case "esc" if screen.shows_help:
-            return replace(screen, shows_help=False)
-        case "esc" | "left" | "h" if screen.opened_id:
-            return replace(screen, opened_id="")
-        case "esc":
-            return replace(screen, filter="")
         case "?":
             return replace(screen, shows_help=not screen.shows_help)
+        case "esc" if screen.shows_help:
+            return replace(screen, shows_help=False)
         case "p" | " ":
             return replace(screen, is_paused=not screen.is_paused)
-    if screen.shows_help:
-        return screen
-    return _press_in_details(screen, key, model) if screen.opened_id else _press_in_list(screen, key, model)
+        case ":":
+            return replace(screen, command="", shows_help=False)
+        case _ if key in MAIN_VIEWS:
+            return _switch(screen, MAIN_VIEWS[key])
+        case _:
+            return screen if screen.shows_help else _press_in_page(screen, key, model)
 
 
-def _press_in_list(screen: Screen, key: str, model: ClusterView) -> Screen:
-    rows = rows_of(model.holdings, screen)
-    position = position_of(rows, screen)
+def _press_in_page(screen: Screen, key: str, model: ClusterView) -> Screen:
+    page, ids = screen.page, row_ids(model, screen)
+    position = position_in(ids, page)
     match key:
-        case "s":
-            return replace(screen, sort=screen.sort.next())
-        case "a":
-            return replace(screen, shows_idle=not screen.shows_idle)
-        case "/":
+        case "esc" if page.filter:
+            return replace(screen, page=replace(page, filter=""))
+        case "esc" | "left" | "h" if screen.previous:
+            return replace(screen, page=screen.previous[-1], previous=screen.previous[:-1])
+        case "/" if page.view in MAIN_VIEWS.values():
             return replace(screen, is_typing=True)
-        case "x" if rows and len(rows[position].holders) == 1:
-            return _ask(screen, rows[position].holders[0], model)
-        case "enter" | "right" | "l" | "x" if rows:
-            chosen = rows[position].id
-            notice = "select one holder, then press x" if key == "x" else ""
-            return replace(screen, selected=chosen, opened_id=chosen, contender="", notice=notice)
-        case _ if rows and key in _STEPS:
-            return replace(screen, selected=rows[_moved(position, key, len(rows))].id)
+        case "s" if page.view is View.HOLDERS:
+            return replace(screen, sort=screen.sort.next())
+        case "a" if page.view is View.HOLDERS:
+            return replace(screen, shows_idle=not screen.shows_idle)
+        case _ if ids and key in _STEPS:
+            position = min(max(position + _STEPS[key], 0), len(ids) - 1)
+            is_following = page.view is View.EVENTS and position == 0  # the selection stays on the newest event
+            return replace(screen, page=replace(page, selected="" if is_following else ids[position]))
+        case _:
+            return _press_on_row(screen, key, model, position, ids[position]) if ids else screen
+
+
+def _press_on_row(screen: Screen, key: str, model: ClusterView, position: int, row: str) -> Screen:
+    page = screen.page
+
+    def open_page(view: View, subject: str) -> Screen:
+        return replace(screen, page=Page(view, subject), previous=(*screen.previous, replace(page, selected=row)))
+
+    match page.view, "enter" if key in ("right", "l") else key:
+        case View.HOLDERS, "enter":
+            return open_page(View.DETAILS, row)
+        case View.HOLDERS, "x":
+            holders = rows_of(model.holdings, screen)[position].holders
+            if len(holders) == 1:
+                return _ask(screen, holders[0], model)
+            return replace(open_page(View.DETAILS, row), notice="select one holder, then press x")
+        case View.DETAILS, "x" if (holding := opened(model.holdings, screen)) and position < len(holding.contenders):
+            return _ask(screen, holding.contenders[position], model)
+        case View.EVENTS, "enter" if path := events_of(model, page)[position].path:
+            return open_page(View.DETAILS, path)
+        case View.TREE, "enter" | "v":
+            entry = model.directory.entries.get(row)
+            is_leaf = entry is not None and entry.stat is not None and not entry.stat.num_children
+            return open_page(View.VALUE if is_leaf or key == "v" else View.TREE, join(page.subject, row))
+        case View.TREE, "t":
+            return open_page(View.DETAILS, join(page.subject, row))
         case _:
             return screen
 
 
-def _press_in_details(screen: Screen, key: str, model: ClusterView) -> Screen:
-    holding = opened(model.holdings, screen)
-    if holding is None:
+def _switch(screen: Screen, view: View, path: str = "/") -> Screen:
+    """Show a main view. From there, Escape leads through the ancestors of `path` to the list of holders."""
+    pages = [Page(view, path if view is View.TREE else "")]
+    while view is View.TREE and path != "/":
+        path, name = split(path)
+        pages.insert(0, Page(view, path, name))
+    previous = () if view is View.HOLDERS else (Page(), *pages[:-1])
+    return replace(screen, page=pages[-1], previous=previous, shows_help=False)
+
+
+def _run(screen: Screen, command: str) -> Screen:
+    """Run a `:` command: the name of a view or its beginning, for the tree also with a path."""
+    word, _, path = command.strip().partition(" ")
+    if not word:
         return screen
-    contenders, position = holding.contenders, contender_position(holding, screen)
-    if key in _STEPS:
-        return replace(screen, contender=contenders[_moved(position, key, len(contenders))].znode)
-    return _ask(screen, contenders[position], model) if key == "x" else screen
+    if "quit".startswith(word):
+        return replace(screen, is_done=True)
+    view = next((view for view in MAIN_VIEWS.values() if view.startswith(word)), None)
+    if view is None or (path and not (view is View.TREE and is_valid_path(path))):
+        return replace(screen, notice=f"unknown command {command!r}; type holders, events, tree, tree /PATH or quit")
+    return _switch(screen, view, path or "/")
 
 
 def _ask(screen: Screen, target: QueuedZnode, model: ClusterView) -> Screen:
@@ -211,21 +325,12 @@ _STEPS: Final = {
 }
 
 
-def _moved(position: int, key: str, lines: int) -> int:
-    return min(max(position + _STEPS[key], 0), lines - 1)
-
-
-def _type(screen: Screen, key: str) -> Screen:
+def _typed(text: str, key: str) -> str:
+    """Return the text of a filter or a command after a key."""
     match key:
-        case "enter":
-            return replace(screen, is_typing=False)
-        case "esc":
-            return replace(screen, is_typing=False, filter="")
+        case "esc" | "erase":
+            return ""
         case "backspace":
-            return replace(screen, filter=screen.filter[:-1])
-        case "erase":
-            return replace(screen, filter="")
-        case _ if len(key) == 1:
-            return replace(screen, filter=screen.filter + key)
+            return text[:-1]
         case _:
-            return screen
+            return text + key if len(key) == 1 else text

@@ -1,43 +1,43 @@
 """The whole screen, as a pure function of the model, the user's choices and the size.
 
-From top to bottom: cluster, members, subtrees with a policy, list of holdings (or the details of one holding),
-events, keys. No information is shown by colour alone, and no styles differ only in red and green.
+From top to bottom: cluster, members, subtrees with a policy, the page, keys. The list of holdings shares its room with
+the newest events. The other pages have the room of the members too, unless the screen is tall.
+
+No information is shown by colour alone, and no styles differ only in red and green.
 """
 
 import textwrap
-from collections.abc import Sequence
-from datetime import tzinfo
 from typing import Final, NamedTuple
-
-from rich.cells import cell_len
 
 from coord.cli.common.formatting import count, duration, milliseconds, rate
 from coord.cli.tui.details import details
-from coord.cli.tui.events import LOCK
-from coord.cli.tui.frame import FAILS, LEADS_MARK, Frame, Line, joined, shortened, sparkline
-from coord.cli.tui.layout import HEADINGS, NARROW, ruled
+from coord.cli.tui.event_list import event_page, newest_events
+from coord.cli.tui.frame import FAILS, LEADS_MARK, Frame, Line, joined, sparkline
+from coord.cli.tui.layout import HEADINGS, NARROW, clock
 from coord.cli.tui.listing import listing
 from coord.cli.tui.members import members
-from coord.cli.tui.model import ClusterEvent, ClusterView, Series
+from coord.cli.tui.model import ClusterView, Series
 from coord.cli.tui.question import question
-from coord.cli.tui.screen import CONFIRMATION, Screen, rows_of
+from coord.cli.tui.screen import CONFIRMATION, MAIN_VIEWS, Screen, View, rows_of
 from coord.cli.tui.styles import LABEL, LEADS, TITLE, TROUBLE
 from coord.cli.tui.subtrees import subtrees
-from coord_protocol.printable import printable, printable_time
-from coord_protocol.status import EventKind
+from coord.cli.tui.tree import directory, znode
+from coord_protocol.printable import printable
 
 FEWEST_ROWS: Final = 3  # rows that the list of holdings keeps; the other parts of the screen shrink first
 MIN_FULL_HEIGHT: Final = 16  # lines; a screen with fewer lines shows the cluster in one line
+MIN_TALL_HEIGHT: Final = 40  # lines; a screen with so many lines shows the members above each page
 MAX_NOTICE_LINES: Final = 6
 MOST_EVENTS: Final = 12
 EVENTS_WITHOUT_HEIGHT: Final = 10
-TROUBLES: Final = (EventKind.QUORUM_LOST, EventKind.MEMBER_LOST, EventKind.SESSION_EXPIRED, EventKind.LEASE_EXPIRED)
+
+_PAGES: Final = {View.EVENTS: event_page, View.TREE: directory, View.DETAILS: details, View.VALUE: znode}
 
 
 class ScreenSize(NamedTuple):
     width: int
     height: int | None
-    """Number of lines; None for as many lines as are needed to show everything."""
+    """Number of lines; None for as many lines as the list of holdings needs."""
 
 
 def view(model: ClusterView, screen: Screen, size: ScreenSize) -> Frame:
@@ -50,31 +50,34 @@ def view(model: ClusterView, screen: Screen, size: ScreenSize) -> Frame:
     if screen.shows_help:
         return Frame([*[title, *_help()][: None if height is None else height - 1], *footer[-1:]], *size)
     top = [title]
-    if height is None or height >= MIN_FULL_HEIGHT:
+    if height is None or height >= (MIN_FULL_HEIGHT if screen.page.view is View.HOLDERS else MIN_TALL_HEIGHT):
         statuses = [member.status for member in model.members if member.status is not None]
         top += [*_totals(model, width), *members(model, width, height), *_outage(model, width)]
         top += [*subtrees(statuses, width, height)]
     else:
         top += _outage(model, width)
-    if height is not None:
-        del top[max(height - len(footer) - HEADINGS - FEWEST_ROWS, 1) :]
+    if height is None:
+        return Frame([*top, *_holders(model, screen, width, None)], width)
+    del top[max(height - len(footer) - HEADINGS - FEWEST_ROWS, 1) :]
+    room = max(height - len(top) - len(footer), 0)
+    page = _PAGES.get(screen.page.view, _holders)(model, screen, width, room)
+    return Frame([*top, *page, *[[]] * (room - len(page)), *footer], width, height)
+
+
+def _holders(model: ClusterView, screen: Screen, width: int, room: int | None) -> list[Line]:
+    """Return the list of holdings, and below it the newest events."""
     rows = rows_of(model.holdings, screen)
-    wanted = len(details(model, screen, width, height)) if screen.opened_id else len(rows) + HEADINGS
-    room = None if height is None else height - len(top) - len(footer)
-    for_events = _room_for_events(room, wanted, len(model.events))
-    if room is not None:
-        room = max(room - for_events - (1 if for_events else 0), 0)
-    middle = details(model, screen, width, room) if screen.opened_id else listing(model, screen, rows, width, room)
-    if room is not None:
-        middle += [[]] * (room - len(middle))
-    return Frame([*top, *middle, *_events(model, screen.zone, for_events, width), *footer], width, height)
+    events = newest_events(model, screen, width, _room_for_events(room, len(rows) + HEADINGS, len(model.events)))
+    if room is None:
+        return [*listing(model, screen, rows, width, None), *events]
+    lines = listing(model, screen, rows, width, room - len(events))
+    return [*lines, *[[]] * (room - len(events) - len(lines)), *events]
 
 
 def _room_for_events(room: int | None, wanted: int, events: int) -> int:
     """Return the number of events to show.
 
-    Events get a quarter of the `room`. They get more if the list or the details, which need `wanted` lines, leave more
-    free.
+    Events get a quarter of the `room`. They get more if the list, which needs `wanted` lines, leaves more free.
     """
     if room is None:
         return min(events, EVENTS_WITHOUT_HEIGHT)
@@ -87,8 +90,8 @@ def _room_for_events(room: int | None, wanted: int, events: int) -> int:
 
 
 def _title(model: ClusterView, screen: Screen, width: int) -> Line:
-    clock = _time_of_day(model.wall_ms, screen.zone) if model.wall_ms else ""
-    right: Line = [(" PAUSED ", "reverse"), (f" {clock}", "")] if screen.is_paused else [(clock, "")]
+    now = clock(model.wall_ms, model.wall_ms, screen.zone) if model.wall_ms else ""
+    right: Line = [(" PAUSED ", "reverse"), (f" {now}", "")] if screen.is_paused else [(now, "")]
     cluster = f" {model.cluster_id}" if model.cluster_id and width >= 100 else ""
     is_short = width < NARROW
     left: Line = [(" coord top ", TITLE), (cluster, ""), ("  ", ""), *_leadership(model, is_short=is_short)]
@@ -151,44 +154,16 @@ def _metric(label: str, value: str, series: Series, width: int) -> Line:
     return [(text, LABEL), (f"{value:<8}", ""), (line, "cyan"), (" " * (width - len(text) - 8 - len(line)), "")]
 
 
-# Events.
-
-
-def _events(model: ClusterView, zone: tzinfo, room: int, width: int) -> list[Line]:
-    if not room:
-        return []
-    shown = _newest(model.events, room)
-    return [ruled("EVENTS", TITLE, "", width), *(_event(event, zone, width) for event in shown)]
-
-
-def _newest(events: Sequence[ClusterEvent], room: int) -> Sequence[ClusterEvent]:
-    """Return the newest `room` events.
-
-    Lock events are frequent, so they get at most half of the room if there are enough other events.
-    """
-    of_locks = [event for event in events if event.what == LOCK]
-    others = [event for event in events if event.what != LOCK]
-    room_for_others = min(len(others), max(room - len(of_locks), (room + 1) // 2))
-    return sorted([*others[len(others) - room_for_others :], *of_locks[len(of_locks) - (room - room_for_others) :]])
-
-
-def _event(event: ClusterEvent, zone: tzinfo, width: int) -> Line:
-    style = TROUBLE if event.what in TROUBLES else ""
-    time = f" {_time_of_day(event.at_ms, zone)}  "
-    text = shortened(event.text, width - len(time))
-    why = shortened(f": {event.why}", width - len(time) - cell_len(text)) if event.why else ""
-    return [(time, LABEL), (text, style), (why, "")]
-
-
-def _time_of_day(wall_ms: int, zone: tzinfo) -> str:
-    return printable_time(wall_ms, zone).strftime("%H:%M:%S")
-
-
 # Keys.
 
 # The most important keys come first: a narrow screen leaves out the last ones.
-_LIST_KEYS: Final = ("q quit", "? help", "enter details", "x end", "/ filter", "s sort", "p pause")
-_DETAILS_KEYS: Final = ("q quit", "esc back", "↑↓ select", "x end", "p pause")
+_KEYS: Final = {
+    View.HOLDERS: ("q quit", "? help", "enter details", "/ filter", "x end", "s sort", "p pause"),
+    View.EVENTS: ("q quit", "? help", "enter details", "/ filter", "esc back", "p pause"),
+    View.TREE: ("q quit", "? help", "enter open", "v value", "esc up", "/ filter", "t timeline"),
+    View.DETAILS: ("q quit", "? help", "esc back", "↑↓ select", "x end", "p pause"),
+    View.VALUE: ("q quit", "? help", "esc back", "↑↓ scroll"),
+}
 _HELP_KEYS: Final = ("q quit", "esc goes back")
 
 
@@ -201,13 +176,17 @@ def _footer(screen: Screen, width: int) -> Line:
         return [(f" type {CONFIRMATION} and enter, or esc: {screen.question.answer}", "bold"), ("_", "blink")]
     if screen.is_typing:
         return [
-            (f" filter: {printable(screen.filter)}", "bold"),
+            (f" filter: {printable(screen.page.filter)}", "bold"),
             ("_", "blink"),
             ("  enter keeps it, esc drops it", LABEL),
         ]
-    line: list[tuple[str, str]] = []
-    room = width + 1  # the last blank need not fit
-    for entry in _HELP_KEYS if screen.shows_help else _DETAILS_KEYS if screen.opened_id else _LIST_KEYS:
+    if screen.command is not None:
+        return [(f" :{screen.command}", "bold"), ("_", "blink"), ("  holders, events, tree, tree /PATH, quit", LABEL)]
+    main = next(page.view for page in (screen.page, *reversed(screen.previous)) if page.view in MAIN_VIEWS.values())
+    tabs = [(f" {key} {each} ", "reverse" if each is main else "") for key, each in MAIN_VIEWS.items()]
+    line = tabs if width > NARROW else []
+    room = width + 1 - sum(len(text) for text, _ in line)  # the last blank need not fit
+    for entry in _HELP_KEYS if screen.shows_help else _KEYS[screen.page.view]:
         key, what = entry.split(" ", 1)
         room -= len(entry) + 2
         if room >= 0:
@@ -218,18 +197,21 @@ def _footer(screen: Screen, width: int) -> Line:
 def _help() -> list[Line]:
     """Return the help. Its list of keys fits a screen of 40 × 10."""
     keys = (
+        ("1 2 3 :", "holders, events, tree"),
         ("↑↓ j k", "move; also page keys, home"),
-        ("enter", "show details; esc returns"),
+        ("enter esc", "open the row; go back"),
+        ("/", "filter the list"),
         ("x", "close session, revoke lease"),
-        ("/", "filter by path or holder"),
-        ("s", "change the sort order"),
-        ("a", "also list idle sessions"),
+        ("s a", "sort; list idle sessions"),
+        ("v t", "value, timeline in the tree"),
         ("p", "pause the screen"),
     )
     terms = (
         ("lock", "also kazoo's Election, Curator's LeaderSelector"),
         ("group", "directory with a znode for each of its members"),
         ("+2", "two more holders; the details list them"),
+        ("held", "time since it became the holder; ≤ at most"),
+        ("GAP ?", "the earlier past is unknown, or left out"),
         ("left", "time until the first holder expires if silent"),
         ("!", "less than a fifth of the ttl is left"),
         ("lag", "entries committed, but not applied there yet"),

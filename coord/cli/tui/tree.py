@@ -1,0 +1,135 @@
+"""The pages of the tree: the children of a znode, and the value of a znode with its history."""
+
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
+from typing import Final
+
+from rich.cells import cell_len, chop_cells
+
+from coord.cli.common.formatting import count, duration
+from coord.cli.tui.frame import DOT, SELECTED, Line, shortened
+from coord.cli.tui.holdings import WITH_QUEUE, Holding
+from coord.cli.tui.layout import Column, clock, heading, list_title, row, ruled, visible, widths_of
+from coord.cli.tui.model import ClusterView, Entry, ZnodeLine
+from coord.cli.tui.screen import Screen, names_of, position_in
+from coord.cli.tui.styles import LABEL, TITLE, TROUBLE
+from coord_client import HoldingKind
+from coord_protocol.paths import join
+from coord_protocol.printable import printable
+
+MIN_ROOM_FOR_PREVIEW: Final = 14  # lines
+
+_NOT_READ: Final = Entry(None)
+_DIFF_STYLES: Final = {"+": "cyan", "-": "magenta"}
+
+
+def directory(model: ClusterView, screen: Screen, width: int, room: int) -> list[Line]:
+    """Return at most `room` lines: the children around the selected one, and below them a preview of that child."""
+    page, listed = screen.page, model.directory
+    path = shortened(page.subject, max(width // 2, 1), is_path=True)
+    if listed.path != page.subject or listed.stat is None:
+        return [ruled(f"TREE {path}", TITLE, f" {model.page_problem or 'reading'}", width)][:room]
+    names = names_of(listed, page)
+    position = position_in(names, page)
+    for_list = min(len(names) + 3, room * 3 // 5) if room >= MIN_ROOM_FOR_PREVIEW and names else room
+    shown = [names[place] for place in visible(len(names), position, for_list)]
+    placed = widths_of(_columns(model, shown, names[position] if names else "", width), width)
+    is_cut_short = len(listed.names) < listed.stat.num_children
+    problem = model.page_problem or ("only the newest, see `coord ls`" if is_cut_short else "")
+    lines = [
+        list_title(f"TREE {path}", problem, len(names), listed.stat.num_children, "", page.filter, width),
+        heading(placed),
+        *(row(placed, name, "bold" if name == names[position] else "") for name in shown),
+    ]
+    if not names:
+        return [*lines, [(f"  {'nothing matches the filter' if page.filter else 'no children'}", LABEL)]][:room]
+    lines += [[]] * (for_list - len(lines))
+    selected, for_preview = join(listed.path, names[position]), room - for_list
+    if for_preview and model.versions.path == selected:
+        value = model.versions.value_lines[: max(for_preview // 3, 1)]
+        lines += _znode_lines(model, screen, selected, value, 0, width, for_preview)
+    return lines[:room]
+
+
+def _columns(model: ClusterView, shown: Sequence[str], selected: str, width: int) -> list[Column[str]]:
+    parent, entries = model.directory.path, model.directory.entries
+    holdings = {holding.path: holding for holding in model.holdings}
+    statuses = [member.status for member in model.members if member.status is not None]
+    policies = {subtree.path: subtree.policy for status in statuses for subtree in status.subtrees}
+
+    def name(child: str, _: int) -> str:
+        stat = entries.get(child, _NOT_READ).stat
+        return f"{child}/" if stat and stat.num_children else child
+
+    def what(child: str, _: int) -> str:
+        path, (stat, _data, _children, summary) = join(parent, child), entries.get(child, _NOT_READ)
+        if described := summary or (_held(holdings[path]) if path in holdings else policies.get(path)):
+            return described
+        if stat and stat.num_children:
+            return "1 child" if stat.num_children == 1 else f"{count(stat.num_children)} children"
+        return "ephemeral" if stat and stat.ephemeral_owner else ""
+
+    def changed(child: str, _: int) -> str:
+        stat = entries.get(child, _NOT_READ).stat
+        return duration(max(model.wall_ms - stat.mtime, 0) / 1000) if stat and stat.mtime else ""
+
+    for_name, for_what = (max((cell_len(cell(each, 0)) for each in shown), default=0) for cell in (name, what))
+    return [
+        Column("", lambda child, _: SELECTED if child == selected else "", 1),
+        Column("name", name, max(min(for_name, width // 3), 4), is_path=True),
+        Column("what", what, max(min(for_what, width * 2 // 5), 4)),
+        Column("changed", changed, 7, rank=2, to_right=True),
+        Column("value", lambda child, _: _value(entries.get(child, _NOT_READ)), 12, share=1, rank=1),
+    ]
+
+
+def _held(holding: Holding) -> str:
+    if holding.kind is HoldingKind.GROUP:
+        return f"group of {count(len(holding.holders))}"
+    name = holding.holders[0].name
+    if holding.kind not in WITH_QUEUE:
+        return f"{holding.holders[0].lease.kind} {name}"
+    return f"{holding.kind}: {name}" + (f", {count(len(holding.waiting))} waiting" if holding.waiting else "")
+
+
+def _value(entry: Entry) -> str:
+    if entry.stat is None or not entry.stat.data_length:
+        return ""
+    try:
+        text = " ".join(entry.data.decode().split())
+    except UnicodeDecodeError:
+        text = ""
+    return text or f"({count(entry.stat.data_length)} bytes)"
+
+
+def znode(model: ClusterView, screen: Screen, width: int, room: int) -> list[Line]:
+    """Return at most `room` lines of a znode's value and history, from the selected line on."""
+    path = screen.page.subject
+    if model.versions.path != path or model.versions.version is None:
+        return [ruled(f"VALUE {path}", TITLE, f" {model.page_problem or 'reading'}", width)][:room]
+    return _znode_lines(model, screen, path, model.versions.value_lines, int(screen.page.selected or 0), width, room)
+
+
+def _znode_lines(
+    model: ClusterView, screen: Screen, path: str, value: Sequence[str], first: int, width: int, room: int
+) -> list[Line]:
+    def wrapped(text: str, style: str) -> Iterator[Line]:
+        for part in chop_cells(printable(text), max(width - 4, 2)) or [""]:
+            yield [("   ", ""), (part, style)]
+
+    def lines_of(change: ZnodeLine) -> Iterator[Line]:
+        if change.at_ms is None:
+            yield from wrapped(change.text, _DIFF_STYLES.get(change.text[:1], LABEL))
+        else:
+            time = clock(change.at_ms, model.wall_ms, screen.zone)
+            yield [(f" {time}  ", LABEL), (change.text, TROUBLE if change.text.startswith("GAP") else "")]
+
+    versions = model.versions
+    what = f"{'STATE' if versions.state else 'VALUE'} {shortened(path, max(width - 20, 1), is_path=True)}"
+    lines = chain(
+        [ruled(what, TITLE, f" {model.page_problem}".rstrip() or ("" if value else " is empty"), width)],
+        chain.from_iterable(wrapped(text, "") for text in value[first:]),
+        [ruled("HISTORY", TITLE, f" {DOT} the newest first", width)],
+        chain.from_iterable(map(lines_of, versions.changes[max(first - len(value), 0) :])),
+    )
+    return list(islice(lines, room))
