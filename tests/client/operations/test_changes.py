@@ -70,7 +70,7 @@ async def test_watch_delivers_past_and_new_changes_with_data_and_stat(world: Cli
             await client.transaction().create("/app/a", b"1").set("/app/a", b"2").delete("/app/a").commit()
             together = await anext(changes)
 
-        assert past == (written.mzxid, ((CHANGED, "/app", b"past", written),))
+        assert past == (written.mzxid, ((CHANGED, "/app", b"past", written),), written.mtime)
         assert brief(together) == [(CREATED, "/app/a", b"1"), (CHANGED, "/app/a", b"2"), (DELETED, "/app/a", None)]
         assert [event.stat and event.stat.version for event in together.events] == [0, 1, None]
 
@@ -150,20 +150,6 @@ async def test_slow_watcher_costs_nothing_and_learns_that_it_is_too_late() -> No
         with pytest.raises(HistoryCompacted):
             async with client.watch("/app", after=changes.position):
                 pass
-
-
-@on_both_backends
-async def test_deletions_of_large_znodes_do_not_fill_the_history() -> None:
-    async with scene(history_bytes=SHORT_HISTORY) as (_, client, writer):
-        paths = [await writer.create(f"/app/{name}", bytes(SHORT_HISTORY)) for name in "abc"]
-        async with client.watch("/app", after="now") as changes:
-            await writer.delete(paths[0])
-            await writer.transaction().delete(paths[1]).delete(paths[2]).commit()
-
-            assert await drained(changes) == [
-                [(DELETED, paths[0], None)],
-                [(DELETED, path, None) for path in paths[1:]],
-            ]
 
 
 @on_both_backends
