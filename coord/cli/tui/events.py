@@ -12,7 +12,6 @@ from coord.cli.common.formatting import duration
 from coord.cli.tui.holdings import name_of
 from coord.cli.tui.model import NOT_LOADED, ClusterEvent, Topic, ms_of
 from coord_client import DeletionReason, HoldingKind, Party, PastChange, Tenure
-from coord_client._operations.receipts import is_receipt
 from coord_client.recipes._recognition import identifier_in, is_party_member
 from coord_protocol.paths import split
 from coord_protocol.status import EventKind, ServerEvent
@@ -83,6 +82,8 @@ def gap_event(at_ms: int, why: str) -> ClusterEvent:
 def tenure_events(tenure: Tenure) -> Iterator[ClusterEvent]:
     """Yield the events for the beginning and the end of a tenure, as far as they are known."""
     name, path, since, until = name_of(tenure.name, tenure.owner), tenure.path, tenure.since, tenure.until
+    if tenure.kind is HoldingKind.GROUP:
+        name = tenure.owner.name or name  # the znode is only named like a permit, and its data may be no name
     if since is not None:
         verb = {HoldingKind.ELECTION: "leads", HoldingKind.GROUP: "joined"}.get(tenure.kind, "acquired")
         yield ClusterEvent(ms_of(since), 2 * tenure.token, Topic.HAND_OVER, f"{name} {verb} {path}", "", path)
@@ -96,10 +97,10 @@ def tenure_events(tenure: Tenure) -> Iterator[ClusterEvent]:
 def znode_event(deletion: PastChange) -> ClusterEvent | None:
     """Return the event for the deletion of an ephemeral znode that is no contender.
 
-    Returns None for a receipt, and if the znode's own session has deleted it: recipes do that all the time.
+    Returns None if the znode's own session has deleted it: recipes do that all the time.
     """
     old, owner, reason = deletion.old, deletion.owner, deletion.reason
-    if old is None or owner is None or reason is None or is_receipt(deletion.path):
+    if old is None or owner is None or reason is None:
         return None
     parent, basename = split(deletion.path)
     path, identifier = deletion.path, ""

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from coord_client import HoldingKind, Party
+from coord_client._operations.receipts import is_receipt
 from coord_client.recipes._recognition import (
     CURATOR_PERMITS,
     CURATOR_QUEUE,
@@ -93,14 +94,15 @@ def holdings_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[
     """Return all holdings, in no particular order. Each znode is in at most one of them.
 
     `data` has the data of the znodes that `paths_to_read` names, as far as they have been read. Sessions without znodes
-    are included, with kind SESSION.
+    are included, with kind SESSION. The receipts of transactions are left out.
     """
     holdings = []
     directories: dict[str, list[QueuedZnode]] = {}
     for lease in leases:
-        if not lease.znodes:
+        znodes = [znode for znode in lease.znodes if not is_receipt(znode)]
+        if not znodes:
             holdings.append(Holding("", HoldingKind(lease.kind), (QueuedZnode("", lease),)))
-        for znode in lease.znodes:
+        for znode in znodes:
             parent, name = split(znode)
             identifier = identifier_in(data[znode]) if znode in data and has_identifier(name) else ""
             directories.setdefault(parent, []).append(QueuedZnode(znode, lease, identifier))
@@ -171,6 +173,10 @@ def _take_curator_semaphore(path: str, directories: Mapping[str, list[QueuedZnod
 def _holdings_below(path: str, children: list[QueuedZnode]) -> list[Holding]:
     """Return the holdings that the children of `path` form: a group, or else a lock or election and single znodes."""
     queue = _take(children, is_queued)
+    # Other recipes name their znodes like permits, and may store other data than a name.
+    children = [
+        each._replace(identifier="") if is_permit(each.basename) and each.lease.name else each for each in children
+    ]
     if not queue and _is_group(path, children):
         return [Holding(path, HoldingKind.GROUP, [_group_member(child) for child in children])]
     znodes = [single_znode(child) for child in children]

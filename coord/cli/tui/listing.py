@@ -67,7 +67,12 @@ def _columns(
             is_path=True,
         ),
         Column(
-            "holder", lambda holding, _: _holder(holding), for_holder, share=2, most=max(for_holder, 32), is_path=True
+            "holder",
+            lambda holding, _: _holder(holding),
+            for_holder,
+            share=2,
+            most=max(min(longest, 64), 10),
+            is_path=True,
         ),
         Column("held", lambda holding, _: held_for(model, holding, holding.holders[0]), 7, rank=2, to_right=True),
         Column("", lambda holding, cells: remaining_bar(holding.first_to_expire, cells), 6, share=1, most=16, rank=4),

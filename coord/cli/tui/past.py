@@ -21,6 +21,7 @@ from coord.cli.tui.events import Events, gap_event, tenure_events, znode_event
 from coord.cli.tui.holdings import WITH_QUEUE, Holding
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, ClusterView, ms_of
 from coord_client import Client, DeletionReason, EventType, History, PastChange
+from coord_client._operations.receipts import is_receipt
 from coord_client.recipes._recognition import CURATOR_PERMITS, CURATOR_QUEUE, is_curator_permit, is_permit, is_queued
 from coord_client.recipes.semaphore import QUEUE_SUFFIX
 from coord_protocol.errors import CoordError, NoAuth
@@ -48,6 +49,8 @@ class HistoryFollower:
         self._events = Events()
         self._held_since: dict[str, int | None] = {}
         self._problem = ""
+        self._client: Client | None = None
+        """Client of the previous update."""
         self.is_filtered = False
         """Whether ACLs have hidden a change."""
 
@@ -70,6 +73,9 @@ class HistoryFollower:
         if not clients:
             self._problem = "no server can read the history"
             return
+        if self.is_filtered and clients[0] is not self._client:
+            self._zxid, self.is_filtered = None, False  # the new client may be an operator, so look back again
+        self._client = clients[0]
         try:
             await self._read_changes(clients[0])
             await self._read_locks(clients[0], holdings, trio.current_time() + seconds)
@@ -116,7 +122,7 @@ class HistoryFollower:
             self._events.add(gap_event(ms_of(found.items[0].time), NOT_LOADED))
         lost: dict[str, None] = {}
         for change in found.items:
-            if change.type not in (EventType.CREATED, EventType.DELETED):
+            if change.type not in (EventType.CREATED, EventType.DELETED) or is_receipt(change.path):
                 continue
             if (lock := _lock_of(change.path)) is not None:
                 self._changed.setdefault(lock, change.zxid - 1)

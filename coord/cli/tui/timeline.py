@@ -62,10 +62,11 @@ def _columns(shown: Sequence[Tenure], now_ms: int, screen: Screen) -> list[Colum
     def end(tenure: Tenure, _: int) -> str:
         return "" if tenure.reason is None else why_ended(tenure.reason, tenure.owner, tenure.ended_by)
 
+    for_names = max((cell_len(_name(each)) for each in shown), default=0)
     for_times = max((len(time(moment, "")) for each in shown for moment in (each.since, each.until)), default=0)
     return [
         Column("", lambda each, _: SELECTED if tenure_id(each) == screen.page.selected else "", 1),
-        Column("holder", lambda each, _: _name(each), 10, share=1, most=40, is_path=True),
+        Column("holder", lambda each, _: _name(each), 10, share=1, most=max(for_names, 12), is_path=True),
         Column("token", lambda each, _: str(each.token), 8, rank=3, to_right=True),
         Column("from", lambda each, _: time(each.since, UNKNOWN), max(for_times, 8), rank=1),
         Column("until", lambda each, _: time(each.until, "now"), max(for_times, 8), rank=4),
@@ -83,10 +84,9 @@ def _lanes(
     known = min(until if since is None else since for since, until in periods)
     # A tenure that began before the history gets room at the left.
     first = known - max((last - known) // 10, 1000) if any(since is None for since, _ in periods) else known
-    if past.gap is not None and first < known:
-        first = min(first, past.gap[0])
     names = list(dict.fromkeys(map(_name, shown)))
-    labels = names if len(names) <= room else [*names[: room - 1], f"{len(names) - room + 1} others"]
+    own = sorted(names if len(names) <= room else names[: room - 1])
+    labels = own if len(names) <= room else [*own, f"{len(names) - len(own)} others"]
     for_label = min(max(map(cell_len, labels)), MAX_LANE_NAME, width // 4)
     cells = max(width - for_label - 6, 1)
 
@@ -96,7 +96,7 @@ def _lanes(
     unknown = cell_at(past.gap[0]) if past.gap is not None else 0
     lanes = [[UNKNOWN] * unknown + [DOT] * (cells - unknown) for _ in labels]
     for tenure, (since, until) in sorted(zip(shown, periods, strict=True), key=lambda pair: is_loss(pair[0])):
-        lane, begin = lanes[min(names.index(_name(tenure)), len(labels) - 1)], cell_at(since or first)
+        lane, begin = lanes[own.index(name) if (name := _name(tenure)) in own else -1], cell_at(since or first)
         end = max(cells if until == last else cell_at(until), begin + 1)
         lane[begin:end] = [HELD] * (end - begin)
         if since is None:

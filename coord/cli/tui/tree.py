@@ -129,7 +129,7 @@ def _znode_lines(
     lines = chain(
         [ruled(what, TITLE, f" {model.page_problem}".rstrip() or ("" if value else " is empty"), width)],
         chain.from_iterable(wrapped(text, "") for text in value[first:]),
-        [ruled("HISTORY", TITLE, f" {DOT} the newest first", width)],
+        [ruled("HISTORY", TITLE, f" {DOT} {'the newest first' if versions.changes else 'no changes'}", width)],
         chain.from_iterable(map(lines_of, versions.changes[max(first - len(value), 0) :])),
     )
     return list(islice(lines, room))

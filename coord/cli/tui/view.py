@@ -28,7 +28,6 @@ FEWEST_ROWS: Final = 3  # rows that the list of holdings keeps; the other parts 
 MIN_FULL_HEIGHT: Final = 16  # lines; a screen with fewer lines shows the cluster in one line
 MIN_TALL_HEIGHT: Final = 40  # lines; a screen with so many lines shows the members above each page
 MAX_NOTICE_LINES: Final = 6
-MOST_EVENTS: Final = 12
 EVENTS_WITHOUT_HEIGHT: Final = 10
 
 _PAGES: Final = {View.EVENTS: event_page, View.TREE: directory, View.DETAILS: details, View.VALUE: znode}
@@ -48,7 +47,7 @@ def view(model: ClusterView, screen: Screen, size: ScreenSize) -> Frame:
     if screen.question is not None and height is not None:
         return Frame([title, *question(model, screen.question.target, width, max(height - 2, 1)), footer[-1]], *size)
     if screen.shows_help:
-        return Frame([*[title, *_help()][: None if height is None else height - 1], *footer[-1:]], *size)
+        return Frame([*Frame([title, *_help()], width, height and height - 1).lines, *footer[-1:]], *size)
     top = [title]
     if height is None or height >= (MIN_FULL_HEIGHT if screen.page.view is View.HOLDERS else MIN_TALL_HEIGHT):
         statuses = [member.status for member in model.members if member.status is not None]
@@ -83,7 +82,7 @@ def _room_for_events(room: int | None, wanted: int, events: int) -> int:
         return min(events, EVENTS_WITHOUT_HEIGHT)
     if room <= FEWEST_ROWS + HEADINGS + 3:
         return 0
-    return min(max((room - 3) // 4, room - 2 - wanted, 2), MOST_EVENTS, events)
+    return min(max((room - 3) // 4, room - 2 - wanted, 2), events)
 
 
 # Cluster.
@@ -219,4 +218,4 @@ def _help() -> list[Line]:
         ("requests", "include the few that this screen makes"),
     )
     lines: list[Line] = [[(f"  {key:<10}", "bold"), (text, "")] for key, text in keys]
-    return [*lines, [], *([(f"  {term:<10}", LABEL), (text, "")] for term, text in terms), []]
+    return [*lines, [], *([(f"  {term:<10}", LABEL), (text, "")] for term, text in terms)]

@@ -1,8 +1,10 @@
 """`coord top` without a terminal: one frame, an image, and errors."""
 
+import json
 from pathlib import Path
 
 import pytest
+import trio
 from click.testing import CliRunner
 
 from coord.cli import main
@@ -38,6 +40,22 @@ async def test_top_prints_one_frame_and_saves_image(tmp_path: Path) -> None:
     assert drawn.startswith("<svg")
     assert "/reports/nightly" in drawn
     assert "/other" not in drawn
+
+
+async def test_json_has_the_filtered_list_with_names_and_times(coord_address: str) -> None:
+    async with (
+        connect(coord_address, name="web") as client,
+        client.election("/scheduler", name="db7") as held,
+        client.lock("/other"),
+    ):
+        arguments = ["top", "--json", "--filter", "sched", "--servers", coord_address]
+        result = await trio.to_thread.run_sync(CliRunner().invoke, main, arguments)
+
+    (holding,) = json.loads(result.stdout)["holdings"]
+    (holder,) = holding["holders"]
+    assert (holding["kind"], holding["path"], holding["waiting"]) == ("election", "/scheduler", [])
+    assert (holder["name"], holder["owner"]["name"], holder["token"]) == ("db7", "web", held.token)
+    assert holder["held_since"] == holder["created"] is not None
 
 
 def test_top_names_servers_that_do_not_answer() -> None:

@@ -3,8 +3,8 @@
     uv run python -m tests.cli.tui.picture coord/docs/images/coord-top.svg
 
 It starts a local cluster of three, the worker pool from the examples, locks that change hands (also with kazoo clients)
-and leases. It kills the leader and restarts it. After a minute, `coord top` saves its screen. The command
-fails unless the picture shows the killed leader, and no other member, as gone.
+and leases. It kills the leader and restarts it, and lets a lock's holder die. After a minute, `coord top` saves its
+screen. The command fails unless the picture shows the killed leader, and no other member, as gone.
 """
 
 import math
@@ -24,10 +24,17 @@ from coord_client import Client, connect
 from coord_protocol.errors import CoordError
 from tests.cli.tui.tmux import terminal
 
-COLUMNS, LINES = 126, 32
+COLUMNS, LINES = 126, 34
 CLIENT_PORTS, PEER_PORTS = (2181, 2182, 2183), (2281, 2282, 2283)
 LEADER_DIES_AT, LEADER_IS_BACK_AT, PICTURE_AT = 25.0, 30.0, 60.0  # seconds
 POOL = Path(__file__).parents[3] / "examples" / "worker_pool.py"
+
+DYING_HOLDER = """
+import os, sys
+from coord_client.sync import connect
+with connect(sys.argv[1], name="night-shift", session_timeout=8) as client, client.lock("/locks/invoices"):
+    os._exit(0)
+"""
 
 
 @asynccontextmanager
@@ -119,6 +126,7 @@ async def main(path: Path) -> None:
                 await cluster.kill(leader)
                 await trio.sleep_until(begun + LEADER_IS_BACK_AT)
                 await cluster.start(leader)
+                await trio.run_process([sys.executable, "-c", DYING_HOLDER, cluster.servers])
                 await trio.sleep_until(begun + PICTURE_AT)
                 await window.press("q")
                 await window.until_prompt()

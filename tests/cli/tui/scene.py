@@ -2,10 +2,26 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from datetime import UTC, datetime
 from typing import Final
 
+from coord.cli.tui.events import gap_event, tenure_events
 from coord.cli.tui.history import SampleHistory
-from coord.cli.tui.model import ClusterView, Detail, MemberView, Sample, ServerAnswer
+from coord.cli.tui.model import (
+    NO_HISTORY,
+    ClusterView,
+    Detail,
+    Directory,
+    Entry,
+    MemberView,
+    Sample,
+    ServerAnswer,
+    Timeline,
+    Versions,
+    ZnodeLine,
+    ms_of,
+)
+from coord_client import DeletionReason, HoldingKind, Party, Stat, Tenure
 from coord_client.recipes.election import ELECTION_MARK
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import (
@@ -119,13 +135,46 @@ LEASES: Final = [
 OLD_EVENTS: Final = [
     event(-64, EventKind.MEMBER_LOST, "member 1 is gone", "the connection broke"),
     event(-63.4, EventKind.ELECTION, "member 2 leads term 7", "member 1 was silent for 0.61 s"),
-    event(
-        -58,
-        EventKind.SESSION_EXPIRED,
-        'session 0x1f "w4" expired, deleting /pool/workers/w4',
-        "no keep-alive for 10 s",
-    ),
     event(-41, EventKind.MEMBER_BACK, "member 1 is back"),
+]
+
+
+def tenure(
+    name: str, number: int, since_s: float | None, until_s: float | None, reason: DeletionReason | None
+) -> Tenure:
+    """Return a tenure of the election. Times are in seconds after noon."""
+    since, until = (
+        None if each is None else datetime.fromtimestamp(NOON_MS / 1000 + each, UTC) for each in (since_s, until_s)
+    )
+    znode, owner = candidate("/pool/leader", number), Party(number, "session", "web", "10.0.1.9")
+    return Tenure("/pool/leader", HoldingKind.ELECTION, name, 47_998 + number, znode, owner, since, until, reason, None)
+
+
+TENURES: Final = [
+    tenure("w1", 3, -20, None, None),
+    tenure("w2", 2, -58, -30, DeletionReason.RELEASED),
+    tenure("w4", 1, -100, -58, DeletionReason.EXPIRED),
+    tenure("w2", 0, None, -100, DeletionReason.SESSION_CLOSED),
+]
+GAP: Final = (NOON_MS - 110_000, NO_HISTORY)
+
+
+def entry(data: bytes = b"", children: int = 0, summary: str = "") -> Entry:
+    return Entry(Stat(7, 9, 0, NOON_MS - 3_600_000, 1, 0, 0, 0, len(data), children, 9), data, (), summary)
+
+
+ENTRIES: Final = {
+    "bank": entry(children=3, summary="replicated at 812, replicas 3"),
+    "catalogue": entry(children=3),
+    "config": entry(b"pool: 20\nhost: db2"),
+    "jobs": entry(children=2, summary="queue of 1,200, 3 taken"),
+    "logo": entry(b"\x89PNG"),
+    "pool": entry(children=2),
+}
+CHANGES: Final = [
+    ZnodeLine("version 1 by deploy, zxid 9", NOON_MS - 3_600_000),
+    *map(ZnodeLine, ("-pool: 10", "+pool: 20", " host: db2")),
+    ZnodeLine(f"GAP: {NO_HISTORY}", NOON_MS - 7_200_000),
 ]
 
 
@@ -153,9 +202,7 @@ def samples(count: int = 12) -> list[Sample]:
     return made
 
 
-def model(
-    *, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] | None = None, opened_id: str = ""
-) -> ClusterView:
+def model(*, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] | None = None) -> ClusterView:
     """Return the model after twelve seconds.
 
     `lost`: members that have not answered since the fifth second, with their `why_silent`.
@@ -170,14 +217,21 @@ def model(
             for member, answer in enumerate(sample.answers, 1)
         ]
         details = {
-            znode: Detail(48_000 + number, NOON_MS - 60_000 * number, name.encode(), len(name))
+            znode: Detail(48_000 + number, NOON_MS - 60_000 * (number + 1), name.encode(), len(name))
             for number, (znode, name) in enumerate((key, each.name) for each in LEASES for key in each.znodes)
-            if opened_id and znode.startswith(opened_id)
         }
         everybody_is_lost = all(answer.why_silent for answer in answers)
         held = None if everybody_is_lost else LEASES if leases is None else leases
         seen = history.observe(Sample(sample.at, answers, held, details))
-    return seen
+    past = [event for each in TENURES for event in tenure_events(each)]
+    return replace(
+        seen,
+        events=sorted([*seen.events, *past, gap_event(*GAP)]),
+        held_since={each.znode: ms_of(each.since) for each in TENURES if each.since},
+        timeline=Timeline("/pool/leader", TENURES, GAP, 48_213),
+        directory=Directory("/", entry(children=len(ENTRIES)).stat, list(ENTRIES), ENTRIES),
+        versions=Versions("/config", (9, 0), ["pool: 20", "host: db2"], (), CHANGES),
+    )
 
 
 def with_policies(seen: ClusterView) -> ClusterView:

@@ -45,9 +45,7 @@ async def test_shows_lock_shared_by_kazoo_and_coord_clients(tmp_path: Path) -> N
                 await window.until_shown("3 of 3 answer", LOCK, "1: w2")
 
                 await window.press("Enter")
-                await window.until_shown(
-                    f"lock {LOCK} · 1 waiting", "holds  a kazoo client", "its data is a kazoo client"
-                )
+                await window.until_shown(f"lock {LOCK} · 1 waiting", "holds  a kazoo client", "HISTORY 1")
                 await window.press("Escape")
                 await window.until_shown("HELD 1 ")
 
@@ -63,7 +61,13 @@ async def test_shows_lock_shared_by_kazoo_and_coord_clients(tmp_path: Path) -> N
 
                 await trio.to_thread.run_sync(theirs.release)
                 await window.press("p")
-                await window.until_shown(f"{LOCK} went from a kazoo client", "to w2: it was released")
+                await window.until_shown(f"a kazoo client released {LOCK}", f"w2 acquired {LOCK}")
+
+                await client.create("/config", b"pool: 10")
+                await window.press("3")
+                await window.until_shown("VALUE /config", "+pool: 10")
+                await client.set("/config", b"pool: 20")
+                await window.until_shown("-pool: 10", "+pool: 20")
 
                 await window.press("q")
                 await assert_quits(window, before)

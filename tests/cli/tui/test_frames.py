@@ -6,6 +6,7 @@ fails. Check the difference before you commit it.
 
 import io
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -13,15 +14,16 @@ from rich.cells import cell_len
 from rich.console import Console
 
 from coord.cli.tui.frame import Frame
-from coord.cli.tui.model import ClusterView
-from coord.cli.tui.screen import Screen, Sort
+from coord.cli.tui.model import ClusterView, Timeline
+from coord.cli.tui.screen import Page, Screen, Sort, View
 from coord.cli.tui.terminal import ansi_lines
 from coord.cli.tui.view import ScreenSize, view
+from coord_client import DeletionReason
 from tests.cli.tui.keystrokes import after
-from tests.cli.tui.scene import kazoo, lease_info, model, with_policies
+from tests.cli.tui.scene import kazoo, lease_info, model, tenure, with_policies
 
 FOLDER = Path(__file__).parent / "frames"
-TINY, SMALL, USUAL, WIDE = ScreenSize(40, 10), ScreenSize(60, 20), ScreenSize(80, 24), ScreenSize(160, 50)
+TINY, SMALL, USUAL, WIDE = ScreenSize(40, 10), ScreenSize(60, 20), ScreenSize(80, 24), ScreenSize(170, 50)
 
 
 def check(frame: Frame, name: str) -> None:
@@ -40,18 +42,18 @@ def test_list(size: ScreenSize, name: str) -> None:
 
 @pytest.mark.parametrize(("size", "name"), [(SMALL, "lock-small"), (USUAL, "lock-usual"), (WIDE, "lock-wide")])
 def test_one_lock(size: ScreenSize, name: str) -> None:
-    check(view(model(opened_id="/pool/leader"), Screen(opened_id="/pool/leader"), size), name)
+    check(view(model(), Screen(Page(View.DETAILS, "/pool/leader"), (Page(),)), size), name)
 
 
 @pytest.mark.parametrize(
     ("screen", "name"),
     [
         (Screen(shows_help=True), "help"),
-        (Screen(filter="pool", is_typing=True, sort=Sort.REMAINING), "filter"),
-        (Screen(filter="nothing of the kind"), "no-match"),
-        (Screen(is_paused=True, shows_idle=True, selected="#42"), "paused-with-idle"),
-        (Screen(opened_id="/gone"), "lock-gone"),
-        (Screen(opened_id="#48"), "lease"),
+        (Screen(Page(filter="pool"), is_typing=True, sort=Sort.REMAINING), "filter"),
+        (Screen(Page(filter="nothing of the kind")), "no-match"),
+        (Screen(Page(selected="#42"), is_paused=True, shows_idle=True), "paused-with-idle"),
+        (Screen(Page(View.DETAILS, "/gone"), (Page(),)), "lock-gone"),
+        (Screen(Page(View.DETAILS, "#48"), (Page(),)), "lease"),
     ],
 )
 def test_screen_after_keys(screen: Screen, name: str) -> None:
@@ -82,6 +84,22 @@ def test_subtrees_with_a_policy(size: ScreenSize, name: str) -> None:
 )
 def test_tiny_screen(keys: str, name: str) -> None:
     check(view(model(), after(*keys.split()), TINY), name)
+
+
+@pytest.mark.parametrize(("size", "suffix"), [(USUAL, ""), (WIDE, "-wide")])
+@pytest.mark.parametrize(("keys", "name"), [("2 j", "events"), ("3 j j", "tree"), ("3 j j enter", "value")])
+def test_other_views(keys: str, name: str, size: ScreenSize, suffix: str) -> None:
+    check(view(model(), after(*keys.split()), size), name + suffix)
+
+
+def test_timeline_follows_the_selection_into_the_past() -> None:
+    tenures = [tenure(f"w{n}.", n, n * 60 - 7000, n * 60 - 6950, DeletionReason.RELEASED) for n in range(100, 0, -1)]
+    seen = replace(model(), timeline=Timeline("/pool/leader", tenures, None, 1))
+
+    newest, oldest = (view(seen, after("enter", key, seen=seen), USUAL).text for key in ("home", "end"))
+
+    assert ("w100." in newest, "w1." in newest) == (True, False)
+    assert ("w100." in oldest, "w1." in oldest) == (False, True)
 
 
 def test_details_scroll_to_the_selected_member() -> None:
@@ -121,7 +139,7 @@ def test_selected_line_is_always_visible() -> None:
     seen = model(leases=leases)
 
     for number in (0, 3, 499, 998, 999):
-        text = view(seen, Screen(sort=Sort.PATH, selected=f"/service-{number:04}"), USUAL).text
+        text = view(seen, Screen(Page(selected=f"/service-{number:04}"), sort=Sort.PATH), USUAL).text
         (line,) = [line for line in text.split("\n") if line.startswith("▶")]
         assert f"/service-{number:04}" in line
 
@@ -133,15 +151,18 @@ def test_selected_line_is_always_visible() -> None:
     "draw",
     [
         lambda size, seen: view(seen, Screen(), size),
-        lambda size, seen: view(seen, Screen(opened_id="/pool/leader"), size),
+        lambda size, seen: view(seen, Screen(Page(View.DETAILS, "/pool/leader"), (Page(),)), size),
         lambda size, seen: view(seen, Screen(shows_help=True), size),
         lambda size, seen: view(seen, after("x"), size),
+        lambda size, seen: view(seen, after("2", "end"), size),
+        lambda size, seen: view(seen, after("3", "j", "j"), size),
+        lambda size, seen: view(seen, after("3", "j", "j", "v", "end"), size),
         lambda size, seen: view(seen, Screen(notice="long " * 100), size),
     ],
 )
 def test_frame_fills_its_size_exactly(size: ScreenSize, draw: Callable[[ScreenSize, ClusterView], Frame]) -> None:
     """One more cell would scroll the screen; one less would leave a part of the previous frame."""
-    frame = draw(size, model(opened_id="/pool/leader"))
+    frame = draw(size, model())
 
     assert len(frame.lines) == size.height
     assert {sum(cell_len(text) for text, _ in line) for line in frame.lines} == {size.width}

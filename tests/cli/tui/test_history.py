@@ -3,12 +3,10 @@
 from dataclasses import replace
 from typing import Any
 
-import pytest
-
 from coord.cli.tui.history import NEVER_SEEN, SampleHistory
-from coord.cli.tui.model import ClusterEvent, ClusterView, Sample, ServerAnswer
+from coord.cli.tui.model import ClusterEvent, ClusterView, Sample, ServerAnswer, Topic
 from coord_protocol.status import EventKind
-from tests.cli.tui.scene import ADDRESSES, LEASES, NOON_MS, event, kazoo, lease_info, model, samples, status
+from tests.cli.tui.scene import ADDRESSES, LEASES, NOON_MS, event, model, samples, status
 
 
 def answer(member: int, at: float = 0.0, **said: Any) -> ServerAnswer:
@@ -154,8 +152,8 @@ def test_events_of_all_members_are_merged() -> None:
     model = seen([answer(1, events=reported), answer(2, events=known)], [answer(1, events=reported)])
 
     assert model.events == [
-        ClusterEvent(NOON_MS + 1000, "election", "member 2 leads term 7", "member 1 was silent for 0.61 s"),
-        ClusterEvent(NOON_MS + 3000, "member-back", "member 1 is back", ""),
+        ClusterEvent(NOON_MS + 1000, 0, Topic.MEMBER, "member 2 leads term 7", "member 1 was silent for 0.61 s"),
+        ClusterEvent(NOON_MS + 3000, 0, Topic.MEMBER, "member 1 is back", ""),
     ]
 
 
@@ -166,12 +164,6 @@ def test_late_report_of_election_is_merged() -> None:
     ]
 
     assert len(seen([answer(1, events=reported[:1]), answer(3, events=reported[1:])]).events) == 1
-
-
-def test_own_sessions_cause_no_events() -> None:
-    ours = event(0, EventKind.SESSION_EXPIRED, 'session 0x21 "coord top" expired')
-
-    assert seen([answer(1, events=[ours])]).events == []
 
 
 def test_repeated_event_is_shown_again() -> None:
@@ -185,35 +177,6 @@ def test_events_remain_after_their_member_has_died() -> None:
     dead = replace(answer(2), why_silent="no answer", since=1.0)
 
     assert seen([answer(2, events=reported)], [dead]).events
-
-
-@pytest.mark.parametrize(
-    ("leases", "why"),
-    [
-        ([lease_info(1, "w1"), lease_info(2, "w2", kazoo("/leader", 2))], "it was released"),
-        ([lease_info(2, "w2", kazoo("/leader", 2))], "its session ended"),
-    ],
-)
-def test_lock_hand_over_is_an_event(leases: list[Any], why: str) -> None:
-    history = SampleHistory()
-    history.observe(
-        Sample(0.0, [answer(1)], [lease_info(1, "w1", kazoo("/leader", 1)), lease_info(2, "w2", kazoo("/leader", 2))])
-    )
-
-    model = history.observe(Sample(1.0, [answer(1, 1.0)], leases))
-
-    assert model.events == [ClusterEvent(NOON_MS + 1000, "lock", "/leader went from w1 to w2", why)]
-
-
-def test_busy_lock_does_not_displace_elections() -> None:
-    history = SampleHistory()
-    reported = [event(0, EventKind.ELECTION, "member 2 leads term 7")]
-    for second in range(300):
-        leases = [lease_info(second, f"w{second}", kazoo("/leader", second))]
-        model = history.observe(Sample(float(second), [answer(1, second, events=reported)], leases))
-
-    assert model.events[0].what == "election"
-    assert len(model.events) <= 201
 
 
 def test_sample_data_has_all_members_answering() -> None:

@@ -15,10 +15,10 @@ from coord.cli.tui.history import SampleHistory
 from coord.cli.tui.holdings import Holding
 from coord.cli.tui.model import ClusterView, Sample
 from coord.cli.tui.reading import MAX_DATA_BYTES, DetailReader
-from coord.cli.tui.screen import Screen
+from coord.cli.tui.screen import Page, Screen
 from coord.cli.tui.view import ScreenSize, view
 from coord_client import Client, connect
-from coord_client.recipes import DoubleBarrier, Election, Party, Semaphore
+from coord_client.recipes import DoubleBarrier, Election, Party, Queue, Semaphore
 from tests.e2e.clusters import TEST_TIMEOUT
 
 
@@ -70,6 +70,22 @@ async def test_recipes_of_coord(coord_address: str) -> None:
     ]
 
 
+async def test_own_name_of_a_contender_precedes_the_name_of_its_session(coord_address: str) -> None:
+    async with (
+        connect(coord_address, name="web") as client,
+        client.lock("/a", name="a1"),
+        client.election("/b", name="b1"),
+        Semaphore(client, "/c", 2, name="c1"),
+        Party(client, "/d", name="d1").join(),
+        client.lease(10.0, name="e1") as lease,
+    ):
+        await lease.create("/e")
+        await Queue(client, "/mails").put(b"leaves a receipt")
+        seen = summary(await observed(client))
+
+    assert seen == {"/a": "lock a1", "/b": "election b1", "/c": "semaphore c1", "/d": "group d1", "/e": "lease e1"}
+
+
 async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address: str, kazoo: KazooClient) -> None:
     kazoo.Lock("/reports/nightly", "billing-7d9f8c6b54-x2x9q").acquire()
     kazoo.ReadLock("/r", "reader").acquire()
@@ -87,7 +103,7 @@ async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address
         "/p": "group guest",
         "/q": "group shallow",
     }
-    words = view(model, Screen(filter="billing"), ScreenSize(80, 24)).text.split()
+    words = view(model, Screen(Page(filter="billing")), ScreenSize(80, 24)).text.split()
     assert "lock /reports/nightly billing-7d9f8c6b54-x2x9q" in " ".join(words)
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 from coord.cli.tui.holdings import Holding
-from coord.cli.tui.model import ClusterView
-from coord.cli.tui.screen import Screen, Sort, press, rows_of
+from coord.cli.tui.model import ClusterView, Topic
+from coord.cli.tui.screen import Page, Screen, Sort, View, events_of, press, rows_of
 from tests.cli.tui.keystrokes import MODEL, after
 from tests.cli.tui.scene import LEASES, model
 
@@ -16,7 +16,7 @@ def paths(screen: Screen) -> list[str]:
 
 
 def selected(screen: Screen) -> Holding:
-    return next(holding for holding in HOLDINGS if holding.id == screen.selected)
+    return next(holding for holding in HOLDINGS if holding.id == screen.page.selected)
 
 
 def test_default_order_is_longest_queue_first() -> None:
@@ -52,37 +52,82 @@ def test_selection_stops_at_both_ends() -> None:
 def test_selection_keeps_its_holding_after_sorting() -> None:
     chosen = after("down", "down")
 
-    assert after("s", start=chosen).selected == chosen.selected
+    assert after("s", start=chosen).page.selected == chosen.page.selected
 
 
 def test_filter_receives_all_keys_until_enter() -> None:
     screen = after("/", *"pool", "x", "backspace", "enter")
 
-    assert screen.filter == "pool"
+    assert screen.page.filter == "pool"
     assert not screen.is_typing
     assert all(path.startswith("/pool") for path in paths(screen))
 
 
 def test_filter_matches_holder_names() -> None:
-    assert paths(Screen(filter="nightly")) == ["/locks/reports/2026-11-25"]
+    assert paths(Screen(Page(filter="nightly"))) == ["/locks/reports/2026-11-25"]
 
 
 def test_escape_clears_filter() -> None:
     assert after("/", "a", "b", "esc") == Screen()
-    assert after("esc", start=Screen(filter="ab")) == Screen()
+    assert after("esc", start=Screen(Page(filter="ab"))) == Screen()
 
 
 def test_q_is_a_letter_in_the_filter() -> None:
-    assert after("/", "q").filter == "q"
+    assert after("/", "q").page.filter == "q"
     assert after("q").is_done
 
 
 def test_enter_shows_details_and_escape_returns() -> None:
     looking = after("down", "enter")
 
-    assert looking.opened_id == looking.selected == "/billing/invoice-run"
-    assert after("esc", start=looking).opened_id == ""
+    assert looking.page.subject == looking.previous[0].selected == "/billing/invoice-run"
+    assert after("esc", start=looking).page.subject == ""
     assert after("s", start=looking) == looking, "there is nothing to sort"
+
+
+def test_events_can_be_filtered_but_gaps_stay() -> None:
+    screen = after("2", "/", *"expired", "enter")
+
+    assert [event.topic for event in events_of(MODEL, screen.page)] == [Topic.LOSS, Topic.GAP]
+
+
+def test_event_leads_to_its_lock_and_escape_restores_each_page() -> None:
+    filtered = after("2", "/", *"w4", "enter", "j")
+    details = after("enter", start=filtered)
+
+    assert details.page == Page(View.DETAILS, "/pool/leader")
+    assert after("esc", start=details) == filtered
+    assert after("esc", "esc", start=filtered) == Screen()
+
+
+def test_newest_event_stays_selected_until_the_user_scrolls() -> None:
+    assert after("2", "j").page.selected == MODEL.events[-2].id
+    assert after("2", "j", "k").page.selected == ""
+
+
+def test_enter_in_the_tree_opens_the_children_or_the_value() -> None:
+    assert after("3", "enter").page == Page(View.TREE, "/bank")
+    assert after("3", "v").page == Page(View.VALUE, "/bank")
+    assert after("3", "j", "j", "enter").page == Page(View.VALUE, "/config")
+
+
+def test_commands_choose_a_view_or_a_path() -> None:
+    assert after(*":ev", "enter") == after("2")
+    assert after(*":tree /a/b", "enter", "esc").page == Page(View.TREE, "/a", selected="b")
+    assert after(*":q", "enter").is_done
+    assert after(*":q", "esc") == Screen()
+
+
+@pytest.mark.parametrize("command", [":pods", ":tree a//b", ":events /a"])
+def test_wrong_command_changes_no_page(command: str) -> None:
+    screen = after(*command, "enter")
+
+    assert screen.page == Page()
+    assert screen.notice
+
+
+def test_past_holder_cannot_be_ended() -> None:
+    assert after("enter", "end", "x").question is None
 
 
 def test_idle_sessions_are_shown_on_demand() -> None:
@@ -109,7 +154,7 @@ def test_only_the_whole_answer_confirms(keys: str) -> None:
 
 
 def test_one_of_several_holders_or_a_waiting_client_must_be_selected() -> None:
-    choosing = after("x", start=Screen(selected="/downloads"))
+    choosing = after("x", start=Screen(Page(selected="/downloads")))
 
     assert choosing.question is None
     assert confirmed(after(*"jxyes", "enter", start=choosing)) == "loader 2"
@@ -117,4 +162,4 @@ def test_one_of_several_holders_or_a_waiting_client_must_be_selected() -> None:
 
 
 def test_filter_matches_znodes_of_a_group() -> None:
-    assert paths(Screen(filter="workers/w2")) == ["/pool/workers"]
+    assert paths(Screen(Page(filter="workers/w2"))) == ["/pool/workers"]

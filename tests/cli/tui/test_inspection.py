@@ -1,0 +1,132 @@
+"""Tests of reading the data of one page from a real server: timelines, directories and versions."""
+
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+
+import pytest
+
+from coord.cli.tui import inspection
+from coord.cli.tui.inspection import read_entries, read_names, read_timeline, read_versions
+from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Timeline, Versions
+from coord_client import ACL, Client, Create, DeletionReason, connect
+from coord_client.recipes import LockingQueue, Queue
+from coord_protocol.records import Permission
+
+
+@pytest.fixture
+async def client(coord_address: str) -> AsyncIterator[Client]:
+    async with connect(coord_address, name="deploy") as connected:
+        yield connected
+
+
+@dataclass
+class Visits:
+    count: int = 0
+
+    def apply(self, more: int) -> None:
+        self.count += more
+
+
+async def hold_in_turn(client: Client, names: str) -> None:
+    for name in names:
+        async with client.lock("/lock", name=name):
+            pass
+
+
+async def listed(client: Client, known: Directory) -> Directory:
+    directory = await read_names(client, known)
+    return await read_entries(client, directory, directory.names)
+
+
+async def test_timeline_has_earlier_holders_and_is_continued(client: Client) -> None:
+    await hold_in_turn(client, "ab")
+    async with client.lock("/lock", name="c"):
+        first = await read_timeline(client, Timeline("/lock"), is_group=False)
+    await hold_in_turn(client, "d")
+
+    second = await read_timeline(client, first, is_group=False)
+
+    assert [(each.name, each.until is None) for each in first.tenures] == [("c", True), ("b", False), ("a", False)]
+    assert [(each.name, each.reason) for each in second.tenures] == [(name, DeletionReason.RELEASED) for name in "dcba"]
+    assert second.gap is None
+
+
+async def test_timeline_is_limited_and_shows_its_gap(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(inspection, "MAX_LOCK_CHANGES", 4)
+    await hold_in_turn(client, "abcd")
+    timeline = await read_timeline(client, Timeline("/lock"), is_group=False)
+    assert [each.name for each in timeline.tenures] == ["d", "c"]
+    assert timeline.gap is not None
+    assert timeline.gap[1] == NOT_LOADED
+
+    for name in "efg":
+        await hold_in_turn(client, name)
+        timeline = await read_timeline(client, timeline, is_group=False)
+
+    assert [each.name for each in timeline.tenures] == list("gfed")
+
+
+async def test_timeline_has_a_holder_from_before_the_history(client: Client) -> None:
+    async with client.lock("/lock", name="a"):
+        await client.history.erase()
+        timeline = await read_timeline(client, Timeline("/lock"), is_group=False)
+
+    assert [each.name for each in timeline.tenures] == ["a"]
+    assert timeline.gap is not None
+    assert timeline.gap[1] == NO_HISTORY
+
+
+async def test_directory_has_values_queues_and_replicated_objects(client: Client) -> None:
+    await client.create("/config", b"on")
+    await client.create("/closed", b"secret", acl=[ACL(Permission.WRITE, "world", "anyone")])
+    await client.ensure_path("/app/log")
+    for _ in range(3):
+        await Queue(client, "/mails").put(b"hello")
+        await LockingQueue(client, "/jobs").put(b"resize")
+    async with client.replicated("/visits", Visits) as visits, LockingQueue(client, "/jobs").take():
+        await visits.submit(5)
+        first = await listed(client, Directory("/"))
+    await client.set("/config", b"off")
+
+    second = await listed(client, first)
+
+    assert (first.entries["config"].data, second.entries["config"].data) == (b"on", b"off")
+    assert first.entries["closed"].stat is None
+    assert first.entries["app"].summary == ""
+    assert first.entries["mails"].summary == "queue of 3"
+    assert [each.entries["jobs"].summary for each in (first, second)] == ["queue of 3, 1 taken", "queue of 2, 0 taken"]
+    assert first.entries["visits"].summary.startswith(f"{inspection.REPLICATED} at 1")
+
+
+async def test_wide_directory_is_read_in_part(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(inspection, "MAX_NAMES", 10)
+    await client.multi([Create(f"/{number}") for number in range(1500)])
+
+    assert 0 < len((await read_names(client, Directory("/"))).names) < 1500
+
+
+async def test_versions_have_authors_diffs_and_a_gap(client: Client) -> None:
+    await client.create("/config", b"host: db1\npool: 10")
+    await client.history.erase()
+    first = await read_versions(client, Versions("/config"), with_state=False)
+    await client.set("/config", b"host: db1\npool: 20")
+
+    versions = await read_versions(client, first, with_state=False)
+
+    change, *diff, gap = [line.text for line in versions.changes]
+    assert versions.value == ["host: db1", "pool: 20"]
+    assert "deploy" in change
+    assert diff == [" host: db1", "-pool: 10", "+pool: 20"]
+    assert NO_HISTORY in gap
+
+
+async def test_replicated_object_shows_its_snapshot_and_later_commands(client: Client) -> None:
+    async with client.replicated("/visits", Visits) as visits:
+        await visits.submit(4711)
+        await visits.snapshot()
+        await visits.submit(42)
+
+    command, snapshot = (await read_versions(client, Versions("/visits"), with_state=True)).value_lines
+
+    assert "42" in command
+    assert "4711" in snapshot

@@ -1,0 +1,150 @@
+"""Tests of the events and times that `coord top` reads from the history of a real server."""
+
+from collections.abc import AsyncIterator
+
+import pytest
+import trio
+
+from coord.cli.tui import events, past
+from coord.cli.tui.holdings import holdings_of
+from coord.cli.tui.model import ClusterView, Topic
+from coord.cli.tui.past import HistoryFollower
+from coord_client import ACL, Client, connect
+from coord_client.recipes import Party, Queue, Semaphore
+from coord_protocol.records import Permission
+from tests.e2e.clusters import TEST_TIMEOUT
+
+LOCK = "/locks/report"
+
+
+@pytest.fixture
+async def client(coord_address: str) -> AsyncIterator[Client]:
+    async with connect(coord_address, name="web") as connected:
+        yield connected
+
+
+async def updated(follower: HistoryFollower, client: Client, seconds: float = TEST_TIMEOUT) -> ClusterView:
+    holdings = holdings_of(await client.leases(), {})
+    await follower.update([client], holdings, seconds)
+    return follower.added_to(ClusterView(0.0, 0, holdings=holdings))
+
+
+def stories(model: ClusterView) -> list[str]:
+    """Return the holder, the topic and the path of each event."""
+    return [f"{event.text.split()[0]} {event.topic} {event.path}".strip() for event in model.events]
+
+
+async def hold_briefly(client: Client, name: str, path: str = LOCK) -> None:
+    async with client.lock(path, name=name):
+        pass
+
+
+async def test_holders_before_the_start_and_between_two_updates_are_events(client: Client) -> None:
+    follower = HistoryFollower()
+    await hold_briefly(client, "early")
+    await updated(follower, client)
+
+    async with client.lock(LOCK, name="late"):
+        await updated(follower, client)
+    async with Semaphore(client, "/s", 2, name="loader"), Party(client, "/p", name="guest").join():
+        pass
+
+    assert sorted(stories(await updated(follower, client))) == [
+        *[f"early hand-over {LOCK}"] * 2,
+        "guest hand-over /p",
+        *[f"late hand-over {LOCK}"] * 2,
+        *["loader hand-over /s"] * 2,
+    ]
+
+
+async def test_loss_names_the_lock_and_the_reason_but_no_waiting_client(client: Client) -> None:
+    await client.ensure_path(LOCK)
+    async with client.lease(60.0) as lease:
+        holder = await lease.create(f"{LOCK}/lock-", b"holder", sequence=True)
+        await client.delete(await client.create(f"{LOCK}/lock-", b"waiter", ephemeral=True, sequence=True))
+        await client.end_lease(lease.id)
+        lease.detach()
+
+    model = await updated(HistoryFollower(), client)
+
+    assert stories(model) == [f"holder hand-over {LOCK}", f"holder loss {LOCK}"]
+    assert "revoked" in model.events[-1].why
+    assert not any(holder in event.text for event in model.events)
+
+
+async def test_receipts_cause_no_events(client: Client, coord_address: str) -> None:
+    async with connect(coord_address, name="producer") as producer:
+        await Queue(producer, "/mails").put(b"hello")
+        await producer.create("/online", ephemeral=True)
+
+    assert stories(await updated(HistoryFollower(), client)) == ["producer hand-over /online"]
+
+
+@pytest.mark.parametrize("most", [past.MAX_CHANGES, 1], ids=["within the look back", "before the look back"])
+async def test_holder_holds_since_the_hand_over_and_not_since_it_has_queued(
+    client: Client, monkeypatch: pytest.MonkeyPatch, most: int
+) -> None:
+    monkeypatch.setattr(past, "MAX_CHANGES", most)
+    await client.ensure_path(LOCK)
+    first, second = [await client.create(f"{LOCK}/lock-", ephemeral=True, sequence=True) for _ in range(2)]
+    await trio.sleep(0.05)
+    await client.delete(first)
+    await client.create("/later", ephemeral=True)
+
+    model = await updated(HistoryFollower(), client)
+
+    assert (model.held_since[second] or 0) >= (await client.get(second)).stat.ctime + 40
+
+
+async def test_erased_history_is_a_gap(client: Client) -> None:
+    await hold_briefly(client, "forgotten")
+    await client.history.erase()
+
+    assert stories(await updated(HistoryFollower(), client)) == ["GAP gap"]
+
+
+async def test_too_many_changes_are_a_gap(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(past, "MAX_CHANGES", 4)
+    follower = HistoryFollower()
+    await updated(follower, client)
+    for name in "abcd":
+        await hold_briefly(client, name)
+
+    model = await updated(follower, client)
+
+    assert sorted({story.split()[0] for story in stories(model)}) == ["GAP", "c", "d"]
+
+
+async def test_update_without_time_reads_only_the_lock_with_a_loss(client: Client, coord_address: str) -> None:
+    follower = HistoryFollower()
+    await hold_briefly(client, "routine", "/a")
+    await client.ensure_path(LOCK)
+    async with connect(coord_address) as victim:
+        await client.delete(await victim.create(f"{LOCK}/lock-", b"victim", ephemeral=True, sequence=True))
+
+    assert {event.path for event in (await updated(follower, client, 0.0)).events} == {LOCK}
+    assert {event.path for event in (await updated(follower, client, 0.0)).events} == {LOCK, "/a"}
+
+
+async def test_hand_overs_displace_no_loss(client: Client, coord_address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(events, "KEPT", 2)
+    async with connect(coord_address) as victim:
+        await client.delete(await victim.create("/online", ephemeral=True))
+    for name in "abc":
+        await hold_briefly(client, name)
+
+    model = await updated(HistoryFollower(), client)
+
+    assert sorted(event.topic for event in model.events) == [Topic.GAP, Topic.HAND_OVER, Topic.HAND_OVER, Topic.LOSS]
+
+
+async def test_hidden_changes_and_missing_servers_are_reported(client: Client) -> None:
+    follower = HistoryFollower()
+    assert not (await updated(follower, client)).why_events_missing
+    await follower.update([], [], 1.0)
+    assert follower.added_to(ClusterView(0.0, 0)).why_events_missing
+    assert not (await updated(follower, client)).why_events_missing
+
+    await client.create("/secret", acl=[ACL(Permission.WRITE, "world", "anyone")], ephemeral=True)
+
+    assert (await updated(follower, client)).why_events_missing
