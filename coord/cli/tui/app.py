@@ -28,8 +28,12 @@ from coord_protocol.paths import join, split
 
 SIGNALS: Final = (signal.SIGWINCH, signal.SIGTSTP, signal.SIGCONT, signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
-HISTORY_SHARE: Final = 0.25  # of each interval, in which the holders of locks are read
-ONCE_HISTORY_SECONDS: Final = 5.0  # the same for `--once`, which has only one update
+BUSY_SHARE: Final = 0.25
+"""Share of the time in which a server is asked for the history, or for the data of a page. After a slow query, such as
+the query for a lock with a thousand contenders, the next query comes later."""
+
+MAX_REST: Final = 5.0  # seconds; a query that has waited for a frozen server has caused no load
+ONCE_HISTORY_SECONDS: Final = 5.0  # in which `--once` reads the holders of locks; it has only one update
 PAGE_TIMEOUT: Final = 10.0  # seconds to read the data of a page
 PREVIEW_DELAY: Final = 0.15  # seconds; the history of a znode is not read while the user scrolls past it
 
@@ -91,10 +95,12 @@ class App:
         while True:
             await self._is_sampled.wait()
             self._is_sampled = trio.Event()
-            await self._follower.update(cluster.clients, self._nearest_first(), self._interval * HISTORY_SHARE)
+            begun = trio.current_time()
+            await self._follower.update(cluster.clients, self._nearest_first(), self._interval * BUSY_SHARE)
             if self._follower.is_filtered:
                 cluster.ask_for_operator_rights()
             self._show_newest()
+            await trio.sleep(_rest_after(begun))
 
     def _nearest_first(self) -> list[Holding]:
         """Return all holdings, those next to the selected row of the list first."""
@@ -120,7 +126,7 @@ class App:
         """Read the data of the page in each interval, and at once when the user has chosen something else."""
         while True:
             with trio.CancelScope() as self._page_read:
-                problem = "no server can be read"
+                begun, problem = trio.current_time(), "no server can be read"
                 try:
                     if clients := cluster.clients:
                         with trio.fail_after(PAGE_TIMEOUT):
@@ -129,7 +135,7 @@ class App:
                 except (CoordError, trio.TooSlowError) as error:
                     problem = str(error) or "no answer"
                 self._show(page_problem=problem)
-                await trio.sleep(math.inf if self.screen.is_paused else self._interval)
+                await trio.sleep(math.inf if self.screen.is_paused else max(self._interval, _rest_after(begun)))
 
     async def _read_page(self, client: Client) -> None:
         page = self.screen.page
@@ -211,6 +217,11 @@ class App:
     def _quit(self) -> None:
         self.screen = replace(self.screen, is_done=True)
         self._is_new.set()
+
+
+def _rest_after(begun: float) -> float:
+    """Return the seconds to wait after the queries that began at the time `begun`."""
+    return min((trio.current_time() - begun) * (1 / BUSY_SHARE - 1), MAX_REST)
 
 
 async def sample_once(servers: ClusterOptions, interval: float) -> tuple[ClusterView, list[StatusAnswer]]:

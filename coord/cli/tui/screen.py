@@ -145,12 +145,18 @@ def _has_holder(holding: Holding, wanted: str) -> bool:
 
 
 def events_of(model: ClusterView, page: Page) -> list[ClusterEvent]:
-    """Return the events that the page lists, the newest first. No filter hides a gap."""
-    return [
-        event
-        for event in reversed(model.events)
-        if event.topic is Topic.GAP or page.filter in f"{event.text}: {event.why}"
-    ]
+    """Return the events that the page lists, the newest first.
+
+    No filter hides a gap. A gap is about all earlier events, so of several gaps in a row only the newest is listed.
+    """
+    events: list[ClusterEvent] = []
+    for event in reversed(model.events):
+        if event.topic is not Topic.GAP:
+            if page.filter in f"{event.text}: {event.why}":
+                events.append(event)
+        elif not events or events[-1].topic is not Topic.GAP:
+            events.append(event)
+    return events
 
 
 def names_of(directory: Directory, page: Page) -> list[str]:

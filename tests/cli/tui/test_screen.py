@@ -1,9 +1,12 @@
 """Tests of the keys' effects on the screen."""
 
+from dataclasses import replace
+
 import pytest
 
+from coord.cli.tui.events import gap_event
 from coord.cli.tui.holdings import Holding
-from coord.cli.tui.model import ClusterView, Topic
+from coord.cli.tui.model import NOT_LOADED, ClusterView, Topic
 from coord.cli.tui.screen import Page, Screen, Sort, View, events_of, press, rows_of
 from tests.cli.tui.keystrokes import MODEL, after
 from tests.cli.tui.scene import LEASES, model
@@ -87,8 +90,9 @@ def test_enter_shows_details_and_escape_returns() -> None:
 
 def test_events_can_be_filtered_but_gaps_stay() -> None:
     screen = after("2", "/", *"expired", "enter")
+    with_more_gaps = replace(MODEL, events=[gap_event(1, NOT_LOADED), *MODEL.events])
 
-    assert [event.topic for event in events_of(MODEL, screen.page)] == [Topic.LOSS, Topic.GAP]
+    assert [event.topic for event in events_of(with_more_gaps, screen.page)] == [Topic.LOSS, Topic.GAP]
 
 
 def test_event_leads_to_its_lock_and_escape_restores_each_page() -> None:
