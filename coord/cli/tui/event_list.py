@@ -27,13 +27,15 @@ def event_page(model: ClusterView, screen: Screen, width: int, room: int) -> lis
 def newest_events(model: ClusterView, screen: Screen, width: int, room: int) -> list[Line]:
     """Return a title and the newest `room` events, the newest first.
 
-    Hand-overs are frequent, so they get at most half of the room if there are enough other events.
+    The filter of the list applies to the events about holders. Hand-overs are frequent, so they get at most half of the
+    room if there are enough other events.
     """
     if not room:
         return []
     gaps = [event for event in model.events if event.topic is Topic.GAP]
-    routine = [event for event in model.events if event.topic is Topic.HAND_OVER]
-    others = sorted([*gaps[-1:], *(event for event in model.events if event.topic in (Topic.MEMBER, Topic.LOSS))])
+    events = [event for event in model.events if event.topic is Topic.MEMBER or screen.page.filter in event.text]
+    routine = [event for event in events if event.topic is Topic.HAND_OVER]
+    others = sorted([*gaps[-1:], *(event for event in events if event.topic in (Topic.MEMBER, Topic.LOSS))])
     for_others = min(len(others), max(room - len(routine), (room + 1) // 2))
     shown = sorted([*others[::-1][:for_others], *routine[::-1][: room - for_others]], reverse=True)
     problem = f" (incomplete: {model.why_events_missing})" if model.why_events_missing else ""
