@@ -12,9 +12,9 @@ import pytest
 from kazoo.client import KazooClient
 
 import coord
-from coord.cli.subtrees import reading
 from coord.core.state.acl import MAX_ID_LENGTH, digest_of
 from coord_client import ACL, recipes
+from coord_client._history import scanning
 from coord_client.sync import Client, connect
 from coord_client.sync.recipes import Log, Queue
 from coord_protocol.errors import DataInconsistency, NoAuth
@@ -137,7 +137,7 @@ def test_interrupted_load_of_a_log_continues(coord_address: str) -> None:
 @on_coord
 def test_export_shows_one_moment_of_a_busy_log(shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     Log(client, "/old").append(b"1")
-    get = reading._get
+    get, before = scanning._get, shell.ask("export", "/old").document
 
     async def write_and_get(reader: Any, path: str) -> Any:
         log = recipes.Log(reader, "/old")
@@ -145,22 +145,22 @@ def test_export_shows_one_moment_of_a_busy_log(shell: Shell, client: Client, mon
         return await get(reader, path)
 
     with monkeypatch.context() as patch:
-        patch.setattr(reading, "_get", write_and_get)
+        patch.setattr(scanning, "_get", write_and_get)
         busy = shell.ask("export", "/old")
 
-    assert busy.document == shell.ask("export", "/old").document
+    assert busy.document == before
 
 
 def test_export_never_shows_half_a_transaction(shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     client.create("/old/child", make_parents=True)
-    get, numbers = reading._get, count()
+    get, numbers = scanning._get, count()
 
     async def write_and_get(reader: Any, path: str) -> Any:
         if (number := next(numbers)) < 4:
             await reader.transaction().set("/old", b"%d" % number).set("/old/child", b"%d" % number).commit()
         return await get(reader, path)
 
-    monkeypatch.setattr(reading, "_get", write_and_get)
+    monkeypatch.setattr(scanning, "_get", write_and_get)
     znodes = shell.ask("export", "/old").document["znodes"]
 
     assert znodes["/"] == znodes["/child"]
