@@ -108,7 +108,7 @@ from coord_protocol.errors import (
     UnsupportedState,
     WatchOverflow,
 )
-from coord_protocol.extensions import DeletionReason, LeaseInfo, Party
+from coord_protocol.extensions import Actor, DeletionReason, LeaseInfo
 from coord_protocol.policies import Policy
 from coord_protocol.records import (
     ACL,
@@ -126,6 +126,7 @@ __all__ = [
     "CREATOR_ALL_WORLD_READ_ACL",
     "OPEN_ACL_UNSAFE",
     "READ_ACL_UNSAFE",
+    "Actor",
     "ApiError",
     "AppendConflict",
     "AuthFailed",
@@ -184,7 +185,6 @@ __all__ = [
     "NotReadOnly",
     "Op",
     "OperationTimeout",
-    "Party",
     "PastChange",
     "PastZnode",
     "PermitsDiffer",

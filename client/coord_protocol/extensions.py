@@ -314,7 +314,7 @@ class ReadHistoryRequest(Record):
     max_data_bytes: int32
 
 
-class Party(Record):
+class Actor(Record):
     """A session or lease in the history. `kind` is "session", "lease", or "" for none. `name` and `address` are "" if
     the client may not list the root."""
 
@@ -349,8 +349,8 @@ class HistoryRecord(Record):
     type: int32
     path: ustring
     reason: int32
-    author: Party
-    owner: Party
+    author: Actor
+    owner: Actor
     old_znode: list[ZnodeVersion]
     new_znode: list[ZnodeVersion]
     old_acl: AclsField

@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 from coord_client.recipes._recognition import HoldingKind
-from coord_protocol.extensions import DeletionReason, Party
+from coord_protocol.extensions import Actor, DeletionReason
 from coord_protocol.records import ACL, EventType, Stat
 
 T = TypeVar("T")
@@ -55,10 +55,10 @@ class PastChange(NamedTuple):
     new: PastZnode | None
     """The znode after the change, without its ACL; None for a deletion. It has no data if the change is a new ACL."""
 
-    author: Party | None
+    author: Actor | None
     """Session that has made the change; None for an expiry, and for a merge of CRDT writes."""
 
-    owner: Party | None
+    owner: Actor | None
     """Session or lease that owns the znode; None if the znode is not ephemeral."""
 
     reason: DeletionReason | None
@@ -83,7 +83,7 @@ class Tenure(NamedTuple):
     znode: str
     """Path of the holder's own znode."""
 
-    owner: Party
+    owner: Actor
     """Session or lease that owns the znode."""
 
     since: datetime | None
@@ -95,7 +95,7 @@ class Tenure(NamedTuple):
     reason: DeletionReason | None
     """Reason why the tenure has ended; None while it lasts."""
 
-    ended_by: Party | None
+    ended_by: Actor | None
     """Session that has ended the tenure; None while it lasts, and after an expiry."""
 
 

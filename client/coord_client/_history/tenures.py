@@ -26,7 +26,7 @@ from coord_client.recipes import _recognition as names
 from coord_client.recipes._recognition import CURATOR_PERMITS, CURATOR_QUEUE, HoldingKind
 from coord_client.recipes.semaphore import QUEUE_SUFFIX
 from coord_protocol.errors import NoAuth, NoLease
-from coord_protocol.extensions import DeletionReason, HistoryScope, Party
+from coord_protocol.extensions import Actor, DeletionReason, HistoryScope
 from coord_protocol.paths import join, parent_of, split
 from coord_protocol.records import EventType
 
@@ -39,7 +39,7 @@ class _Lifetime:
 
     path: str
     znode: PastZnode
-    owner: Party
+    owner: Actor
     creation: PastChange | None = None
     deletion: PastChange | None = None
 
@@ -129,12 +129,12 @@ class HolderQuery:
             self._client, root, follows=all_paths if self._is_recursive else is_contender, refused=refused
         )
         self._coverage = self._coverage.merged(Coverage(is_filtered=bool(refused)))
-        owners: dict[int, Party] = {}
+        owners: dict[int, Actor] = {}
 
         async def read_owner(lease_id: int) -> None:
             with suppress(NoLease):  # then the history has the deletion of its znodes
                 info = await read_lease(self._client.session, lease_id, with_znodes=False)
-                owners[lease_id] = Party(lease_id, info.kind, info.name, info.address)
+                owners[lease_id] = Actor(lease_id, info.kind, info.name, info.address)
 
         await for_each({znode.stat.ephemeral_owner for znode in znodes.values()} - {0}, read_owner)
         for path, znode in znodes.items():

@@ -11,7 +11,7 @@ from typing import Final
 from coord.cli.common.formatting import duration
 from coord.cli.tui.holdings import name_of
 from coord.cli.tui.model import NOT_LOADED, ClusterEvent, Topic, ms_of
-from coord_client import DeletionReason, HoldingKind, Party, PastChange, Tenure
+from coord_client import Actor, DeletionReason, HoldingKind, PastChange, Tenure
 from coord_client.recipes._recognition import identifier_in, is_party_member
 from coord_protocol.paths import split
 from coord_protocol.status import EventKind, ServerEvent
@@ -118,10 +118,10 @@ def _end(at_ms: int, order: int, name: str, path: str, reason: DeletionReason, w
     return ClusterEvent(at_ms, order, Topic.LOSS, f"{name} lost {path}", why, path, is_trouble=True)
 
 
-def why_ended(reason: DeletionReason, owner: Party, author: Party | None) -> str:
+def why_ended(reason: DeletionReason, owner: Actor, author: Actor | None) -> str:
     """Describe why the znode of `owner` was deleted.
 
-    >>> why_ended(DeletionReason.REVOKED, Party(7, "lease", "api", ""), Party(9, "session", "ada", ""))
+    >>> why_ended(DeletionReason.REVOKED, Actor(7, "lease", "api", ""), Actor(9, "session", "ada", ""))
     'lease revoked by ada'
     """
     by = "" if author is None else f" by {name_of('', author)}"

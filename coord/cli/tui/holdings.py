@@ -7,7 +7,7 @@ sessions or leases count as a group.
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from coord_client import HoldingKind, Party
+from coord_client import Actor, HoldingKind
 from coord_client._operations.receipts import is_receipt
 from coord_client.recipes._recognition import (
     CURATOR_PERMITS,
@@ -36,7 +36,7 @@ NO_GROUPS: Final = frozenset({"", "taken"})
 WITH_QUEUE: Final = frozenset({HoldingKind.LOCK, HoldingKind.ELECTION, HoldingKind.SEMAPHORE})
 
 
-def name_of(identifier: str, owner: Party) -> str:
+def name_of(identifier: str, owner: Actor) -> str:
     """Return the name to show for a contender: its own name, or else the name of its session or lease.
 
     Only coord's clients name their sessions, so the last resort is the address and the id.
@@ -55,7 +55,7 @@ class QueuedZnode(NamedTuple):
     @property
     def name(self) -> str:
         lease = self.lease
-        return name_of(self.identifier, Party(lease.lease_id, lease.kind, lease.name, lease.address))
+        return name_of(self.identifier, Actor(lease.lease_id, lease.kind, lease.name, lease.address))
 
     @property
     def basename(self) -> str:

@@ -15,7 +15,7 @@ from coord.cli.common.moments import FORMS, format_time, moment_type
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document, format_id, stat_document
 from coord.cli.common.znode_paths import path_argument
-from coord_client import Client, DeletionReason, EventType, Gap, Moment, Party, PastChange, PastZnode, Tenure
+from coord_client import Actor, Client, DeletionReason, EventType, Gap, Moment, PastChange, PastZnode, Tenure
 from coord_protocol.errors import NoNode
 from coord_protocol.paths import parent_of
 from coord_protocol.printable import printable
@@ -202,9 +202,9 @@ def _words(reason: DeletionReason | None) -> str | None:
     return reason.name.lower().replace("_", " ") if reason else None
 
 
-def _name(party: Party) -> str:
-    name = party.name or f"{party.kind} {format_id(party.id)}"
-    return f"{name} ({party.address})" if party.address else name
+def _name(actor: Actor) -> str:
+    name = actor.name or f"{actor.kind} {format_id(actor.id)}"
+    return f"{name} ({actor.address})" if actor.address else name
 
 
 def _document(report: _Report) -> dict[str, Any]:
@@ -224,11 +224,11 @@ def _holder_document(holder: Tenure) -> dict[str, Any]:
         "name": holder.name,
         "token": holder.token,
         "znode": holder.znode,
-        "owner": _party_document(holder.owner),
+        "owner": _actor_document(holder.owner),
         "from": holder.since and format_time(holder.since),
         "until": holder.until and format_time(holder.until),
         "reason": _words(holder.reason),
-        "ended_by": _party_document(holder.ended_by),
+        "ended_by": _actor_document(holder.ended_by),
     }
 
 
@@ -239,8 +239,8 @@ def _change_document(change: PastChange) -> dict[str, Any]:
         "zxid": change.zxid,
         "type": _type_of(change),
         "path": change.path,
-        "author": _party_document(change.author),
-        "owner": _party_document(change.owner),
+        "author": _actor_document(change.author),
+        "owner": _actor_document(change.owner),
         "reason": _words(change.reason),
         "old": _znode_document(change.old, has_data=has_data),
         "new": _znode_document(change.new, has_data=has_data),
@@ -255,7 +255,7 @@ def _znode_document(znode: PastZnode | None, *, has_data: bool) -> dict[str, Any
     return {**(data_document(znode.data or b"") if is_whole else {}), "stat": stat_document(znode.stat)}
 
 
-def _party_document(party: Party | None) -> dict[str, Any] | None:
-    if party is None:
+def _actor_document(actor: Actor | None) -> dict[str, Any] | None:
+    if actor is None:
         return None
-    return {"id": format_id(party.id), "kind": party.kind, "name": party.name, "address": party.address}
+    return {"id": format_id(actor.id), "kind": actor.kind, "name": actor.name, "address": actor.address}

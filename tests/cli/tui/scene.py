@@ -21,7 +21,7 @@ from coord.cli.tui.model import (
     ZnodeLine,
     ms_of,
 )
-from coord_client import DeletionReason, HoldingKind, Party, Stat, Tenure
+from coord_client import Actor, DeletionReason, HoldingKind, Stat, Tenure
 from coord_client.recipes.election import ELECTION_MARK
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.status import (
@@ -146,7 +146,7 @@ def tenure(
     since, until = (
         None if each is None else datetime.fromtimestamp(NOON_MS / 1000 + each, UTC) for each in (since_s, until_s)
     )
-    znode, owner = candidate("/pool/leader", number), Party(number, "session", "web", "10.0.1.9")
+    znode, owner = candidate("/pool/leader", number), Actor(number, "session", "web", "10.0.1.9")
     return Tenure("/pool/leader", HoldingKind.ELECTION, name, 47_998 + number, znode, owner, since, until, reason, None)
 
 

@@ -2,6 +2,7 @@
 
 import errno
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -42,7 +43,14 @@ def stall(world: World, kind: type, patch: pytest.MonkeyPatch) -> Callable[[], N
     """Let the first member's disk answer no requests of a kind. Return the function that ends the stall."""
     disk, waiting = world.disks[FIRST], list[DiskRequest]()
     work = disk.work
-    patch.setattr(disk, "work", lambda item: waiting.append(item) or [] if isinstance(item, kind) else work(item))  # type: ignore[func-returns-value]
+
+    def hold(item: DiskRequest) -> list[Any]:
+        if type(item) is not kind:
+            return work(item)
+        waiting.append(item)
+        return []
+
+    patch.setattr(disk, "work", hold)
 
     def end() -> None:
         patch.setattr(disk, "work", work)
@@ -88,7 +96,7 @@ def test_transaction_that_spans_many_files_is_read_whole() -> None:
     user, paths = User(world), [f"/job-{number}" for number in range(300)]
 
     creates = [(OpCode.CREATE, CreateRequest(path, b"", OPEN_ACL_UNSAFE, 0)) for path in paths]
-    user.do(OpCode.MULTI, encode_multi_request(creates))  # type: ignore[arg-type]
+    user.do(OpCode.MULTI, encode_multi_request(creates))
 
     assert [change.path for change in user.past("/").changes][-300:] == paths
     assert [path for path, _ in user.watched("/")][-300:] == paths

@@ -32,7 +32,7 @@ def closed_parent_lives_for_one_multi(owner: User) -> None:
         (OpCode.DELETE, DeleteRequest(SECRET_PATH, -1)),
         (OpCode.DELETE, DeleteRequest("/payroll", -1)),
     ]
-    owner.do(OpCode.MULTI, encode_multi_request(operations))  # type: ignore[arg-type]
+    owner.do(OpCode.MULTI, encode_multi_request(operations))
 
 
 def path_is_created_again_for_the_stranger(owner: User) -> None:

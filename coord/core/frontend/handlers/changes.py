@@ -33,12 +33,12 @@ from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
+    Actor,
     ChangeRecord,
     ChangesPage,
     HistoryPage,
     HistoryRecord,
     HistoryScope,
-    Party,
     ReadChangesRequest,
     ReadHistoryRequest,
     ZnodeVersion,
@@ -121,14 +121,14 @@ class _Selection:
                 return
             path = parent_of(path)
 
-    def party(self, change: RecordedChange, who: Identification | None) -> Party:
+    def actor(self, change: RecordedChange, who: Identification | None) -> Actor:
         """Describe a session or lease. As in lists of sessions, its name and address need READ on the root."""
         if who is None:
-            return Party(0, "", "", "")
+            return Actor(0, "", "", "")
         acls = [self._machine.znodes[ROOT].acl, *(acl for length, acl in change.ancestor_acls if length == len(ROOT))]
         is_shown = who.id == self._caller.session or all(permits(acl, READ, self._caller.identities) for acl in acls)
         self.size += len(who.name)
-        return Party(
+        return Actor(
             who.id, "session" if who.is_session else "lease", *((who.name, who.address) if is_shown else ("", ""))
         )
 
@@ -307,8 +307,8 @@ def _record_of(change: RecordedChange, selection: _Selection, caller: Caller, ma
         change.type,
         change.path,
         change.reason,
-        selection.party(change, change.author),
-        selection.party(change, change.owner),
+        selection.actor(change, change.author),
+        selection.actor(change, change.owner),
         [] if change.type == EventType.CREATED else version_of(change.old_znode()),
         [] if change.type == EventType.DELETED else version_of(change.znode()),
         shown_to(change.acl, caller.identities),
