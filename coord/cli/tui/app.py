@@ -34,7 +34,7 @@ the query for a lock with a thousand contenders, the next query comes later."""
 
 MAX_REST: Final = 5.0  # seconds; a query that has waited for a frozen server has caused no load
 ONCE_HISTORY_SECONDS: Final = 5.0  # in which `--once` reads the holders of locks; it has only one update
-PAGE_TIMEOUT: Final = 10.0  # seconds to read the data of a page
+PAGE_TIMEOUT: Final = 60.0  # seconds to read the data of a page; a server may have to search a long history
 PREVIEW_DELAY: Final = 0.15  # seconds; the history of a znode is not read while the user scrolls past it
 
 
