@@ -50,6 +50,10 @@ AGE_PRECISION: Final = 0.01
 MAX_READ_WAIT: Final = 0.2
 """Seconds after which a client that waits for a file gets an empty page, so that its other requests are served."""
 
+MAX_ATTEMPTS: Final = 3
+RETRY_PAUSE: Final = 0.2
+"""Number of attempts to write a file, and the seconds between them. A snapshot waits meanwhile."""
+
 FETCH_TIMEOUT: Final = 1.0
 """Seconds after which the next member is asked for a missing file."""
 
@@ -70,6 +74,10 @@ class Archive(Subsystem):
         self._reading: FileRead | None = None
         self._has_room = True
         """Whether the disk has room for further files."""
+        self._failures = 0
+        """Number of failed writes since the last successful write."""
+        self._retry_at = -inf
+        """Time before which no file is written, because the last write has failed."""
         self._check_at = -inf
         self._flushed_at = context.clock.now
         self._wake_readers_at = inf
@@ -93,12 +101,14 @@ class Archive(Subsystem):
         history.has_work = False
         is_check_due = now >= self._check_at
         if is_check_due:
-            self._check_at = now + CHECK_INTERVAL
+            self._check_at = self._retry_at if now < self._retry_at else now + CHECK_INTERVAL
             self._forget_by_age()
+            if self._has_room and not self._failures:
+                self._backfill.resume()
         self._check_at = min(self._check_at, self._backfill.tick(now))
         self._read(now)
         if self._writing is None:
-            file = self._next_file() or self._backfill.take_file()
+            file = self._next_file(is_paused=now < self._retry_at) or self._backfill.take_file()
             if file is not None or history.obsolete or (is_check_due and self._settings.max_bytes):
                 self._writing, history.obsolete = WriteHistory(history.obsolete, file), []
                 self._context.outbox.disk_work.append(self._writing)
@@ -118,17 +128,19 @@ class Archive(Subsystem):
 
     # Writing
 
-    def _next_file(self) -> HistoryFile | None:
+    def _next_file(self, *, is_paused: bool) -> HistoryFile | None:
         """Encode segments as far as the budget allows. Return a file if it is complete."""
         history, encoded = self._history, self._encoded
         if encoded and encoded[0][0].start != history.stored_until:
             encoded.clear()  # the history has begun anew
+        if is_paused and self._failures < MAX_ATTEMPTS:
+            return None
         position = encoded[-1][0].end if encoded else history.stored_until
         self._budget.begin()
         for segment in [*history.segments][:-1]:
             if segment.start < position:
                 continue
-            if not self._has_room:
+            if is_paused or not self._has_room:
                 history.skip_storing(segment.end)
                 continue
             encoded.append((segment, encode_segment(segment)))
@@ -158,14 +170,11 @@ class Archive(Subsystem):
         history, request, self._writing = self._history, self._writing, None
         assert request is not None, "the disk answers each request once"
         history.has_work = True
-        if request.file is not None:
-            head = request.file.head
-            if written.error:
-                history.obsolete.append(head)
-                if head.start == history.stored_until:
-                    history.skip_storing(head.end)
-                self._backfill.end()
-            elif head.start == history.stored_until:
+        if request.file is not None and not written.is_stored:
+            self._on_failed(request.file.head)
+        elif request.file is not None:
+            head, self._failures = request.file.head, 0
+            if head.start == history.stored_until:
                 history.add_newest_file(head)
             elif head.precedes(history.stored_from):
                 history.add_oldest_file(head)
@@ -175,6 +184,16 @@ class Archive(Subsystem):
         if written.error:
             self._report(f"{written.error}; check the disk")
         self._forget_by_size(written.free_bytes)
+
+    def _on_failed(self, head: FileHead) -> None:
+        """Pause after a failed write. The file's segments are encoded again, unless too many attempts have failed."""
+        self._history.obsolete.append(head)
+        self._failures += 1
+        is_given_up = self._failures >= MAX_ATTEMPTS
+        self._retry_at = self._context.clock.now + (CHECK_INTERVAL if is_given_up else RETRY_PAUSE)
+        self._check_at = min(self._check_at, self._retry_at)
+        if is_given_up and head.start == self._history.stored_until:
+            self._history.skip_storing(head.end)
 
     # Limits
 
@@ -197,11 +216,11 @@ class Archive(Subsystem):
         while history.files and (excess > 0 or history.last_acls.memory > MAX_LAST_ACL_BYTES):
             excess -= history.files[0].size
             self._forget_oldest_file()
-        if had_room and not self._has_room:
+        if self._has_room and not had_room:
+            self._backfill.begin()
+        elif had_room and not self._has_room:
             self._backfill.end()
             self._report("the disk is nearly full; free some space")
-        elif self._has_room and not had_room:
-            self._backfill.begin()
 
     def _forget_oldest_file(self) -> None:
         self._history.forget_files(self._history.files[0].end)
@@ -235,10 +254,10 @@ class Archive(Subsystem):
         history.has_work = True
         if not history.reads:
             self._wake_readers_at = inf
-        if answer.body is not None:
+        if answer.body is not None and read.head.start >= history.stored_from:  # it may have been erased meanwhile
             read.body, read.segments = answer.body, answer.segments
             history.cache(read)
-        elif read.head in history.files:
+        elif answer.is_damaged and read.head in history.files:
             history.forget_files(read.head.end)
             self._report(f"the file {read.head.name} is damaged; check the disk")
             self._backfill.begin()
@@ -259,6 +278,8 @@ class Backfill:
         self._history = context.machine.history
         self._ask_at = inf
         """Time of the next request; infinite if no older file is wanted."""
+        self._ended_at: Position | None = None
+        """Start of the files when a limit was reached, or when no member had an older file."""
         self._requests = 0
         """Number of requests without a result, by which the next member is chosen."""
         self._lacking: set[MemberId] = set()
@@ -273,9 +294,14 @@ class Backfill:
             self._ask_at, self._history.has_work = -inf, True
             self._lacking.clear()
 
+    def resume(self) -> None:
+        """Begin again if the history has lost files since `end`, or if a received file was not written."""
+        if self._ask_at == inf and self._history.stored_from != self._ended_at:
+            self.begin()
+
     def end(self) -> None:
         """Ask for no more files, because the history has reached a limit."""
-        self._ask_at, self._file = inf, None
+        self._ask_at, self._file, self._ended_at = inf, None, self._history.stored_from
 
     def tick(self, now: float) -> float:
         """Send the request that is due. Return the time of the next request."""

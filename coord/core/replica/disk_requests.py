@@ -224,17 +224,21 @@ class PiecesRead(msgspec.Struct, frozen=True, gc=False):
 
 
 class HistoryWritten(msgspec.Struct, frozen=True, gc=False):
-    """Answer to `WriteHistory`. `error` is "" after a success."""
+    """Answer to `WriteHistory`. `error` is "" unless the file was not stored, or an obsolete file remains."""
 
+    is_stored: bool
     free_bytes: int
     error: str
 
 
 class HistoryRead(msgspec.Struct, frozen=True, gc=False):
-    """Answer to `ReadHistory`. `body` is None if the file is damaged or missing."""
+    """Answer to `ReadHistory`. `body` is None if the file could not be read."""
 
     body: bytes | None
-    segments: Sequence[Segment]
+    segments: Sequence[Segment] = ()
+
+    is_damaged: bool = False
+    """Whether a later read would fail too."""
 
 
 HistoryAnswer = HistoryWritten | HistoryRead

@@ -282,8 +282,7 @@ def link_names(app: Sphinx, tree: nodes.document, page: str) -> None:
     if not any(entry.docname == page for entry in objects.values()):
         return
     targets = dict(objects)
-    # Two classes can have the same name, such as `Party`. The class on this page is preferred.
-    for name, entry in sorted(objects.items(), key=lambda item: item[1].docname != page):
+    for name, entry in objects.items():
         if found := re.search(r"\.([A-Z].*)", name):  # `Lock` and `Lock.holder` without their package
             targets.setdefault(found[1], entry)
     for literal in list(tree.findall(nodes.literal)):

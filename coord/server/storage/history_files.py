@@ -6,6 +6,7 @@ The history is derived data, so no error of these files stops the server. A file
 crash leaves it incomplete, it is newer than the newest snapshot, and the next start removes it.
 """
 
+import errno
 from contextlib import suppress
 from typing import Final
 
@@ -29,6 +30,11 @@ class HistoryFiles:
         """Keep the files that lead up to the newest snapshot without a hole, and remove all other files."""
         self._parent = parent
         self._directory: Files | None = None
+        self._path = f"{parent.directory}/{HISTORY_NAME}"
+        self._obsolete: dict[str, None] = {}
+        """Names of the files that could not be removed so far."""
+        self._free_bytes = 1 << 62
+        """The last successful measurement."""
         self.heads: list[FileHead] = []
         """The files that were kept, the newest first."""
         with suppress(OSError):  # the first write reports the error
@@ -50,22 +56,30 @@ class HistoryFiles:
         return self._directory
 
     def write(self, request: WriteHistory) -> HistoryWritten:
-        """Remove files and write a file, durably."""
-        error, free_bytes = "", 0
-        try:
-            for head in request.obsolete:
+        """Remove files and write a file, durably. A removal that fails is repeated in each later call."""
+        errors, is_stored = [], False
+        self._obsolete.update(dict.fromkeys(head.name for head in request.obsolete))
+        is_changed = bool(self._obsolete) or request.file is not None
+        for name in [*self._obsolete]:
+            try:
                 with suppress(FileNotFoundError):
-                    self._files.remove(head.name)
+                    self._files.remove(name)
+                del self._obsolete[name]
+            except OSError as error:
+                errors.append(f"cannot remove {self._path}/{name}: {error.strerror}")
+        try:
             if request.file is not None:
+                self._obsolete.pop(request.file.head.name, None)
                 self._write(request.file)
-            if request.obsolete or request.file is not None:
+            if is_changed:
                 self._files.sync_directory()
-        except OSError as failure:
-            error = f"cannot write to {self._parent.directory}/{HISTORY_NAME}: {failure.strerror}"
+            is_stored = True
+        except OSError as error:
+            errors.append(f"cannot write to {self._path}: {error.strerror}")
             self.close()  # the next write creates the directory again, if an operator has removed it
         with suppress(OSError):
-            free_bytes = self._parent.free_bytes()
-        return HistoryWritten(free_bytes, error)
+            self._free_bytes = self._parent.free_bytes()
+        return HistoryWritten(is_stored, self._free_bytes, errors[-1] if errors else "")
 
     def _write(self, file: HistoryFile) -> None:
         name = file.head.name
@@ -78,19 +92,28 @@ class HistoryFiles:
     def read(self, request: ReadHistory) -> HistoryRead:
         """Return the body of a file, if it is intact."""
         name = request.head.name
-        with suppress(OSError, ValueError):
-            if (head := self._piece(name, 0, _HEAD)) and (body := self._piece(name, head.end, _BODY)):
-                return HistoryRead(body.data, decode_body(request.head, body.data))
-        return HistoryRead(None, ())
+        try:
+            with suppress(ValueError):
+                if (head := self._piece(name, 0, _HEAD)) and (body := self._piece(name, head.end, _BODY)):
+                    return HistoryRead(body.data, decode_body(request.head, body.data))
+        except OSError:
+            return HistoryRead(None)
+        return HistoryRead(None, is_damaged=True)
 
     def _head_of(self, name: str) -> FileHead | None:
-        with suppress(OSError, ValueError):
+        with suppress(ValueError):
             if piece := self._piece(name, 0, _HEAD):
                 return decode_head(piece.data)
         return None
 
     def _piece(self, name: str, offset: int, number: int) -> Piece | None:
-        return intact_piece(self._files, name, offset, self._files.size(name), number, None)
+        """Return None if the piece is damaged or missing. Raises `OSError` if the process lacks resources."""
+        try:
+            return intact_piece(self._files, name, offset, self._files.size(name), number, None)
+        except OSError as error:
+            if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
+                raise
+            return None
 
     def close(self) -> None:
         if self._directory is not None:

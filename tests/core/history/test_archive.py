@@ -1,6 +1,7 @@
 """The history on the disk: its limits, its failures, and its copies between members."""
 
 import errno
+import os
 from collections.abc import Callable
 from typing import Any
 
@@ -212,21 +213,58 @@ def test_history_gives_way_before_the_disk_is_full(monkeypatch: pytest.MonkeyPat
     assert len([event for event in world.events if isinstance(event, HistoryShortened)]) == 1
 
 
-def test_failed_write_leaves_a_gap_and_stops_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(name: str) -> None:
-        raise OSError(errno.EIO, "Input/output error")
+def failing(number: int) -> Callable[..., None]:
+    def fail(*_: object) -> None:
+        raise OSError(number, os.strerror(number))
 
+    return fail
+
+
+@pytest.mark.parametrize(("members", "seconds", "is_complete"), [(1, 0.1, True), (1, 2.0, False), (3, 2.0, True)])
+def test_failed_writes_are_repeated_or_copied_later(
+    members: int, seconds: float, is_complete: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = small_world(members)
+    user = User(world)
+    values = user.count("/a", 100)
+    with monkeypatch.context() as patch:
+        patch.setattr(files_of(world), "sync", failing(errno.EIO))
+        user.count("/b", 50)
+        User(world, is_operator=True).client.request(OpCode.SNAPSHOT)
+        world.pass_time(seconds)
+        assert bool(world.replicas[FIRST].status().snapshot.index) == (seconds > 1)
+
+    for number in range(3):
+        world.pass_time(archive.CHECK_INTERVAL, step=0.1)
+        User(world).count(f"/later-{number}", 50)
+
+    past = User(world).past("/a")
+    assert (past.values, past.has_gap) == ((values, False) if is_complete else ([], True))
+    assert len(User(world).past("/later-2").values) == 50
+
+
+def test_erased_file_that_cannot_be_removed_is_removed_later(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = small_world()
+    User(world).count("/a", 100)
+    with monkeypatch.context() as patch:
+        patch.setattr(files_of(world), "remove", failing(errno.EIO))
+        User(world, is_operator=True).do(OpCode.ERASE_HISTORY)
+
+    world.pass_time(archive.CHECK_INTERVAL + 0.1, step=0.1)
+
+    assert files_of(world).names() == []
+
+
+def test_shortage_of_descriptors_is_no_damage(monkeypatch: pytest.MonkeyPatch) -> None:
     world = small_world()
     user = User(world)
+    values = user.count("/a", 200)
+    request = ReadHistoryRequest("/a", HistoryScope.ZNODE, False, 30, 0, 0, 0, 0, -1)
     with monkeypatch.context() as patch:
-        patch.setattr(files_of(world), "sync", fail)
-        user.count("/a", 50)
-        User(world, is_operator=True).do(OpCode.SNAPSHOT)
+        patch.setattr(files_of(world), "read", failing(errno.EMFILE))
+        assert user.client.call(OpCode.READ_HISTORY, request, HistoryPage).has_more
 
-    values = user.count("/b", 50)
-
-    assert user.past("/a").has_gap
-    assert user.past("/b").values == values
+    assert user.past("/a").values == values
 
 
 @pytest.mark.parametrize("members", [1, 3])

@@ -91,6 +91,8 @@ class _Selection:
         first, root, below = segment.index_of(start), self._root, join(self._root, "")
         paths = segment.paths[first : segment.index_of(end)]
         self._work += 1 + len(paths)
+        if root not in "".join(paths):  # several times as fast as the comparisons below
+            return []
         if self._scope is HistoryScope.ZNODE:
             return [index for index, path in enumerate(paths, first) if path == root]
         found = [index for index, path in enumerate(paths, first) if path == root or path.startswith(below)]

@@ -19,6 +19,8 @@ from coord.core.state.history.last_acls import LastAcl
 
 _T = TypeVar("_T")
 
+_ROWS_PER_CHUNK: Final = 16
+
 
 class FileHead(msgspec.Struct, frozen=True, array_like=True):
     """The range of the history that a file covers."""
@@ -60,7 +62,10 @@ class _StoredSegment(msgspec.Struct, array_like=True, gc=False):
     zxids: list[int]
     paths: list[str]
     acls: Raw
-    rows: Raw
+
+    chunks: list[bytes]
+    """The rows, as lists of `_ROWS_PER_CHUNK`. In one list, finding a row would take three times as long as reading
+    the file."""
 
 
 class _StoredRows(Sequence[Row]):
@@ -68,10 +73,6 @@ class _StoredRows(Sequence[Row]):
 
     def __init__(self, stored: _StoredSegment) -> None:
         self._stored = stored
-
-    @cached_property
-    def _rows(self) -> list[Raw]:
-        return _decode_list(self._stored.rows)
 
     @cached_property
     def _decoder(self) -> "msgspec.msgpack.Decoder[Row]":
@@ -87,7 +88,8 @@ class _StoredRows(Sequence[Row]):
         return len(self._stored.zxids)
 
     def __getitem__(self, index: Any) -> Any:
-        return self._decoder.decode(self._rows[index])
+        chunk, number = divmod(index, _ROWS_PER_CHUNK)
+        return self._decoder.decode(_decode_list(self._stored.chunks[chunk])[number])
 
 
 def encode_segment(segment: Segment) -> Raw:
@@ -104,9 +106,10 @@ def encode_segment(segment: Segment) -> Raw:
     def indexes_of(access: Access) -> object:
         return index_of(access.acl), [(length, index_of(acl)) for length, acl in access.ancestor_acls]
 
-    rows = Raw(msgspec.msgpack.encode(segment.rows, enc_hook=indexes_of))
+    encode, rows = msgspec.msgpack.Encoder(enc_hook=indexes_of).encode, segment.rows
+    chunks = [encode(rows[start : start + _ROWS_PER_CHUNK]) for start in range(0, len(rows), _ROWS_PER_CHUNK)]
     limits = segment.start, segment.start_ms, segment.end, segment.end_ms
-    return Raw(_encode((*limits, segment.zxids, segment.paths, acls, rows)))
+    return Raw(_encode((*limits, segment.zxids, segment.paths, acls, chunks)))
 
 
 def encode_body(segments: Iterable[Raw]) -> bytes:
