@@ -50,7 +50,7 @@ class SnapshotDisk:
         self.deleted = Index(0)
         """Answer to requests for proofs: the index up to which the log is deleted."""
         self.directory = MemoryFiles()
-        self.history = HistoryFiles(self.directory, 0)
+        self.history = HistoryFiles(self.directory, 0, 0)
         """The real files of the history, in memory."""
         self._ids = count(member * 1000 + 1)
         self._pieces: list[bytes] = []

@@ -165,7 +165,7 @@ class HistoryReader:
         # Each history has a beginning. If the limits of age or size have set it, the other members have about the same.
         status = await read_status(self._session)
         is_young = gap.time > time_of(status.wall_ms) - EXPECTED_REACH
-        return is_young and status.history.bytes < status.history.max_bytes / 2
+        return is_young and status.history.bytes <= status.history.max_bytes / 2
 
 
 async def _read_page(record: ReadHistoryRequest, session: Session) -> HistoryPage:

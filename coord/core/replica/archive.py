@@ -164,7 +164,9 @@ class Archive(Subsystem):
         if self._history.last_acls.memory:
             last_acls = [entry for one in segments for row in one.rows if (entry := last_acl_of(row))]
         end_ms = min(last.end_ms, self._context.clock.wall_ms)  # a leader's clock may be years ahead
-        return HistoryFile(FileHead(first.start, first.start_ms, last.end, end_ms, len(body), last_acls), body)
+        cluster = self._context.machine.cluster
+        limits = first.start, first.start_ms, last.end, end_ms
+        return HistoryFile(FileHead(0 if cluster is None else cluster.id, *limits, len(body), last_acls), body)
 
     def _on_written(self, written: HistoryWritten) -> None:
         history, request, self._writing = self._history, self._writing, None
@@ -213,9 +215,13 @@ class Archive(Subsystem):
         size = sum(head.size for head in history.files)
         had_room, self._has_room = self._has_room, missing < size or missing <= 0
         excess = max(size - self._settings.max_bytes, missing - sum(head.size for head in history.obsolete))
-        while history.files and (excess > 0 or history.last_acls.memory > MAX_LAST_ACL_BYTES):
+        while history.files and excess > 0:
             excess -= history.files[0].size
             self._forget_oldest_file()
+        if history.files and history.last_acls.memory > MAX_LAST_ACL_BYTES:
+            while history.files and history.last_acls.memory > MAX_LAST_ACL_BYTES:
+                self._forget_oldest_file()
+            self._report(f"the ACLs of deleted znodes have reached MAX_LAST_ACL_BYTES = {MAX_LAST_ACL_BYTES}")
         if self._has_room and not had_room:
             self._backfill.begin()
         elif had_room and not self._has_room:

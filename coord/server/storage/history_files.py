@@ -12,7 +12,7 @@ from typing import Final
 
 from coord.core.replica.disk_requests import HistoryFile, HistoryRead, HistoryWritten, ReadHistory, WriteHistory
 from coord.core.state.history.changes import Position
-from coord.core.state.history.files import FileHead, decode_body, decode_head, encode_head
+from coord.core.state.history.files import SUFFIX, FileHead, decode_body, decode_head, encode_head, name_of
 from coord.server.storage.files import Files
 from coord.server.storage.snapshot_format import STATE, Piece, encode_piece, intact_piece, piece_head
 
@@ -26,8 +26,8 @@ _BODY: Final = 2
 class HistoryFiles:
     """The directory of the history. Methods block."""
 
-    def __init__(self, parent: Files, snapshot_index: int) -> None:
-        """Keep the files that lead up to the newest snapshot without a hole, and remove all other files."""
+    def __init__(self, parent: Files, snapshot_index: int, cluster: int) -> None:
+        """Keep the files that lead up to the newest snapshot without a hole, and remove the other files."""
         self._parent = parent
         self._directory: Files | None = None
         self._path = f"{parent.directory}/{HISTORY_NAME}"
@@ -37,14 +37,17 @@ class HistoryFiles:
         """The last successful measurement."""
         self.heads: list[FileHead] = []
         """The files that were kept, the newest first."""
+        self.lost = 0
+        """Number of files before the snapshot that were removed, because they or later files were unusable."""
         with suppress(OSError):  # the first write reports the error
             position = Position(snapshot_index)
-            for name in reversed(self._files.names()):
+            for name in reversed([name for name in self._files.names() if name.endswith(SUFFIX)]):
                 head = self._head_of(name)
-                if head is not None and head.name == name and head.precedes(position):
+                if head is not None and head.name == name and head.cluster in (0, cluster) and head.precedes(position):
                     self.heads.append(head)
                     position = head.start
                 else:
+                    self.lost += name < name_of(position)
                     with suppress(OSError):
                         self._files.remove(name)
             self._files.sync_directory()

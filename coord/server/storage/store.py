@@ -83,7 +83,7 @@ class Store:
         """Snapshot files. Their work is done by a separate thread."""
         newest = snapshots.newest
         log_id = BEGINNING if newest is None else newest.log_id
-        self.history = HistoryFiles(files, log_id.index)
+        self.history = HistoryFiles(files, log_id.index, identity.cluster or (0 if newest is None else newest.cluster))
         """Files of the history of changes. The thread of the snapshots does their work too."""
         self.stored = Stored(
             found.hard_state,

@@ -333,10 +333,15 @@ def test_start_keeps_only_the_files_that_lead_up_to_the_snapshot() -> None:
     files.write(before_snapshot[1], 25, b"\xff\xff")
     files.create("stray", 3)
 
-    heads = HistoryFiles(world.disks[FIRST].directory, index).heads
+    directory, cluster = world.disks[FIRST].directory, world.leader.machine.cluster
+    assert cluster is not None
 
-    assert [head.name for head in reversed(heads)] == files.names() == before_snapshot[2:]
-    assert heads[0].end == (index, 0)
+    opened = HistoryFiles(directory, index, cluster.id)
+
+    assert [head.name for head in reversed(opened.heads)] == before_snapshot[2:]
+    assert files.names() == [*before_snapshot[2:], "stray"]
+    assert (opened.heads[0].end, opened.lost) == ((index, 0), 2)
+    assert HistoryFiles(directory, index, cluster.id + 1).heads == []
 
 
 def test_writes_do_not_wait_for_a_stalled_history(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -19,11 +19,21 @@ from coord.core.state.history.last_acls import LastAcl
 
 _T = TypeVar("_T")
 
+SUFFIX: Final = ".changes"
+
 _ROWS_PER_CHUNK: Final = 16
+
+
+def name_of(start: Position) -> str:
+    """Return the name of the file that begins at a position. Names sort in the order of the positions."""
+    return f"{start.zxid:016x}-{start.skip:08x}{SUFFIX}"
 
 
 class FileHead(msgspec.Struct, frozen=True, array_like=True):
     """The range of the history that a file covers."""
+
+    cluster: int
+    """Id of the cluster; 0 if it had none yet."""
 
     start: Position
     start_ms: Number
@@ -39,8 +49,7 @@ class FileHead(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def name(self) -> str:
-        """Name of the file. Names sort in the order of the positions."""
-        return f"{self.start.zxid:016x}-{self.start.skip:08x}.changes"
+        return name_of(self.start)
 
     def precedes(self, position: Position) -> bool:
         """Return whether the file has the part of the history that ends at `position`."""
