@@ -39,6 +39,7 @@ USES: Final = {
     "export": "/flood",
     "load": "{directory}/flood.json --dry-run --prune",
     "stat": "/flood",
+    "history": "/flood --recursive",
     "set": "/flood a",
     "put": "/flood b",
     "create": "/flood/new",
@@ -56,6 +57,7 @@ USES: Final = {
     "session list": "",
     "session close": "{session}",
     "rm": "-r --yes /flood",
+    "erase-history": "--yes",
 }
 """Arguments for each command, in an order in which all succeed."""
 

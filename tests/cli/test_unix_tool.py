@@ -84,6 +84,8 @@ ROWS: Final = [
     Row("create /b", "/b"),
     Row("put /a b", "2"),
     Row("rm /a", ""),
+    Row("history {long}", LONG),
+    Row("erase-history --yes", "erased"),
     Row("export /", LONG[1:]),
     Row("load given.json --dry-run", "/a"),
     Row("acl get /a", "world:anyone"),

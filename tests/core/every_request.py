@@ -5,7 +5,14 @@ from itertools import product
 from typing import Any, get_args, get_origin
 
 from coord.core.state.acl import OPEN
-from coord_protocol.extensions import LeaseInfoRequest, LeaseListRequest, OptionalAcls, OptionalDataType
+from coord_protocol.extensions import (
+    HistoryScope,
+    LeaseInfoRequest,
+    LeaseListRequest,
+    OptionalAcls,
+    OptionalDataType,
+    ReadHistoryRequest,
+)
 from coord_protocol.jute import Counted, Fixed, Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import AclsField, RequestAclsField
@@ -20,8 +27,15 @@ _PARTS = {
 _FIXED_VALUES: dict[type[Record], dict[str, object]] = {
     LeaseInfoRequest: {"before": 0, "omits_znodes": False},
     LeaseListRequest: {"after": 0, "omits_znodes": False},
+    ReadHistoryRequest: {
+        **dict.fromkeys(("since_zxid", "since_ms", "until_ms"), 0),
+        "scope": HistoryScope.SUBTREE,
+        "only_ephemeral": False,
+        "before": 2**63 - 1,
+        "max_data_bytes": -1,
+    },
 }
-"""Values with which these requests get their most complete reply: the first page, with the znodes."""
+"""Values with which these requests get their most complete reply: the first page, with all its content."""
 
 
 def bodies_of(opcode: OpCode, texts: Sequence[str], ids: Sequence[int]) -> list[bytes]:

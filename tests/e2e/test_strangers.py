@@ -40,7 +40,7 @@ HTTP_PATHS: Final = {
 
 FOR_OPERATORS: Final = (
     *(OpCode.GET_DATA, OpCode.GET_CHILDREN, OpCode.CHILDREN_PAGE, OpCode.MULTI_READ),
-    *(OpCode.STATUS, OpCode.LEASE_INFO, OpCode.LEASE_LIST),
+    *(OpCode.STATUS, OpCode.LEASE_INFO, OpCode.LEASE_LIST, OpCode.READ_HISTORY),
 )
 """Requests that show secrets to an operator. They prove that the test's requests and its search can find one."""
 
@@ -142,12 +142,13 @@ async def test_no_reply_shows_a_stranger_what_acls_protect(tmp_path: Path, close
             control[path] = (await get(port, path, authorization=OPERATOR))[2]
 
     # These system znodes are open, so a stranger could also find them by listing, one level at a time.
-    seen["READ_CHANGES"] = re.sub(rb"/zookeeper/(quota|policy)/closed/[\w/-]+", b"", seen["READ_CHANGES"])
+    for request in "READ_CHANGES", "READ_HISTORY":
+        seen[request] = re.sub(rb"/zookeeper/(quota|policy)/closed/[\w/-]+", b"", seen[request])
     assert all(reply for request, reply in seen.items() if request != "hash"), "each request was answered"
     assert [request for request, reply in seen.items() if SECRET in reply] == []
     assert {path for path, (status, _, _) in pages.items() if status != 401} == {
         *("/metrics", "/commands/monitor", "/commands/mntr", "/health/live", "/health/ready", "/commands/ruok")
     }
     assert [request for request, reply in control.items() if SECRET not in reply] == []
-    assert b"private-of-ended-session" in control["STATUS"]
+    assert b"private-of-ended-session" in control["READ_HISTORY"]
     assert b"private-policy" in control["STATUS"]

@@ -16,8 +16,6 @@ from functools import partial
 from math import inf
 from typing import Annotated, Final
 
-import msgspec
-
 from coord.core.frontend.budget import Budget
 from coord.core.limits import Limit
 from coord.core.raft import MalformedMessage, MemberId
@@ -68,7 +66,7 @@ class Archive(Subsystem):
         self._history = context.machine.history
         self._settings = context.config.history
         self._budget = Budget(context.environment.stopwatch, context.config.turn_budget)
-        self._encoded: list[tuple[Segment, msgspec.Raw]] = []
+        self._encoded: list[tuple[Segment, bytes]] = []
         """The segments of the next file."""
         self._writing: WriteHistory | None = None
         self._reading: FileRead | None = None

@@ -33,12 +33,14 @@ from coord.core.raft import Persist
 from coord.core.raft.log import COMMITTED, Log
 from coord.core.raft.messages import Append
 from coord.core.raft.types import MAX_BATCHES, EntryBatch, MemberId
+from coord.core.replica.archive import FILE_BYTES, Archive
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import DiskRequest, WritePiece
 from coord.core.replica.messages import MAX_CHUNK_BYTES, FetchSnapshot, PeerMessage, RelayedAppend
 from coord.core.replica.replica import Replica
 from coord.core.replica.snapshots.installer import SnapshotInstaller
 from coord.core.state.commands import MAX_BLOCK_BYTES
+from coord.core.state.history.change_history import MAX_BACKLOG_BYTES, MAX_CACHED_FILES, SEGMENT_BYTES
 from coord.core.state.machine import Machine
 from coord.core.state.policies import Policies
 from coord.core.state.snapshots import FrozenState
@@ -183,10 +185,14 @@ def check_memory(process: ServerParts, servers: int) -> None:
     audit = 2 * MAX_HELD_BYTES + command if config.audit else 0
     queued = config.max_outstanding_bytes + command
     requests = [replica.frontend.connections.table, replica.context.command_queue]
+    archives = [replica.machine.history, *(one for one in replica._subsystems._all if isinstance(one, Archive))]
+    file = 2 * (FILE_BYTES + SEGMENT_BYTES + command)  # encoded and decoded; three more files are written or received
+    history = config.history.memory_bytes + MAX_BACKLOG_BYTES + (MAX_CACHED_FILES + 3) * file
     parts: dict[str, tuple[Sequence[object], int]] = {
         "requests and answers": (requests, 2 * config.limits.max_waiting_bytes + queued + answers),
         "watches": ([replica.frontend.watches], config.limits.max_watch_bytes),
         "deltas": ([process.deltas], 2 * deltas),
+        "history": (archives, history),
         "other data": ([process], servers * queued + MAX_CACHED_BYTES + audit),
     }
     seen = {id(root) for roots, _ in parts.values() for root in roots}

@@ -101,7 +101,7 @@ class _StoredRows(Sequence[Row]):
         return self._decoder.decode(_decode_list(self._stored.chunks[chunk])[number])
 
 
-def encode_segment(segment: Segment) -> Raw:
+def encode_segment(segment: Segment) -> bytes:
     """Return a segment as `encode_body` takes it."""
     acls: list[Acl] = []
     indexes: dict[int, int] = {}  # by identity, because hashing a long ACL for each change would take too long
@@ -118,11 +118,11 @@ def encode_segment(segment: Segment) -> Raw:
     encode, rows = msgspec.msgpack.Encoder(enc_hook=indexes_of).encode, segment.rows
     chunks = [encode(rows[start : start + _ROWS_PER_CHUNK]) for start in range(0, len(rows), _ROWS_PER_CHUNK)]
     limits = segment.start, segment.start_ms, segment.end, segment.end_ms
-    return Raw(_encode((*limits, segment.zxids, segment.paths, acls, chunks)))
+    return _encode((*limits, segment.zxids, segment.paths, acls, chunks))
 
 
-def encode_body(segments: Iterable[Raw]) -> bytes:
-    return _encode([*segments])
+def encode_body(segments: Iterable[bytes]) -> bytes:
+    return _encode([*map(Raw, segments)])
 
 
 def decode_body(head: FileHead, body: bytes) -> list[Segment]:
