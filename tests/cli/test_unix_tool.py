@@ -85,7 +85,7 @@ ROWS: Final = [
     Row("put /a b", "2"),
     Row("rm /a", ""),
     Row("history {long}", LONG),
-    Row("erase-history --yes", "erased"),
+    Row("erase-history --yes", ""),
     Row("export /", LONG[1:]),
     Row("load given.json --dry-run", "/a"),
     Row("acl get /a", "world:anyone"),

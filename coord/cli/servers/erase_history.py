@@ -28,4 +28,4 @@ def erase_history(cluster: ClusterOptions, *, yes: bool) -> None:
     if not yes:
         click.confirm(f"Erase the history of ALL znodes on all members of {cluster.servers}?", abort=True, err=True)
     cluster.run(lambda client: client.history.erase(), writes=True)
-    click.echo("erased the history of all znodes", err=True)
+    click.echo("erased the history of all znodes; the log, snapshots and backups keep their copies", err=True)

@@ -176,8 +176,10 @@ def _lines(change: PastChange) -> Iterator[str]:
         words.append(f"by {_name(change.author)}")
     if change.owner and change.owner != change.author:
         words.append(f"owner {_name(change.owner)}")
-    if change.reason and (change.owner or change.reason is not DeletionReason.DELETED):
+    if change.reason and change.owner:
         words.append(f"reason: {_words(change.reason)}")
+    elif change.reason is DeletionReason.EXPIRED:  # the word "expired" alone would suggest a lost lock
+        words.append("by the cluster, as an empty container or after its TTL")
     yield "  ".join(words)
     if change.type is not EventType.NONE:
         yield from (f"  {line}" for line in _differences(change.old, change.new))
