@@ -27,6 +27,7 @@ WITHOUT_CLUSTER = {
     *("restore", "recover", "verify", "repair", "skip", "import", "digest", "completion", "exit-codes"),
 }
 ARGUMENTS = {
+    "erase-history": "--yes",
     "replicated skip": "/a 1 0 --dry-run",
     "top": "--once --interval 0.1",
     "member add": "1 127.0.0.1:1 --no-wait",
