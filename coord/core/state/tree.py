@@ -41,6 +41,9 @@ REPORT_INTERVAL_MS: Final = 60_000
 MAX_CACHED_PARENTS: Final[Annotated[int, Limit(smallest=1)]] = 2000
 """Number of parents for which `Tree.ancestor_acls` keeps its result."""
 
+MAX_CACHED_PARENT_LENGTH: Final = 200
+"""Longest path of such a parent. The cache has a copy of each path, which no quota counts."""
+
 AncestorAcls = tuple[tuple[int, Acl], ...]
 """The ACLs of the ancestors of a znode that not every client may list, each with the length of the ancestor's path."""
 
@@ -150,7 +153,8 @@ class Tree:
                 acls = (*acls, (len(above or ROOT), acl))
             if len(self._ancestor_acls) >= MAX_CACHED_PARENTS:
                 self._ancestor_acls.clear()
-            self._ancestor_acls[above] = acls
+            if len(above) <= MAX_CACHED_PARENT_LENGTH:
+                self._ancestor_acls[above] = acls
         return acls
 
     def descendants(self, path: str) -> int:
