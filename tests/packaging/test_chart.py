@@ -15,6 +15,7 @@ import pytest
 
 from coord.core.config import Limits
 from coord.core.state.acl import digest_of
+from coord.core.state.history.change_history import MAX_BACKLOG_BYTES
 from coord.core.state.leases import MAX_SESSIONS_BYTES
 from coord.version import __version__
 from coord_client import ACL
@@ -201,6 +202,7 @@ def test_memory_limit_covers_each_limit_of_memory() -> None:
 
     state = 2 * limits.pop("max_state_bytes") + MAX_SESSIONS_BYTES
     needed = 2 * state + int(flags["max_state_bytes"]) + sum(limits.values()) + (512 << 20)
+    needed += int(flags["history_memory_bytes"]) + MAX_BACKLOG_BYTES
 
     assert container["resources"]["limits"]["memory"] == f"{needed >> 20}Mi"
 
