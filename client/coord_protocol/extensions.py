@@ -217,7 +217,8 @@ class RaiseCountersRequest(Record):
     """Raise the version of a znode, and its count of created children, which numbers its sequential children.
 
     This is an operation of a multi, with the opcode 1028. A value of -1 leaves that counter as it is. Watches see a
-    write of the same data.
+    write of the same data. If that data is longer than 4 KiB, the history records the operation like a new ACL instead,
+    which is no event for watches that resume.
 
     The error is BadVersion if a counter would decrease, or if the version has overflowed. The client needs the
     permission ADMIN, unless the same multi has created the znode. Only the superuser may raise the root's counters.

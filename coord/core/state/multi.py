@@ -180,7 +180,8 @@ class Multi:
         if not isinstance(outcome, Znode):
             return outcome
         self._undo.append((tree.replace_counters, (path, old)))
-        self._record(self._recorder.written(path, zxid, outcome, old, self._session))
+        assert old is not None, "a znode existed before its counters were raised"
+        self._record(self._recorder.counters_raised(path, zxid, outcome, old, self._session))
         if self._watches.connections:
             self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return None

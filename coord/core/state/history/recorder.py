@@ -16,6 +16,9 @@ from coord_protocol.records import EventType
 _CREATED: Final = int(EventType.CREATED)
 _DATA_CHANGED: Final = int(EventType.DATA_CHANGED)
 
+MAX_REPEATED_DATA_BYTES: Final = 4096
+"""Longest data that is recorded for a command that neither contains nor removes it."""
+
 _REASONS: Final = {
     EndReason.EXPIRED: DeletionReason.EXPIRED,
     EndReason.CLOSED: DeletionReason.SESSION_CLOSED,
@@ -61,6 +64,12 @@ class Recorder:
     def acl_replaced(self, path: str, zxid: int, old: Znode, author: Session) -> RecordedChange:
         """Describe a new ACL. Without the data, a short command cannot cause a long record."""
         return replace(self.written(path, zxid, old, None, author), type=EventType.NONE, data=None)
+
+    def counters_raised(self, path: str, zxid: int, znode: Znode, old: Znode, author: Session) -> RecordedChange:
+        """Describe a raiseCounters as a write of the same data. Long data is left out, as for a new ACL."""
+        if len(old.data or b"") > MAX_REPEATED_DATA_BYTES:
+            return self.acl_replaced(path, zxid, old, author)
+        return self.written(path, zxid, znode, old, author)
 
     def deleted(self, path: str, zxid: int, old: Znode, author: Session) -> RecordedChange:
         """Describe a client's delete."""
