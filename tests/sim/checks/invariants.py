@@ -38,9 +38,10 @@ from coord.core.replica.inputs import ReplicaReady
 from coord.core.replica.messages import ChainReport, Deltas, PeerMessage
 from coord.core.replica.replica import Replica
 from coord.core.state.history.change_history import ChangeHistory
+from coord.core.state.leases import EndReason, Lease
 from coord.core.state.machine import Machine, OnOutcome, Origin
 from coord.core.state.members import Members
-from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, Outcome
+from coord.core.state.outcomes import MAX_EVENTS_PER_STEP, Outcome, Steps
 from coord.core.state.policies import Policies
 from coord.core.state.replicated_state import ReplicatedState
 from coord.core.state.znode import Znode
@@ -139,6 +140,8 @@ class Invariants:
 
         self._read_batches: dict[MemberId, int] = {}
         self._digests: dict[Index, bytes] = {}
+        self._closed: set[int] = set()
+        """Sessions that their own clients have closed."""
         self._histories: list[ChangeHistory] = []
         """Histories for watches of all processes that have ever run."""
         self.living: dict[int, float] = {}
@@ -234,7 +237,7 @@ class Invariants:
         self.chain.on_replica(server, parts)
         self._configurations[server.member] = raft.configuration, raft.configuration
         self.merges.observe(parts)
-        steps, adopt, take_ready = machine.steps, machine.adopt, replica.take_ready
+        steps, adopt, end, take_ready = machine.steps, machine.adopt, machine._end, replica.take_ready
 
         def observed_take_ready() -> ReplicaReady:
             ready = take_ready()
@@ -260,6 +263,12 @@ class Invariants:
             adopt(state)
             self.check_digest(server.member, machine)
 
+        def observed_end(lease: Lease, how: EndReason, zxid: int, author: Lease | None) -> Steps:
+            if how is EndReason.CLOSED:
+                self._closed.add(lease.id)
+            return end(lease, how, zxid, author)
+
+        machine._end = observed_end  # type: ignore[method-assign]
         replica.take_ready = observed_take_ready  # type: ignore[method-assign]
         machine.steps = observed_steps  # type: ignore[method-assign]
         machine.adopt = observed_adopt  # type: ignore[method-assign]
@@ -427,6 +436,8 @@ class Invariants:
         ended = [lease for lease in self.living if lease not in table]
         if ended or len(table) != len(self.living):
             for lease in sorted(ended):
+                if lease in self._closed:  # a client may close its session directly after a reply
+                    self._book.answered_at.pop(lease, None)
                 self._book.on_end(lease, self.living[lease], self._timeline.now)
             self.living = {lease.id: lease.ttl_ms / 1000 for lease in table.values()}
         if ended:
