@@ -49,7 +49,7 @@ PIECE_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024
 """Approximate size of a piece of a snapshot, and of the chunks that are read and sent: a millisecond of work."""
 
 MAX_HISTORY_BYTES: Final[Annotated[int, Limit(smallest=2000)]] = 1024**3
-"""Default size limit for the files of the history: about four million changes of small znodes."""
+"""Default size limit for the files of the history: about 3.5 million changes of small znodes."""
 
 
 Seconds = Annotated[float, "duration"]

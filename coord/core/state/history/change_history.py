@@ -34,10 +34,10 @@ MAX_CACHED_FILES: Final[Annotated[int, Limit(smallest=1)]] = 4
 """Number of files that stay in memory after a read. A client often needs several pages of one file."""
 
 CHANGE_BYTES: Final = 600
-"""Memory of a recorded change, without path, data and ACLs (measured)."""
+"""Estimated memory of a recorded change in bytes, without path, data and ACLs."""
 
 REPEATED_WRITE_BYTES: Final = 350
-"""The same for a `RepeatedWrite`."""
+"""Estimated memory of a `RepeatedWrite` in bytes, without path and data."""
 
 PRESENT: Final = Position(1 << 63)
 """End of the open segment."""

@@ -110,8 +110,7 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
 
 class RepeatedWrite(msgspec.Struct, array_like=True, gc=False, tag_field="row", tag=1):
     """A write of data that follows another write of the same znode in the same segment, without other changes to that
-    znode in between. Most writes of a busy cluster are of this kind. They take half the time and space of a
-    `RecordedChange` (measured)."""
+    znode in between. With 100 bytes of data, it takes half the time and space of a `RecordedChange` (measured)."""
 
     zxid: int
     time_ms: int
