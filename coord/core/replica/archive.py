@@ -13,6 +13,7 @@ from the other members, the newest file first. So replacing the members one by o
 
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 from math import inf
 from typing import Annotated, Final
 
@@ -28,6 +29,7 @@ from coord.core.replica.subsystem import Subsystem
 from coord.core.state.history.change_history import FileRead, last_acl_of
 from coord.core.state.history.changes import Position, Segment
 from coord.core.state.history.files import FileHead, decode_body, decode_head, encode_body, encode_head, encode_segment
+from coord.core.state.history.path_filter import filter_of
 from coord_protocol.status import HistoryStatus, ServerStatus
 
 FILE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 1024 * 1024
@@ -164,7 +166,8 @@ class Archive(Subsystem):
         end_ms = min(last.end_ms, self._context.clock.wall_ms)  # a leader's clock may be years ahead
         cluster = self._context.machine.cluster
         limits = first.start, first.start_ms, last.end, end_ms
-        return HistoryFile(FileHead(0 if cluster is None else cluster.id, *limits, len(body), last_acls), body)
+        paths = filter_of(chain.from_iterable(one.paths for one in segments))
+        return HistoryFile(FileHead(0 if cluster is None else cluster.id, *limits, len(body), last_acls, paths), body)
 
     def _on_written(self, written: HistoryWritten) -> None:
         history, request, self._writing = self._history, self._writing, None
@@ -329,7 +332,7 @@ class Backfill:
         history, before = self._history, Position(fetch.zxid, fetch.skip)
         if before <= history.stored_from:
             self._context.outbox.send(sender, HistoryCopy(fetch, b"", b""))
-        elif (head := history.file_before(before)) is None:
+        elif (head := next(history.files_before(before), None)) is None:
             machine = self._context.machine
             if before.zxid <= machine.applied_index:
                 history.flush(machine.applied_index, machine.wall_ms)

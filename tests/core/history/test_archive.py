@@ -3,6 +3,7 @@
 import errno
 import os
 from collections.abc import Callable
+from itertools import accumulate
 from typing import Any
 
 import pytest
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 
 from coord.core.raft.types import MemberId
 from coord.core.replica import archive
-from coord.core.replica.disk_requests import DiskRequest, ReadHistory, WriteHistory
+from coord.core.replica.disk_requests import DiskRequest, HistoryRead, ReadHistory, WriteHistory
 from coord.core.replica.events import HistoryShortened, PeerRefused
 from coord.core.replica.inputs import FromPeer
 from coord.core.replica.messages import FetchHistory, HistoryCopy
@@ -27,6 +28,7 @@ from coord_protocol.extensions import (
     ReadHistoryRequest,
 )
 from coord_protocol.multi import encode_multi_request
+from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode
 from tests.core.history.reading import SMALL_MEMORY, User, files_of, small_world
@@ -62,6 +64,18 @@ def stall(world: World, kind: type, patch: pytest.MonkeyPatch) -> Callable[[], N
     return end
 
 
+def record_reads(patch: pytest.MonkeyPatch) -> list[ReadHistory]:
+    """Return the list to which all later reads of files are added."""
+    requests, read = list[ReadHistory](), HistoryFiles.read
+
+    def record(self: HistoryFiles, request: ReadHistory) -> HistoryRead:
+        requests.append(request)
+        return read(self, request)
+
+    patch.setattr(HistoryFiles, "read", record)
+    return requests
+
+
 def test_changes_are_read_from_files_in_both_directions() -> None:
     world = small_world()
     user = User(world)
@@ -73,6 +87,39 @@ def test_changes_are_read_from_files_in_both_directions() -> None:
     assert (past.values, past.has_gap) == (values, False)
     assert [version.data for change in past.changes for version in change.old_znode] == values[:-1]
     assert [data for _, data in user.watched("/a")] == values
+
+
+@pytest.mark.parametrize("path", ["/quiet/a", "/quiet" + "/long-name" * 40])
+def test_query_reads_only_the_files_of_its_subtree(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    world = small_world()
+    user = User(world)
+    user.count("/busy-before", 200)
+    for ancestor in accumulate(path.split("/")[:-1], "{}/{}".format):
+        if ancestor:
+            user.create(ancestor)
+    values = user.count(path, 3)
+    user.count("/busy-after", 200)
+    reads = record_reads(monkeypatch)
+
+    past, watched = user.past(path), user.watched(path)
+
+    assert (past.values, past.has_gap) == (values, False)
+    assert [data for _, data in watched] == values
+    assert 0 < len(reads) <= 4 < len(files_of(world).names()) / 3
+    assert user.past("/quiet").values[-3:] == user.past(parent_of(path)).values[-3:] == values
+
+
+def test_refused_query_reads_no_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = small_world()
+    user = User(world)
+    user.count("/a", 200)
+    user.set_acl("/a", (ACL(31, "ip", "10.9.9.9"),))
+    reads = record_reads(monkeypatch)
+
+    code, _ = user.client.ask(OpCode.READ_CHANGES, ReadChangesRequest("/a", True, 0, 0, False, False))
+
+    assert code == Code.NO_AUTH
+    assert not reads
 
 
 def test_repeated_writes_have_the_stats_that_the_tree_had() -> None:

@@ -10,11 +10,13 @@ control for each watch.
 the past states of subtrees from it.
 
 A page comes from the segments in memory, or from one file. A request waits for that file before it looks at any
-change, so that each page is made from one state.
+change, so that each page is made from one state. Files that have no changes of the subtree are skipped.
 """
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import islice
+from operator import attrgetter
 from typing import Annotated, Final
 
 from coord.core.frontend import reply_encoding
@@ -25,6 +27,7 @@ from coord.core.state.acl import READ, Acl, memory_of, permits, shown_to
 from coord.core.state.history.change_history import FileRead
 from coord.core.state.history.changes import Position, RecordedChange, Segment
 from coord.core.state.history.files import FileHead
+from coord.core.state.history.path_filter import may_have
 from coord.core.state.leases import Identification
 from coord.core.state.machine import Machine
 from coord.core.state.restore import INDEX_JUMP
@@ -55,6 +58,9 @@ MAX_PAGE_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 512 *
 MAX_COMPARED_ZNODES: Final[Annotated[int, Limit(smallest=1)]] = 2000
 """Size of the largest subtree whose zxids are compared with a position that is older than the history."""
 
+MAX_SKIPPED_FILES: Final[Annotated[int, Limit(smallest=1)]] = 500
+"""Number of skipped files at which a page ends: about two milliseconds."""
+
 _WORK_PER_CHANGE: Final = 40
 """Work of decoding and encoding one change."""
 
@@ -69,11 +75,6 @@ class _Selection:
     """The changes that one page shows to its client, and the page's limits."""
 
     def __init__(self, machine: Machine, caller: Caller, root: str, scope: HistoryScope) -> None:
-        """Raises `RequestRefused` unless the client may ask for the changes at `root`."""
-        if not is_valid_path(root):
-            raise RequestRefused(Code.BAD_ARGUMENTS)
-        if root in machine.znodes and not _may_read(caller, machine.znodes[root]):
-            raise RequestRefused(Code.NO_AUTH)
         self._machine = machine
         self._caller = caller
         self._root = root
@@ -143,11 +144,25 @@ class ChangesHandler:
         self._history = machine.history
         self._watches = watches
 
-    def _reply(self, xid: int, head: FileHead | None, fill: _Fill) -> bytes | ReplySteps:
-        """Return the reply that `fill` makes of the file `head`, or else of the segments in memory."""
-        if head is None:
-            return reply_encoding.ok(xid, self._machine.applied_index, fill(self._history.segments))
-        return self._reply_from_file(xid, self._history.read(head), fill)
+    def _check_root(self, caller: Caller, root: str) -> None:
+        """Raise `RequestRefused` unless the client may ask for the changes at `root`."""
+        if not is_valid_path(root):
+            raise RequestRefused(Code.BAD_ARGUMENTS)
+        if root in self._machine.znodes and not _may_read(caller, self._machine.znodes[root]):
+            raise RequestRefused(Code.NO_AUTH)
+
+    def _reply(self, xid: int, root: str, files: Iterable[FileHead], fill: _Fill) -> bytes | ReplySteps:
+        """Return the reply that `fill` makes of the next `files`, or without files of the segments in memory."""
+        skipped: list[Segment] = []
+        for head in islice(files, MAX_SKIPPED_FILES):
+            if not may_have(head.paths, root):
+                skipped.append(head.without_changes())
+            elif skipped:
+                break
+            else:
+                return self._reply_from_file(xid, self._history.read(head), fill)
+        segments = sorted(skipped, key=attrgetter("start")) or self._history.segments
+        return reply_encoding.ok(xid, self._machine.applied_index, fill(segments))
 
     def _reply_from_file(self, xid: int, read: FileRead, fill: _Fill) -> ReplySteps:
         """Wait for a file. If the disk is slow, or the file was removed meanwhile, `fill` gets no segments."""
@@ -165,8 +180,9 @@ class ChangesHandler:
         request = ReadChangesRequest.decode(frame, BODY)
         if min(request.after, request.skip) < 0:
             raise RequestRefused(Code.BAD_ARGUMENTS)
-        head = self._history.file_after(Position(request.after, request.skip))
-        return self._reply(xid, head, partial(self._page_of_changes, caller, request))
+        self._check_root(caller, request.path)
+        files = self._history.files_after(Position(request.after, request.skip))
+        return self._reply(xid, request.path, files, partial(self._page_of_changes, caller, request))
 
     def _page_of_changes(self, caller: Caller, request: ReadChangesRequest, segments: Iterable[Segment]) -> bytes:
         machine, start = self._machine, self._history.start
@@ -221,9 +237,10 @@ class ChangesHandler:
         request = ReadHistoryRequest.decode(frame, BODY)
         if min(request.before, request.skip) < 0 or not min(HistoryScope) <= request.scope <= max(HistoryScope):
             raise RequestRefused(Code.BAD_ARGUMENTS)
+        self._check_root(caller, request.path)
         before = min(Position(request.before, request.skip), Position(self._machine.applied_index))
-        head = self._history.file_before(before) if before <= self._history.segments[0].start else None
-        return self._reply(xid, head, partial(self._page_of_history, caller, request, before))
+        files = self._history.files_before(before) if before <= self._history.segments[0].start else ()
+        return self._reply(xid, request.path, files, partial(self._page_of_history, caller, request, before))
 
     def _page_of_history(
         self, caller: Caller, request: ReadHistoryRequest, before: Position, segments: Iterable[Segment]

@@ -6,8 +6,9 @@ older parts. So one position says how far the history reaches, and a missing cha
 
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import islice
 from operator import attrgetter
 from typing import Annotated, Final
 
@@ -123,7 +124,11 @@ class ChangeHistory:
         if replaced is not None:
             size += len(replaced[0] or b"")
         if change.access is not None:
-            size += self._record_acls(change)
+            size += 8 * len(change.ancestor_acls)
+            if len(self._rows) > 1:
+                size += self._record_acls(change)
+            else:  # otherwise each write below a long ACL would fill a segment, and each segment stores that ACL again
+                self._segment_bytes += self._record_acls(change)
         if change.type == _NEW_ACL:
             self._runs.clear()  # the descendants of the znode have other `ancestor_acls` now
         self._room -= size
@@ -162,7 +167,7 @@ class ChangeHistory:
             if id(acl) not in self._acl_ids:
                 self._acl_ids.add(id(acl))
                 size += memory_of(acl)
-        return size + 8 * len(change.ancestor_acls)
+        return size
 
     def flush(self, zxid: int, time_ms: int) -> None:
         """Let the archive store all changes. The arguments are the machine's `applied_index` and `wall_ms`."""
@@ -247,17 +252,18 @@ class ChangeHistory:
         self.last_acls.add_oldest(entry for entry in head.last_acls if entry.zxid <= self.start.zxid + 1)
         self.files.appendleft(head)
 
-    def file_after(self, position: Position) -> FileHead | None:
-        """Return the file with the changes that follow `position`; None if memory has them, or if they are missing."""
-        if not self.stored_from <= position < self.segments[0].start:
-            return None
-        return self.files[bisect_right(self.files, position, key=_START) - 1]
+    def files_after(self, position: Position) -> Iterator[FileHead]:
+        """Yield the files with the changes that follow `position`, the oldest first. Yields nothing if memory has these
+        changes, or if the first of them are missing."""
+        if self.stored_from <= position < self.segments[0].start:
+            yield from islice(self.files, bisect_right(self.files, position, key=_START) - 1, None)
 
-    def file_before(self, position: Position) -> FileHead | None:
-        """Return the file with the changes that precede `position`, or None."""
-        if not self.stored_from < position <= self.stored_until or not self.files:
-            return None
-        return self.files[bisect_left(self.files, position, key=_END)]
+    def files_before(self, position: Position) -> Iterator[FileHead]:
+        """Yield the files with the changes that precede `position`, the newest first. Yields nothing if the last of
+        these changes are in no file."""
+        if self.stored_from < position <= self.stored_until and self.files:
+            later = len(self.files) - 1 - bisect_left(self.files, position, key=_END)
+            yield from islice(reversed(self.files), later, None)
 
     def read(self, head: FileHead) -> FileRead:
         """Return the content of a file. Unless it is cached, the archive asks the disk for it."""

@@ -6,7 +6,7 @@ one path leaves out nearly all changes.
 
 from collections.abc import Iterable, Sequence
 from functools import cached_property
-from typing import Any, Final, Self, TypeVar
+from typing import Annotated, Any, Final, Self, TypeVar
 
 import msgspec
 from msgspec import Raw
@@ -47,6 +47,9 @@ class FileHead(msgspec.Struct, frozen=True, array_like=True):
 
     last_acls: list[LastAcl]
 
+    paths: Annotated[bytes, msgspec.Meta(min_length=1)]
+    """Filter of the changes' paths (`coord.core.state.history.path_filter`)."""
+
     @property
     def name(self) -> str:
         return name_of(self.start)
@@ -54,6 +57,10 @@ class FileHead(msgspec.Struct, frozen=True, array_like=True):
     def precedes(self, position: Position) -> bool:
         """Return whether the file has the part of the history that ends at `position`."""
         return self.start < position <= self.end
+
+    def without_changes(self) -> Segment:
+        """Return the file's range as an empty segment, for a query that needs none of the file's changes."""
+        return Segment(self.start, self.start_ms, self.end, self.end_ms, (), (), ())
 
     def until(self, end: Position) -> Self:
         """Return the head of the file's part before `end`. Files of different members overlap."""
@@ -72,7 +79,7 @@ class _StoredSegment(msgspec.Struct, array_like=True, gc=False):
     paths: list[str]
     acls: Raw
 
-    chunks: list[bytes]
+    chunks: list[memoryview]
     """The rows, as lists of `_ROWS_PER_CHUNK`. With one list, a search for one path takes twice as long
     (measured)."""
 
