@@ -70,7 +70,7 @@ PHASES: Final[Sequence[tuple[Phase, object, str]]] = (
 SYSTEM_CALLS: Final[Sequence[tuple[Count, object, str]]] = (
     (Count.EPOLL, Epoll, "poll"),
     (Count.EPOLL, PortablePoller, "poll"),
-    (Count.READ, socket.socket, "recv"),
+    (Count.READ, socket.socket, "recv_into"),
     (Count.READ, Wakeup, "clear"),
     (Count.WRITE, socket.socket, "send"),
     (Count.WRITE, Wakeup, "set"),
