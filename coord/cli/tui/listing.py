@@ -71,7 +71,7 @@ def _columns(
             lambda holding, _: _holder(holding),
             for_holder,
             share=2,
-            most=max(min(longest, 64), 10),
+            most=max(longest, 10),
             is_path=True,
         ),
         Column("held", lambda holding, _: held_for(model, holding, holding.holders[0]), 7, rank=2, to_right=True),
