@@ -9,6 +9,8 @@ Commands connect only through `ClusterOptions`, so that each connection has the 
 user's credentials and operator rights are used only at the cluster for which they are meant.
 """
 
+import getpass
+import socket
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -260,7 +262,8 @@ class ClusterOptions:
                 async with self.connect(connect_timeout=self.timeout, read_only=True) as client:
                     if await _may_read(client, reads, self.timeout):
                         return await in_session(client)
-            async with self.connect(connect_timeout=self.timeout, read_only=read_only) as client:
+            name = _author() if writes else None
+            async with self.connect(connect_timeout=self.timeout, read_only=read_only, name=name) as client:
                 return await in_session(client)
 
         with errors_as_exit_codes(writes=writes):
@@ -285,6 +288,15 @@ class ClusterOptions:
         if not statuses or diagnosis.leader is not None:
             return ""
         return f"{self.servers}: {diagnosis.summary}; see `coord status`"
+
+
+def _author() -> str:
+    """Return the name under which the history shows the writes of this command: `USER@HOST`."""
+    try:
+        user = getpass.getuser()
+    except (KeyError, OSError):  # a container's user often has no name
+        user = "unknown"
+    return f"{user}@{socket.gethostname()}"
 
 
 async def _await_election(client: Client, timeout: float) -> None:

@@ -1,5 +1,7 @@
 """`coord history`, `coord erase-history` and --at."""
 
+import getpass
+import socket
 import time
 from collections.abc import Iterator
 from datetime import datetime
@@ -98,6 +100,15 @@ def test_versions_have_time_author_and_diff(shell: Shell, client: Client) -> Non
     assert round(seconds(head.split()[0]) * 1000) == stat.mtime
     assert "deployer" in head
     assert diff == ["   host=a", "  -port=1", "  +port=2"]
+
+
+def test_author_of_a_command_is_its_user(shell: Shell) -> None:
+    shell.ask("put", "/config", "1")
+    shell.ask("rm", "/config")
+
+    changes = shell.ask("history", "/config", "--json").document["changes"]
+
+    assert [each["author"]["name"] for each in changes] == [f"{getpass.getuser()}@{socket.gethostname()}"] * 2
 
 
 def test_hostile_binary_and_huge_values_are_safe_to_print(shell: Shell) -> None:
