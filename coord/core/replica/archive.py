@@ -33,7 +33,7 @@ from coord.core.state.history.path_filter import filter_of
 from coord_protocol.status import HistoryStatus, ServerStatus
 
 FILE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 1024 * 1024
-"""Size at which a file ends. Reading and searching a file takes about two milliseconds."""
+"""Size at which a file ends. Reading and searching a file takes about five milliseconds."""
 
 MAX_LAST_ACL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 32 * 1024 * 1024
 """Memory limit for `LastAcls`: about 50,000 deleted znodes whose ACLs were replaced."""
@@ -166,7 +166,7 @@ class Archive(Subsystem):
         end_ms = min(last.end_ms, self._context.clock.wall_ms)  # a leader's clock may be years ahead
         cluster = self._context.machine.cluster
         limits = first.start, first.start_ms, last.end, end_ms
-        paths = filter_of(chain.from_iterable(one.paths for one in segments))
+        paths = filter_of(chain.from_iterable(one.paths for one in segments), first.start.zxid)
         return HistoryFile(FileHead(0 if cluster is None else cluster.id, *limits, len(body), last_acls, paths), body)
 
     def _on_written(self, written: HistoryWritten) -> None:

@@ -14,7 +14,7 @@ from coord.core.replica.disk_requests import HistoryFile, HistoryRead, HistoryWr
 from coord.core.state.history.changes import Position
 from coord.core.state.history.files import SUFFIX, FileHead, decode_body, decode_head, encode_head, name_of
 from coord.server.storage.files import Files
-from coord.server.storage.snapshot_format import STATE, Piece, encode_piece, intact_piece, piece_head
+from coord.server.storage.snapshot_format import PIECE_HEAD, STATE, Piece, encode_piece, intact_piece, piece_head
 
 HISTORY_NAME: Final = "history"
 
@@ -94,10 +94,9 @@ class HistoryFiles:
 
     def read(self, request: ReadHistory) -> HistoryRead:
         """Return the body of a file, if it is intact."""
-        name = request.head.name
         try:
             with suppress(ValueError):
-                if (head := self._piece(name, 0, _HEAD)) and (body := self._piece(name, head.end, _BODY)):
+                if body := self._piece(request.head.name, _BODY, request.head.size):
                     return HistoryRead(body.data, decode_body(request.head, body.data))
         except OSError:
             return HistoryRead(None)
@@ -105,14 +104,16 @@ class HistoryFiles:
 
     def _head_of(self, name: str) -> FileHead | None:
         with suppress(ValueError):
-            if piece := self._piece(name, 0, _HEAD):
+            if piece := self._piece(name, _HEAD):
                 return decode_head(piece.data)
         return None
 
-    def _piece(self, name: str, offset: int, number: int) -> Piece | None:
+    def _piece(self, name: str, number: int, body_bytes: int = 0) -> Piece | None:
         """Return None if the piece is damaged or missing. Raises `OSError` if the process lacks resources."""
         try:
-            return intact_piece(self._files, name, offset, self._files.size(name), number, None)
+            size = self._files.size(name)
+            offset = 0 if number == _HEAD else max(size - body_bytes - PIECE_HEAD.size, 0)
+            return intact_piece(self._files, name, offset, size, number, None)
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
                 raise

@@ -27,7 +27,6 @@ from coord.core.state.acl import READ, Acl, memory_of, permits, shown_to
 from coord.core.state.history.change_history import FileRead
 from coord.core.state.history.changes import Position, RecordedChange, Segment
 from coord.core.state.history.files import FileHead
-from coord.core.state.history.path_filter import may_have
 from coord.core.state.leases import Identification
 from coord.core.state.machine import Machine
 from coord.core.state.restore import INDEX_JUMP
@@ -78,6 +77,7 @@ class _Selection:
         self._machine = machine
         self._caller = caller
         self._root = root
+        self._below = join(root, "")
         self._scope = scope
         self._work = 0
         self.size = 0
@@ -89,17 +89,17 @@ class _Selection:
 
     def indexes(self, segment: Segment, start: Position, end: Position) -> list[int]:
         """Return the indexes of a segment's changes between two positions whose paths are in the scope."""
-        first, root, below = segment.index_of(start), self._root, join(self._root, "")
-        paths = segment.paths[first : segment.index_of(end)]
-        self._work += 1 + len(paths)
-        if root not in "".join(paths):  # several times as fast as the comparisons below
-            return []
-        if self._scope is HistoryScope.ZNODE:
-            return [index for index, path in enumerate(paths, first) if path == root]
-        found = [index for index, path in enumerate(paths, first) if path == root or path.startswith(below)]
-        if self._scope is HistoryScope.SUBTREE:
-            return found
-        return [index for index in found if "/" not in paths[index - first][len(below) :]]
+        between = range(segment.index_of(start), segment.index_of(end))
+        self._work += 1 + len(segment.zxids) - between.start
+        found = segment.find(self._root, between.start)
+        return [index for index, path in found if index in between and self._is_in_scope(path)]
+
+    def _is_in_scope(self, path: str) -> bool:
+        if path == self._root:
+            return True
+        if self._scope is HistoryScope.ZNODE or not path.startswith(self._below):
+            return False
+        return self._scope is HistoryScope.SUBTREE or "/" not in path[len(self._below) :]
 
     def take(self, segment: Segment, index: int) -> RecordedChange:
         self._work += _WORK_PER_CHANGE
@@ -154,13 +154,17 @@ class ChangesHandler:
     def _reply(self, xid: int, root: str, files: Iterable[FileHead], fill: _Fill) -> bytes | ReplySteps:
         """Return the reply that `fill` makes of the next `files`, or without files of the segments in memory."""
         skipped: list[Segment] = []
-        for head in islice(files, MAX_SKIPPED_FILES):
-            if not may_have(head.paths, root):
+        heads = islice(files, MAX_SKIPPED_FILES)
+        for head in heads:
+            if not head.may_have(root):
                 skipped.append(head.without_changes())
             elif skipped:
                 break
             else:
-                return self._reply_from_file(xid, self._history.read(head), fill)
+                read = self._history.read(head)
+                if (following := next(heads, None)) and following.may_have(root):
+                    self._history.read(following)  # the disk reads it while the client handles this page
+                return self._reply_from_file(xid, read, fill)
         segments = sorted(skipped, key=attrgetter("start")) or self._history.segments
         return reply_encoding.ok(xid, self._machine.applied_index, fill(segments))
 

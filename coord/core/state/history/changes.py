@@ -1,9 +1,9 @@
 """A recorded change, its position in the history, and a segment of consecutive changes."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -13,6 +13,9 @@ from coord.core.state.acl import OPEN, Acl
 from coord.core.state.leases import Identification
 from coord.core.state.tree import AncestorAcls
 from coord.core.state.znode import NO_EXPIRY, Znode
+
+SEPARATOR: Final = "\0"
+"""A character that no path contains."""
 
 
 class Position(NamedTuple):
@@ -140,11 +143,25 @@ class Segment:
     end: Position
     end_ms: int
     zxids: Sequence[int]
-    paths: Sequence[str]
+
+    paths: Sequence[str] | str
+    """In a file, one text with `SEPARATOR` between the paths: decoding one text is faster than decoding many."""
+
     rows: Sequence[Row]
 
     memory: int = 0
     """Estimated memory of the changes in bytes; 0 in a file."""
+
+    def find(self, prefix: str, first: int) -> Iterator[tuple[int, str]]:
+        """Yield the index and the path of each change whose path begins with `prefix`. Changes before the index `first`
+        may be left out."""
+        index, joined = (0, self.paths) if isinstance(self.paths, str) else (first, SEPARATOR.join(self.paths[first:]))
+        text, wanted, counted = f"{SEPARATOR}{joined}{SEPARATOR}", SEPARATOR + prefix, 0
+        while (start := text.find(wanted, counted)) >= 0:
+            index += text.count(SEPARATOR, counted, start)
+            counted = text.index(SEPARATOR, start + 1)
+            yield index, text[start + 1 : counted]
+            index += 1
 
     def change(self, index: int) -> RecordedChange:
         row = self.rows[index]

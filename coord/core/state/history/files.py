@@ -9,12 +9,14 @@ from functools import cached_property
 from typing import Annotated, Any, Final, Self, TypeVar
 
 import msgspec
+from lz4.block import compress, decompress
 from msgspec import Raw
 from msgspec.structs import replace
 
 from coord.core.raft.types import Number
 from coord.core.state.acl import Acl, shared
-from coord.core.state.history.changes import Access, Position, Row, Segment
+from coord.core.state.history import path_filter
+from coord.core.state.history.changes import SEPARATOR, Access, Position, Row, Segment
 from coord.core.state.history.last_acls import LastAcl
 
 _T = TypeVar("_T")
@@ -48,7 +50,7 @@ class FileHead(msgspec.Struct, frozen=True, array_like=True):
     last_acls: list[LastAcl]
 
     paths: Annotated[bytes, msgspec.Meta(min_length=1)]
-    """Filter of the changes' paths (`coord.core.state.history.path_filter`)."""
+    """Filter of the changes' paths (`coord.core.state.history.path_filter`). Its salt is the zxid of `start`."""
 
     @property
     def name(self) -> str:
@@ -58,9 +60,13 @@ class FileHead(msgspec.Struct, frozen=True, array_like=True):
         """Return whether the file has the part of the history that ends at `position`."""
         return self.start < position <= self.end
 
+    def may_have(self, root: str) -> bool:
+        """Return False only if the file has no change at `root` or below it."""
+        return path_filter.may_have(self.paths, self.start.zxid, root)
+
     def without_changes(self) -> Segment:
         """Return the file's range as an empty segment, for a query that needs none of the file's changes."""
-        return Segment(self.start, self.start_ms, self.end, self.end_ms, (), (), ())
+        return Segment(self.start, self.start_ms, self.end, self.end_ms, (), "", ())
 
     def until(self, end: Position) -> Self:
         """Return the head of the file's part before `end`. Files of different members overlap."""
@@ -76,12 +82,12 @@ class _StoredSegment(msgspec.Struct, array_like=True, gc=False):
     end: Position
     end_ms: int
     zxids: list[int]
-    paths: list[str]
+    paths: str
     acls: Raw
 
     chunks: list[memoryview]
-    """The rows, as lists of `_ROWS_PER_CHUNK`. With one list, a search for one path takes twice as long
-    (measured)."""
+    """The rows, as lists of `_ROWS_PER_CHUNK` that are compressed with LZ4. A search for one path unpacks only a few
+    chunks, so most of its time depends on the size of the file."""
 
 
 class _StoredRows(Sequence[Row]):
@@ -89,10 +95,14 @@ class _StoredRows(Sequence[Row]):
 
     def __init__(self, stored: _StoredSegment) -> None:
         self._stored = stored
+        self._unpacked: tuple[int, list[Raw]] = -1, []
+        """Number and rows of the chunk that was used last."""
 
     @cached_property
     def _decoder(self) -> "msgspec.msgpack.Decoder[Row]":
         acls = _decode_acls(self._stored.acls)
+        if not acls:
+            return _OPEN_ROW
 
         def access_of(_: type, indexes: Any) -> Access:
             acl, ancestors = indexes
@@ -105,7 +115,9 @@ class _StoredRows(Sequence[Row]):
 
     def __getitem__(self, index: Any) -> Any:
         chunk, number = divmod(index, _ROWS_PER_CHUNK)
-        return self._decoder.decode(_decode_list(self._stored.chunks[chunk])[number])
+        if chunk != self._unpacked[0]:
+            self._unpacked = chunk, _decode_list(decompress(self._stored.chunks[chunk]))
+        return self._decoder.decode(self._unpacked[1][number])
 
 
 def encode_segment(segment: Segment) -> bytes:
@@ -123,9 +135,10 @@ def encode_segment(segment: Segment) -> bytes:
         return index_of(access.acl), [(length, index_of(acl)) for length, acl in access.ancestor_acls]
 
     encode, rows = msgspec.msgpack.Encoder(enc_hook=indexes_of).encode, segment.rows
-    chunks = [encode(rows[start : start + _ROWS_PER_CHUNK]) for start in range(0, len(rows), _ROWS_PER_CHUNK)]
+    starts = range(0, len(rows), _ROWS_PER_CHUNK)
+    chunks = [compress(encode(rows[start : start + _ROWS_PER_CHUNK])) for start in starts]
     limits = segment.start, segment.start_ms, segment.end, segment.end_ms
-    return _encode((*limits, segment.zxids, segment.paths, acls, chunks))
+    return _encode((*limits, segment.zxids, SEPARATOR.join(segment.paths), acls, chunks))
 
 
 def encode_body(segments: Iterable[bytes]) -> bytes:
@@ -136,7 +149,7 @@ def decode_body(head: FileHead, body: bytes) -> list[Segment]:
     """Return the segments from `head.start` to `head.end`. Raises `ValueError` if the body does not have them."""
     segments, position = [], head.start
     for stored in _decode(_SEGMENTS, body):
-        if stored.start != position or stored.end <= position or len(stored.zxids) != len(stored.paths):
+        if stored.start != position or stored.end <= position:
             break
         end, rows = min(stored.end, head.end), _StoredRows(stored)
         segments.append(Segment(position, stored.start_ms, end, stored.end_ms, stored.zxids, stored.paths, rows))
@@ -164,6 +177,7 @@ def _decode(decoder: "msgspec.msgpack.Decoder[_T]", data: bytes) -> _T:
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _HEAD: Final = msgspec.msgpack.Decoder(FileHead)
+_OPEN_ROW: Final["msgspec.msgpack.Decoder[Row]"] = msgspec.msgpack.Decoder(Row)
 _SEGMENTS: Final = msgspec.msgpack.Decoder(list[_StoredSegment])
 _decode_acls: Final = msgspec.msgpack.Decoder(list[Acl]).decode
 _decode_list: Final = msgspec.msgpack.Decoder(list[Raw]).decode

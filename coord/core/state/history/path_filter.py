@@ -20,8 +20,11 @@ MAX_PATH_LENGTH: Final = 256
 """Length to which paths are cut. The total length of a path's ancestors grows with the square of its depth."""
 
 
-def filter_of(paths: Iterable[str]) -> bytes:
-    """Return the filter for changes at `paths`."""
+def filter_of(paths: Iterable[str], salt: int) -> bytes:
+    """Return the filter for changes at `paths`.
+
+    `salt` differs between files. Many files have the same paths, and would otherwise have the same false positives.
+    """
     keys: set[str] = set()
     level = {path[:MAX_PATH_LENGTH] for path in set(paths)}
     while level:
@@ -30,18 +33,18 @@ def filter_of(paths: Iterable[str]) -> bytes:
     bits = bytearray(max(len(keys) * BITS_PER_PATH // 8, MIN_BYTES))
     count = 8 * len(bits)
     for key in keys:
-        number = crc32(key.encode()) % count
+        number = crc32(key.encode(), salt) % count
         bits[number >> 3] |= 1 << (number & 7)
     return bytes(bits)
 
 
-def may_have(path_filter: bytes, root: str) -> bool:
+def may_have(path_filter: bytes, salt: int, root: str) -> bool:
     """Return False only if the filter's changes include none at `root` or below it.
 
-    >>> path_filter = filter_of(["/locks/invoices/lock-0000000001"])
-    >>> [may_have(path_filter, root) for root in ("/", "/locks/invoices", "/locks/mail")]
+    >>> path_filter = filter_of(["/locks/invoices/lock-0000000001"], salt=7)
+    >>> [may_have(path_filter, 7, root) for root in ("/", "/locks/invoices", "/locks/mail")]
     [True, True, False]
     """
     key = "" if root == ROOT else root[:MAX_PATH_LENGTH]
-    number = crc32(key.encode()) % (8 * len(path_filter))
+    number = crc32(key.encode(), salt) % (8 * len(path_filter))
     return bool(path_filter[number >> 3] & 1 << (number & 7))
