@@ -28,8 +28,9 @@ MAX_BACKLOG_BYTES: Final[Annotated[int, Limit(smallest=20_000)]] = 256 * 1024 * 
 """Further memory for changes that wait for the disk. One transaction can delete that much data at once. Above this
 limit the history begins anew, because writes never wait for it."""
 
-SEGMENT_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 512 * 1024
-"""Memory at which a segment ends. Encoding a segment takes about a millisecond."""
+SEGMENT_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2 * 1024 * 1024
+"""Memory at which a segment ends. Encoding a segment takes two or three milliseconds. Each znode's first write in a
+segment is no `RepeatedWrite`, so small segments make writes slower."""
 
 MAX_CACHED_FILES: Final[Annotated[int, Limit(smallest=1)]] = 4
 """Number of files that stay in memory after a read. A client often needs several pages of one file."""
@@ -37,7 +38,7 @@ MAX_CACHED_FILES: Final[Annotated[int, Limit(smallest=1)]] = 4
 CHANGE_BYTES: Final = 600
 """Estimated memory of a recorded change in bytes, without path, data and ACLs."""
 
-REPEATED_WRITE_BYTES: Final = 350
+REPEATED_WRITE_BYTES: Final = 280
 """Estimated memory of a `RepeatedWrite` in bytes, without path and data."""
 
 PRESENT: Final = Position(1 << 63)
@@ -69,6 +70,9 @@ class _Run:
 
     znode: Znode
     """The result of the last write. Any other change of the znode replaces this object in the tree."""
+
+    path: str
+    """All writes of the run share this object, which saves memory, and the time to hash and to free their paths."""
 
     first: int
     last: int
@@ -140,14 +144,14 @@ class ChangeHistory:
         `record` the write."""
         run, index = self._runs.get(path), len(self._rows)
         if run is None or run.znode is not old or znode.owner:  # an owner can change its name
-            self._runs[path] = _Run(znode, index, index)
+            self._runs[path] = _Run(znode, path, index, index)
             return False
         zxid, data, by = znode.mzxid, znode.data, author.identification or author.describe()
         self._rows.append(RepeatedWrite(zxid, znode.mtime_ms, by, data, znode.version, run.first, run.last))
         self._zxids.append(zxid)
-        self._paths.append(path)
+        self._paths.append(run.path)
         run.znode, run.last = znode, index
-        self._room -= REPEATED_WRITE_BYTES + 4 * len(path) + len(data or b"")
+        self._room -= REPEATED_WRITE_BYTES + 4 * len(path) + len(data or b"")  # a file has each path
         if self._room <= 0:
             self._close(self._recorded_until, znode.mtime_ms)
         return True

@@ -23,7 +23,7 @@ _T = TypeVar("_T")
 
 SUFFIX: Final = ".changes"
 
-_ROWS_PER_CHUNK: Final = 16
+_ROWS_PER_CHUNK: Final = 64
 
 
 def name_of(start: Position) -> str:
