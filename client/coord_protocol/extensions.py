@@ -316,8 +316,8 @@ class ReadHistoryRequest(Record):
 
 
 class Actor(Record):
-    """A session or lease in the history. `kind` is "session", "lease", or "" for none. `name` and `address` are "" if
-    the client may not list the root."""
+    """A session or lease in the history, with its `id`. `kind` is "session", "lease", or "" for none. `name` and
+    `address` are "" if the client may not list the root."""
 
     id: int64
     kind: ustring

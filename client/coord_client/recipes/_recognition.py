@@ -44,8 +44,13 @@ class HoldingKind(StrEnum):
     """Kind of thing that a session or lease holds."""
 
     LOCK = "lock"
+    """Lock or read/write lock. The elections of kazoo and Curator look like locks."""
+
     ELECTION = "election"
+    """Election of this client library."""
+
     SEMAPHORE = "semaphore"
+    """Semaphore, whose permits can have several holders."""
 
     GROUP = "group"
     """Membership directory: a party, the instances of a service, or the participants of a barrier."""

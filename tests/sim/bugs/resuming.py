@@ -65,8 +65,9 @@ def position_that_is_too_old_is_not_reported(patch: pytest.MonkeyPatch) -> None:
 
 @bug(scenarios.CHANGES_DURING_RESTARTS, "a watch misses no event", is_slow=True)
 def history_does_not_begin_at_the_snapshot(patch: pytest.MonkeyPatch) -> None:
-    """A server that has started from a snapshot claims to have all changes."""
+    """A server that has started from a snapshot claims to have all changes, although it has no files."""
     patch.setattr(ChangeHistory, "restart", lambda self, zxid, time_ms: None)
+    patch.setattr(ChangeHistory, "use_files", lambda self, heads: None)
 
 
 @bug(scenarios.CHANGES, "a watch shows only what the client may read", is_slow=True)
