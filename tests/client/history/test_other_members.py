@@ -65,7 +65,8 @@ async def scene() -> AsyncIterator[Scene]:
             patch.setattr(cluster, "MEMORY_BYTES", SHORT_HISTORY)
             world.start(3)
         writer = await world.connect(servers=[1, 2])
-        zxids = [(await writer.put("/document", bytes(100_000))).mzxid for _ in range(VERSIONS)]
+        documents = [Random(seed).randbytes(100_000) for seed in range(VERSIONS)]  # the history is compressed
+        zxids = [(await writer.put("/document", document)).mzxid for document in documents]
         await trio.sleep(1)
         zxids.append((await writer.put("/document", b"last")).mzxid)
         assert (await (await world.connect(servers=[3])).status()).history.zxid > zxids[1]

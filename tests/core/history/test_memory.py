@@ -64,6 +64,7 @@ def test_history_counts_the_acls_that_only_it_keeps_alive() -> None:
     world = MachineWorld()
     client, history = world.session(), world.machine.history
     history.memory_bytes = 100_000
+    history.flush(world.zxid, 0)
     paths = [f"/{number}" for number in range(50)]
     for path in paths:
         client.create(path, acl=[*ANYONE, *[(1, "digest", f"{path}{entry}:{'x' * 1000}") for entry in range(20)]])
