@@ -4,6 +4,7 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
+from os.path import getsize
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
@@ -66,7 +67,7 @@ async def measure(changes: int) -> Figures:
                     "all versions of one znode, s": await seconds_of(partial(history.changes, path_of(1))),
                     "all holders of one lock, s": await seconds_of(partial(history.holders, "/locks/invoices")),
                     "one znode before all changes, s": await seconds_of(partial(history.read, path_of(2), at=before)),
-                    "files of the history, MB": (await client.status()).history.bytes / 1e6,
+                    "files of the history, MB": sum(map(getsize, Path(directory).rglob("*.changes"))) / 1e6,
                     "memory of the server, MB": resident_of(cluster.processes[1].pid),
                 }
 

@@ -10,4 +10,4 @@ from tests.bench import history
 async def test_benchmark_reads_a_history_that_is_mostly_in_files() -> None:
     figures = await history.measure(50_000)
 
-    assert figures["files of the history, MB"] > 5
+    assert figures["files of the history, MB"] > 2

@@ -117,11 +117,12 @@ class Archive(Subsystem):
         self._backfill.begin()
 
     def report(self, status: ServerStatus) -> ServerStatus:
-        history = self._history
+        history, unit = self._history, max(self._settings.max_bytes // 100, 1)
         reach = HistoryStatus(
             zxid=history.start.complete_after,
             since_ms=history.start_ms,
-            bytes=sum(head.size for head in history.files),
+            # The exact size would show whether a client's write was compressed together with an equal secret (CRIME).
+            bytes=sum(head.size for head in history.files) // unit * unit,
             max_bytes=self._settings.max_bytes,
         )
         return replace(status, history=reach)

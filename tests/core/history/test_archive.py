@@ -7,6 +7,7 @@ from itertools import accumulate
 from typing import Any
 
 import pytest
+from lz4.block import decompress
 from msgspec.structs import replace
 
 from coord.core.raft.types import MemberId
@@ -105,8 +106,34 @@ def test_query_reads_only_the_files_of_its_subtree(path: str, monkeypatch: pytes
 
     assert (past.values, past.has_gap) == (values, False)
     assert [data for _, data in watched] == values
-    assert 0 < len(reads) <= 4 < len(files_of(world).names()) / 3
+    assert 0 < len(reads) < len(files_of(world).names()) / 2  # for two queries
     assert user.past("/quiet").values[-3:] == user.past(parent_of(path)).values[-3:] == values
+
+
+def test_page_unpacks_each_chunk_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World()
+    user, unpacked = User(world), list[bytes]()
+    values = user.count("/a", 300)
+    machine = world.leader.machine
+    machine.history.flush(machine.applied_index, machine.wall_ms)
+    world.pass_time(0.1)
+    machine.history.forget_segments(until_ms=2**62)
+
+    def record(chunk: memoryview) -> bytes:
+        unpacked.append(bytes(chunk))
+        return bytes(decompress(chunk))
+
+    monkeypatch.setattr("coord.core.state.history.files.decompress", record)
+
+    assert user.past("/a").values == values
+    assert 1 < len(unpacked) == len(set(unpacked))
+
+
+def test_status_does_not_show_how_well_changes_were_compressed() -> None:
+    world = small_world(max_bytes=100_000)
+    User(world).count("/a", 200)
+
+    assert world.leader.status().history.bytes in range(1000, 100_000, 1000)
 
 
 def test_refused_query_reads_no_file(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -187,7 +187,8 @@ def check_memory(process: ServerParts, servers: int) -> None:
     requests = [replica.frontend.connections.table, replica.context.command_queue]
     archives = [replica.machine.history, *(one for one in replica._subsystems._all if isinstance(one, Archive))]
     file = 2 * (FILE_BYTES + SEGMENT_BYTES + command)  # encoded and decoded; three more files are written or received
-    history = config.history.memory_bytes + MAX_BACKLOG_BYTES + (MAX_CACHED_FILES + 3) * file
+    unpacked = MAX_CACHED_FILES * config.history.memory_bytes // 2
+    history = config.history.memory_bytes + MAX_BACKLOG_BYTES + (MAX_CACHED_FILES + 3) * file + unpacked
     parts: dict[str, tuple[Sequence[object], int]] = {
         "requests and answers": (requests, 2 * config.limits.max_waiting_bytes + queued + answers),
         "watches": ([replica.frontend.watches], config.limits.max_watch_bytes),

@@ -6,6 +6,7 @@ one path leaves out nearly all changes.
 
 from collections.abc import Iterable, Sequence
 from functools import cached_property
+from math import ceil
 from typing import Annotated, Any, Final, Self, TypeVar
 
 import msgspec
@@ -91,12 +92,12 @@ class _StoredSegment(msgspec.Struct, array_like=True, gc=False):
 
 
 class _StoredRows(Sequence[Row]):
-    """The rows of a stored segment. Each row is decoded when it is used."""
+    """The rows of a stored segment. A chunk is unpacked, and a row is decoded, when it is used."""
 
     def __init__(self, stored: _StoredSegment) -> None:
         self._stored = stored
-        self._unpacked: tuple[int, list[Raw]] = -1, []
-        """Number and rows of the chunk that was used last."""
+        self._unpacked: dict[int, list[Raw]] = {}
+        """Rows of the chunks that were used, by the number of the chunk. A `RepeatedWrite` needs up to three chunks."""
 
     @cached_property
     def _decoder(self) -> "msgspec.msgpack.Decoder[Row]":
@@ -115,9 +116,9 @@ class _StoredRows(Sequence[Row]):
 
     def __getitem__(self, index: Any) -> Any:
         chunk, number = divmod(index, _ROWS_PER_CHUNK)
-        if chunk != self._unpacked[0]:
-            self._unpacked = chunk, _decode_list(decompress(self._stored.chunks[chunk]))
-        return self._decoder.decode(self._unpacked[1][number])
+        if chunk not in self._unpacked:
+            self._unpacked[chunk] = _decode_list(decompress(self._stored.chunks[chunk]))
+        return self._decoder.decode(self._unpacked[chunk][number])
 
 
 def encode_segment(segment: Segment) -> bytes:
@@ -149,7 +150,9 @@ def decode_body(head: FileHead, body: bytes) -> list[Segment]:
     """Return the segments from `head.start` to `head.end`. Raises `ValueError` if the body does not have them."""
     segments, position = [], head.start
     for stored in _decode(_SEGMENTS, body):
-        if stored.start != position or stored.end <= position:
+        has_all_paths = stored.paths.count(SEPARATOR) + bool(stored.paths) == len(stored.zxids)
+        has_all_rows = len(stored.chunks) == ceil(len(stored.zxids) / _ROWS_PER_CHUNK)
+        if stored.start != position or stored.end <= position or not has_all_paths or not has_all_rows:
             break
         end, rows = min(stored.end, head.end), _StoredRows(stored)
         segments.append(Segment(position, stored.start_ms, end, stored.end_ms, stored.zxids, stored.paths, rows))

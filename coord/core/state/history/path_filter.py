@@ -19,6 +19,11 @@ MIN_BYTES: Final = 64
 MAX_PATH_LENGTH: Final = 256
 """Length to which paths are cut. The total length of a path's ancestors grows with the square of its depth."""
 
+MAX_KEYS: Final = 16_384
+"""Number of paths and ancestors in one filter: 16 KiB, and about ten milliseconds. A file with more is always read."""
+
+_ALL: Final = b"\xff"
+
 
 def filter_of(paths: Iterable[str], salt: int) -> bytes:
     """Return the filter for changes at `paths`.
@@ -29,11 +34,13 @@ def filter_of(paths: Iterable[str], salt: int) -> bytes:
     level = {path[:MAX_PATH_LENGTH] for path in set(paths)}
     while level:
         keys |= level
+        if len(keys) > MAX_KEYS:
+            return _ALL
         level = {key.rpartition("/")[0] for key in level} - keys
     bits = bytearray(max(len(keys) * BITS_PER_PATH // 8, MIN_BYTES))
-    count = 8 * len(bits)
+    modulus = _modulus(len(bits))
     for key in keys:
-        number = crc32(key.encode(), salt) % count
+        number = crc32(key.encode(), salt) % modulus
         bits[number >> 3] |= 1 << (number & 7)
     return bytes(bits)
 
@@ -46,5 +53,10 @@ def may_have(path_filter: bytes, salt: int, root: str) -> bool:
     [True, True, False]
     """
     key = "" if root == ROOT else root[:MAX_PATH_LENGTH]
-    number = crc32(key.encode(), salt) % (8 * len(path_filter))
+    number = crc32(key.encode(), salt) % _modulus(len(path_filter))
     return bool(path_filter[number >> 3] & 1 << (number & 7))
+
+
+def _modulus(length: int) -> int:
+    """Return the number of used bits. It is odd: CRC-32 is linear, so the salt would not matter with a power of two."""
+    return 8 * length - 1
