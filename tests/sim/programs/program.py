@@ -27,6 +27,9 @@ DROPPED_SHARE: Final = 0.15
 PAUSED_SHARE: Final = 0.03
 """Shares of the steps that are cancelled, that lose their connection, and that are paused, at a random moment."""
 
+LONGEST_PAUSE: Final = 20.0
+"""Seconds between two steps. A longer pause would look like a wait that never ends."""
+
 ISOLATED_EVERY: Final = 7.0
 """Mean seconds of work after which `Program.isolate_now_and_then` cuts a client off, if each step calls it once."""
 
@@ -61,7 +64,7 @@ class Program:
         """Take steps until the faults have ended."""
         world = self.world
         while not world.is_stopping:
-            await trio.sleep(2 * world.think_time())
+            await trio.sleep(min(2 * world.think_time(), LONGEST_PAUSE))
             self.disturb()
             limit = self.moment() if world.rng.random() < CANCELLED_SHARE else inf
             with trio.move_on_after(limit), suppress(*EXPECTED):
