@@ -21,9 +21,8 @@ from pathlib import Path
 
 import anyio
 
-from coord_client import connect
+from coord_client import LockLost, StaleToken, connect
 from coord_client.fencing import FENCES_TABLE, admit_in_sql
-from coord_protocol.errors import LockLost, StaleToken
 
 SESSION_TIMEOUT = 4.0
 

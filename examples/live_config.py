@@ -15,9 +15,8 @@ from typing import Any
 
 import anyio
 
-from coord_client import connect
+from coord_client import NodeExists, connect
 from coord_client.recipes import ConfigCache
-from coord_protocol.errors import NodeExists
 
 PATH = "/config/beat"
 

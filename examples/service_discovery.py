@@ -15,9 +15,8 @@ from contextlib import suppress
 import anyio
 from anyio.abc import SocketAttribute, SocketStream
 
-from coord_client import connect
+from coord_client import ConnectionLost, connect
 from coord_client.recipes import Service, ServiceRegistry
-from coord_protocol.errors import ConnectionLost
 
 BASE = "/services"
 

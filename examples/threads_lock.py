@@ -12,8 +12,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
+from coord_client import LockLost, NodeExists
 from coord_client.sync import Client, connect
-from coord_protocol.errors import LockLost, NodeExists
 
 LOCK, NUMBER = "/turns/lock", "/turns/number"
 

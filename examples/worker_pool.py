@@ -1,122 +1,68 @@
-"""Workers that elect a leader, which assigns jobs to them. Start several workers, and kill any of them:
+"""Workers that share a queue of jobs, and elect a leader that reports the progress. Kill any of them at any time:
 
     python examples/worker_pool.py --name w1 --jobs 200      # then w2, w3, …, without --jobs, each in its own terminal
 
-The whole state is stored in znodes, so a new leader continues where the last one stopped:
+The whole state is stored in znodes, so no worker is special:
 
-    /pool/jobs/job-0000000007      a job to do; its data is the duration in seconds
-    /pool/workers/w2               ephemeral znode of the worker w2; its data is the name of its job, if any
-    /pool/results/job-0000000007   a finished job; its data is the name of the worker
-    /pool/leader/…                 the candidates
+    /pool/jobs       the queue
+    /pool/results    one child for each finished job
+    /pool/report     the progress, which only the leader writes
+    /pool/leader     the election
 
-Each job is done exactly once, even if workers or leaders die. If a worker dies, its znode is deleted when its session
-expires, and its job is free again. A job is deleted and its result written in one transaction, which can succeed only
-once. The leader's writes carry its fencing token, so the writes of a suspended leader that resumes later are refused.
+What happens once, and what may be repeated:
+
+* Each job gets exactly one result, because one transaction removes the job from the queue and writes its result.
+* The work on a job may be repeated. If a worker dies before that transaction, another worker starts the job again.
+* A job that has failed ten times gets no result. It moves to the queue /pool/jobs/dead.
+* Only the present leader can write the report. The fence refuses a write of a former leader, however late it arrives.
 """
 
 import argparse
 from contextlib import suppress
+from functools import partial
 
 import anyio
 
-from coord_client import Check, Client, Create, Op, Set, connect
-from coord_protocol.errors import ApiError, ConnectionLost, LockLost, NoNode, OperationTimeout, SessionExpired
+from coord_client import Client, Create, connect
+from coord_client.recipes import Item, Leadership, LockingQueue
 
-JOBS, WORKERS, RESULTS, LEADER = "/pool/jobs", "/pool/workers", "/pool/results", "/pool/leader"
-
-
-class Worker:
-    """Does jobs, and assigns them while it is the leader. Prints one line per event: `w2 done job=job-0000000007`."""
-
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.token = 0  # of our latest leadership
-        self.last_write: list[Op] = []  # our last write as the leader
-
-    def tell(self, event: str, **details: object) -> None:
-        print(self.name, event, *(f"{key}={value}" for key, value in details.items()), flush=True)
-
-    async def work(self, client: Client) -> None:
-        me = f"{WORKERS}/{self.name}"
-        stat, change = await client.exists_and_watch(me)
-        while stat is not None:  # from our previous run, whose session has not expired yet
-            await change.wait()
-            stat, change = await client.exists_and_watch(me)
-        await client.create(me, ephemeral=True)
-        self.tell("ready")
-        while True:
-            (data, stat), change = await client.get_and_watch(me)
-            if not (job := data.decode()):
-                await change.wait()
-                continue
-            try:
-                seconds, _ = await client.get(f"{JOBS}/{job}")
-                await anyio.sleep(float(seconds))
-                done = client.transaction().delete(f"{JOBS}/{job}").create(f"{RESULTS}/{job}", self.name.encode())
-                await done.set(me, b"", stat.version).commit()
-                self.tell("done", job=job)
-            except ConnectionLost:
-                continue  # the outcome is unknown: our znode shows whether the job is done
-            except ApiError:
-                await client.set(me, b"")  # another worker has done it
-
-    async def lead(self, client: Client) -> None:
-        """Assign jobs while we are the leader. Cancelled, with `LockLost`, before another worker leads."""
-        async with client.election(LEADER) as leadership, client.watch(WORKERS, recursive=True) as news:
-            self.token = leadership.token
-            self.tell("leads", token=self.token)
-            while True:
-                await self.hand_out(client, leadership.fence())
-                with anyio.move_on_after(0.5):  # then check for new jobs in any case
-                    await anext(news)
-
-    async def hand_out(self, client: Client, fence: Check) -> None:
-        """Assign free jobs to idle workers.
-
-        The workers are read before the jobs. Otherwise, a job finished between the two reads would be assigned again.
-        """
-        try:
-            workers = await client.get_children(WORKERS)
-            has = {name: (await client.get(f"{WORKERS}/{name}")).data.decode() for name in workers}
-            free = sorted(set(await client.get_children(JOBS)) - set(has.values()))
-            for name, job in zip([name for name in workers if not has[name]], free, strict=False):
-                self.last_write = [fence, Set(f"{WORKERS}/{name}", job.encode())]
-                await client.multi(self.last_write)
-                self.tell("gives", job=job, to=name)
-        except (NoNode, ConnectionLost):
-            return  # a worker has left, or a reply was lost: the next call reads the current state
-
-    async def repeat_last_write(self, client: Client) -> None:
-        """Repeat the last write of our previous leadership, if any, as if the network had delayed it."""
-        try:
-            await client.multi(self.last_write)
-        except NoNode as error:
-            self.tell("refused" if error.op_index == 0 else "failed", token=self.token)
-        self.last_write = []
+JOBS, RESULTS, REPORT, LEADER = "/pool/jobs", "/pool/results", "/pool/report", "/pool/leader"
 
 
-async def main(servers: str, name: str, jobs: int, timeout: float) -> None:
-    async with connect(servers) as client:
-        for path in (JOBS, WORKERS, RESULTS):
-            await client.ensure_path(path)
-        await client.transaction(*[Create(f"{JOBS}/job-", b"0.5", sequence=True)] * jobs).commit()
-    worker = Worker(name)
-    while True:  # one iteration per session
-        try:
-            async with connect(servers, name=name, session_timeout=timeout) as client:
-                await worker.repeat_last_write(client)
-                async with anyio.create_task_group() as tasks:
-                    tasks.start_soon(worker.work, client)
-                    tasks.start_soon(worker.lead, client)
-        except* (ConnectionLost, LockLost, OperationTimeout, SessionExpired):
-            worker.tell("restarts")
+async def do_job(client: Client, job: Item) -> None:
+    """Do one job. This function is cancelled before another worker can get the job."""
+    await anyio.sleep(0.4)  # your work goes here
+    await job.consume(Create(f"{RESULTS}/result-", job.value, sequence=True))
+    print(client.name, "done", job.value.decode(), flush=True)
+
+
+async def report_progress(client: Client, leadership: Leadership) -> None:
+    """Write the report each second. This function is cancelled before another worker can lead."""
+    print(client.name, "leads with token", leadership.token, flush=True)
+    while True:
+        done, left = await client.count_descendants(RESULTS), await LockingQueue(client, JOBS).size()
+        await client.transaction(leadership.fence()).set(REPORT, f"{done} done, {left} left".encode()).commit()
+        await anyio.sleep(1)
+
+
+async def main(servers: str, name: str, new_jobs: int, session_timeout: float) -> None:
+    async with connect(servers, name=name, session_timeout=session_timeout) as client:
+        await client.ensure_path(RESULTS)
+        await client.ensure_path(REPORT)
+        jobs = LockingQueue(client, JOBS)
+        await jobs.put_all(f"image-{number}.jpg".encode() for number in range(new_jobs))
+
+        # Both calls continue by themselves after a lost connection or an expired session.
+        async with client.election(LEADER).running(partial(report_progress, client)):
+            await jobs.run(partial(do_job, client))
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
     parser.add_argument("--servers", default="127.0.0.1:2181", help="host:port,host:port")
-    parser.add_argument("--name", required=True, help="name of this worker, unique in the pool")
+    parser.add_argument("--name", required=True, help="name under which `coord top` shows this worker")
     parser.add_argument("--jobs", type=int, default=0, help="number of jobs to add at the start")
-    parser.add_argument("--timeout", type=float, default=4.0, help="session timeout in seconds")
+    parser.add_argument("--timeout", type=float, default=4.0, help="seconds until a dead worker's job is free again")
+    options = parser.parse_args()
     with suppress(KeyboardInterrupt):
-        anyio.run(main, *vars(parser.parse_args()).values())
+        anyio.run(main, options.servers, options.name, options.jobs, options.timeout)

@@ -42,6 +42,7 @@ async def connect(
     name: str | None = None,
     auth: Iterable[tuple[str, str | bytes]] | Renewable[Iterable[tuple[str, str | bytes]]] = (),
     default_acl: Iterable[ACL] | None = None,
+    wait: bool = True,
     connect_timeout: float | None = None,
     look_up_timeout: float | None = None,
     retry_timeout: float | None = None,
@@ -69,6 +70,8 @@ async def connect(
       change, see `coord_client.renewal`.
     - `default_acl`: ACL of each znode that the client or one of its recipes creates without an explicit ACL. By
       default, all clients can use these znodes; with `CREATOR_ALL_ACL`, only clients with the same identities can.
+    - `wait`: with False, the scope begins at once, and the client connects in the background without a time limit. So
+      an application can start while the servers are down. Its operations wait as they do after a lost connection.
     - `connect_timeout`: seconds to wait for the first connection before `OperationTimeout` is raised. The default is
       `session_timeout`. With 0, the servers get one second.
     - `look_up_timeout`: seconds by which a slow name server may delay the start of `connect_timeout`. The default is
@@ -110,7 +113,8 @@ async def connect(
         accepts_read_only=read_only,
     )
     async with client_tasks(session) as tasks:
-        await wait_for_first_connection(session, target.hosts)
+        if wait:
+            await wait_for_first_connection(session, target.hosts)
         yield Client(session, tasks, target.acl)
 
 

@@ -27,6 +27,7 @@ read-only znode EXTENSIONS_PATH.
     1028 raiseCounters     RaiseCountersRequest     no body; only in a multi
     1029 readHistory       ReadHistoryRequest       HistoryPage
     1030 eraseHistory      EraseHistoryRequest      no body
+    1031 childrenRange     ChildrenRangeRequest     ChildrenRange
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 """
@@ -183,6 +184,47 @@ class ChildrenPage(Record):
 
     names: list[ustring]
     older: int32
+
+
+class ChildOrder(IntEnum):
+    """Order of the children in a range."""
+
+    NAME = 0
+    """By the code points of their names."""
+
+    SEQUENCE = 1
+    """By the last ten characters of their paths, which are the number of a sequential znode; then by name.
+
+    ZooKeeper's negative numbers come first. So does a number from 1,000,000,000 to 2,999,999,999 that follows a dash,
+    because it looks like a negative number."""
+
+
+class ChildrenRangeRequest(Record):
+    """List the first `limit` children of a znode in an `order`, which is a `ChildOrder`. `watch` is as in getChildren.
+
+    `start`: name at whose place the range begins, in the direction of `is_descending`. That child is included, and need
+    not exist. With "", the range begins at an end.
+
+    `containing`: texts with slashes between them; only names that contain one of the texts are listed. `unless_in`:
+    path of a znode whose children's names are left out, or "". That znode need not exist.
+    """
+
+    path: pathname
+    watch: boolean
+    order: int32
+    is_descending: boolean
+    start: ustring
+    limit: int32
+    containing: ustring
+    unless_in: pathname
+
+
+class ChildrenRange(Record):
+    """The `names` in a range, in its order. `is_cut`: the server has reached a limit of its work, so the range may have
+    further names."""
+
+    names: list[ustring]
+    is_cut: boolean
 
 
 class ConnectExtension(Record):

@@ -69,6 +69,7 @@ class OpCode(IntEnum):
     RAISE_COUNTERS = 1028
     READ_HISTORY = 1029
     ERASE_HISTORY = 1030
+    CHILDREN_RANGE = 1031
 
 
 class CreateMode(IntEnum):

@@ -9,8 +9,7 @@ import pytest
 import trio
 
 import coord
-from coord_client import Client
-from coord_protocol.errors import CoordError
+from coord_client import Client, CoordError
 
 
 class Bank:

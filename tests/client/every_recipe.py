@@ -4,6 +4,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Any, Final
 
+import anyio
+
 from coord_client import Client
 from examples.replicated_bank import Bank, Deposit
 
@@ -45,6 +47,18 @@ async def taken(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
 
 
 @asynccontextmanager
+async def partitioned(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    started = anyio.Event()
+
+    async def work(partition: object) -> None:
+        started.set()
+
+    async with recipes.Partitioner(client, path, [1]).running(work):
+        await started.wait()
+        yield
+
+
+@asynccontextmanager
 async def appended(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
     await recipes.Log(client, path).append(b"1")
     yield
@@ -68,6 +82,7 @@ USES: Final[dict[str, Use]] = {
     "Lock": lambda recipes, client, path: recipes.Lock(client, path),
     "LockingQueue": taken,
     "Log": appended,
+    "Partitioner": partitioned,
     "Party": lambda recipes, client, path: recipes.Party(client, path).join(),
     "Queue": queued,
     "ReadWriteLock": lambda recipes, client, path: recipes.ReadWriteLock(client, path).write(),
@@ -90,5 +105,6 @@ VALUES: Final = {
     "LogEntry",
     "LogReader",
     "Member",
+    "Partition",
     "Service",
 }

@@ -6,6 +6,7 @@ from typing import Any, get_args, get_origin
 
 from coord.core.state.acl import OPEN
 from coord_protocol.extensions import (
+    ChildrenRangeRequest,
     HistoryScope,
     LeaseInfoRequest,
     LeaseListRequest,
@@ -25,6 +26,7 @@ _PARTS = {
 }
 
 _FIXED_VALUES: dict[type[Record], dict[str, object]] = {
+    ChildrenRangeRequest: {"start": "", "limit": 1000, "containing": "", "unless_in": ""},
     LeaseInfoRequest: {"before": 0, "omits_znodes": False},
     LeaseListRequest: {"after": 0, "omits_znodes": False},
     ReadHistoryRequest: {

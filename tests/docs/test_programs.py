@@ -18,7 +18,6 @@ TEST_TIMEOUT = 60.0  # seconds; reached only by a program that hangs
 EXPECTED = {  # output that shows that all commands of a program have worked
     # A suspended leader corrupts an account without its fencing token, but not with it.
     "fenced_sqlite.py": "without.*first wrote 110.*holds 110, of 120.*with .*first was refused.*holds 120, of 120",
-    "job_queue.py": "put 20.*w1 done",
     "live_config.py": "good evening.*refused.*oops.*good evening",
     "replicated_bank.py": "ann has .*refused: bob has.*ann has ",
     "replicated_sqlite.py": r"1 row changed.*\('milk',\)",

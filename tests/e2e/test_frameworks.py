@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -15,6 +16,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.testing.local.ports import free_ports
 from coord_client.sync import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.servers import wait_while_running
@@ -161,6 +163,36 @@ def test_forked_gunicorn_workers_open_their_own_clients(listener: socket.socket)
 
     assert (first[0], second[0]) == ("visit 1", "visit 2")
     assert first[1] != second[1]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "uvicorn --fd {} --workers 2 fastapi_leader:app",
+        "gunicorn --bind fd://{} --workers 2 --threads 4 --config python:django_leader django_leader:application",
+    ],
+    ids=["FastAPI", "Django"],
+)
+def test_web_application_starts_without_coord_and_then_has_one_leader(
+    command: str, listener: socket.socket, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    port, peer_port = free_ports(2)
+    monkeypatch.setenv("COORD_SERVERS", f"127.0.0.1:{port}")
+
+    def leaders() -> list[str]:
+        return re.findall(r"process (\d+) sends reminders", Path("log").read_text())
+
+    with running(command.format(listener.fileno()), listener.fileno()) as wait_until:
+        assert "served" in post(listener, "/")
+        with running(f"coord serve --client 127.0.0.1:{port} --peer 127.0.0.1:{peer_port}"):
+            with connect(f"127.0.0.1:{port}", connect_timeout=TEST_TIMEOUT) as client:
+                wait_until(lambda: len(client.election("/web/reminders").candidates()) == 2 and bool(leaders()))
+            (first,) = leaders()
+
+            os.kill(int(first), signal.SIGTERM)
+
+            wait_until(lambda: len(leaders()) == 2)
+            assert leaders()[1] != first
 
 
 def test_jupyter_keeps_client_and_lock_between_cells(client: Client) -> None:

@@ -316,6 +316,31 @@ async def party(life: Life) -> None:
     assert await names() == []
 
 
+async def partitioner(life: Life) -> None:
+    """Both workers have their shares again, and a partition never has two owners."""
+    owners: list[recipes.Partition[int]] = []
+
+    async def work(partition: recipes.Partition[int]) -> None:
+        owners.append(partition)
+
+    async def shares() -> list[tuple[int, str]]:
+        return sorted((each.id, each.name) for each in owners if not each.lost)
+
+    async def names() -> list[str]:
+        return sorted(name for _, name in await shares())
+
+    await life.wait_for("backup")
+    async with (
+        recipes.Partitioner(life.client, life.path, range(2), name="ann").running(work),
+        recipes.Partitioner(life.other, life.path, range(2), name="bob").running(work),
+    ):
+        await eventually(names, ["ann", "bob"])
+        await life.wait_for("event")
+        await life.wait_for("repair")
+        await eventually(names, ["ann", "bob"])
+        assert [partition for partition, _ in await shares()] == [0, 1]
+
+
 async def service_registry(life: Life) -> None:
     """A service stays registered, or registers again."""
 
@@ -371,6 +396,7 @@ STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
     "Lock": partial(holding, recipes.Lock),
     "LockingQueue": partial(queueing, recipes.LockingQueue),
     "Log": partial(storing, log),
+    "Partitioner": partitioner,
     "Party": party,
     "Queue": partial(queueing, recipes.Queue),
     "ReadWriteLock": partial(holding, lambda client, path: recipes.ReadWriteLock(client, path).write()),

@@ -8,7 +8,15 @@ from pathlib import Path
 import pytest
 import trio
 
-from coord.cli.demo.worker_pool import RESULTS, WorkerPool, add_jobs, faulty_jobs, open_pool
+from coord.cli.demo.worker_pool import (
+    LEADER,
+    RESULTS,
+    WorkerPool,
+    add_jobs,
+    faulty_jobs,
+    is_late_write_refused,
+    open_pool,
+)
 from coord.testing.local.cluster import running
 from coord_client import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT
@@ -18,8 +26,6 @@ pytestmark = pytest.mark.e2e
 
 NAMES = ("w1", "w2", "w3")
 JOB_COUNT = 24
-JOB_SECONDS = 0.1
-WORKERS = "/pool/workers"  # the layout of examples/worker_pool.py
 
 
 class Scene:
@@ -31,17 +37,16 @@ class Scene:
         self.jobs: list[str] = []
 
     async def put_jobs(self) -> None:
-        self.jobs += await add_jobs(self.client, JOB_COUNT, JOB_SECONDS)
+        self.jobs += await add_jobs(self.client, JOB_COUNT)
 
     async def all_ready(self) -> None:
-        await until(lambda: self.pool.token > 0)
         with trio.fail_after(TEST_TIMEOUT):
-            while len(await self.client.get_children(WORKERS)) < len(NAMES):
+            while len(await self.client.election(LEADER).candidates()) < len(NAMES):
                 await trio.sleep(0.05)
 
     async def leader(self) -> str:
-        """The current leader. Waits until a job was done under it, so that it has written something."""
-        await until(lambda: self.pool.done.total() > 0)
+        """The current leader. Waits until a job was done."""
+        await until(lambda: self.pool.done > 0 and self.pool.token > 0)
         return self.pool.leader
 
     async def another_leads(self, old: str) -> None:
@@ -51,7 +56,7 @@ class Scene:
 
     async def all_done_once(self) -> None:
         with trio.fail_after(TEST_TIMEOUT):
-            assert await faulty_jobs(self.client, self.jobs, self.pool) == []
+            assert await faulty_jobs(self.client, self.jobs) == []
         assert len(await self.client.get_children(RESULTS)) == JOB_COUNT
 
 
@@ -69,7 +74,7 @@ async def pool_at_work(directory: Path) -> AsyncIterator[Scene]:
 
 @pytest.mark.ci
 async def test_next_worker_leads_when_leader_is_killed(tmp_path: Path) -> None:
-    """The new leader finds the progress in the tree, and another worker does the unfinished job of the old leader."""
+    """Another worker does the unfinished job of the old leader."""
     async with pool_at_work(tmp_path) as scene:
         await scene.put_jobs()
         leader = await scene.leader()
@@ -81,8 +86,7 @@ async def test_next_worker_leads_when_leader_is_killed(tmp_path: Path) -> None:
 
 
 @pytest.mark.ci
-async def test_restarted_worker_waits_for_end_of_its_last_session(tmp_path: Path) -> None:
-    """Until then its old znode exists, and may get a job, which is only done after the znode is deleted."""
+async def test_worker_restarts_while_its_last_session_lives(tmp_path: Path) -> None:
     async with pool_at_work(tmp_path) as scene:
         await scene.all_ready()
         follower = next(name for name in NAMES if name != scene.pool.leader)
@@ -96,15 +100,18 @@ async def test_restarted_worker_waits_for_end_of_its_last_session(tmp_path: Path
 
 @pytest.mark.ci
 async def test_suspended_leader_is_refused_by_fencing_token(tmp_path: Path) -> None:
-    """It resumes when another worker leads, and repeats its last write, which must have no effect."""
+    """It resumes when another worker leads, and becomes a candidate again."""
     async with pool_at_work(tmp_path) as scene:
         await scene.put_jobs()
         leader = await scene.leader()
-        token = scene.pool.token
+        old = await scene.client.election(LEADER).leader()
+        assert old is not None
+        assert not await is_late_write_refused(scene.client, old)
 
         scene.pool.processes[leader].send_signal(signal.SIGSTOP)
         await scene.another_leads(leader)
         scene.pool.processes[leader].send_signal(signal.SIGCONT)
 
-        await until(lambda: scene.pool.refused == [token])
+        assert await is_late_write_refused(scene.client, old)
+        await scene.all_ready()
         await scene.all_done_once()

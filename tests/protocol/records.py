@@ -5,6 +5,7 @@ from typing import Final
 from coord_protocol.extensions import (
     ChangeMembersRequest,
     ChildrenPageRequest,
+    ChildrenRangeRequest,
     CrdtRequest,
     CreateWithLeaseRequest,
     EndLeaseRequest,
@@ -110,6 +111,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CRDT: CrdtRequest,
     OpCode.FRESHNESS: FreshnessRequest,
     OpCode.CHILDREN_PAGE: ChildrenPageRequest,
+    OpCode.CHILDREN_RANGE: ChildrenRangeRequest,
     OpCode.RAISE_COUNTERS: RaiseCountersRequest,
     OpCode.READ_CHANGES: ReadChangesRequest,
     OpCode.READ_HISTORY: ReadHistoryRequest,

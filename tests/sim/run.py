@@ -83,6 +83,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
     one.__name__: one
     for one in (
         *(locks.lock, locks.read_write_lock, locks.semaphore, locks.election, locks.lease, locks.threads),
+        locks.partitioner,
         *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, log, replicated, changes),
         *(following.tree_cache, following.settings, following.party, following.services),
         *(following.barrier, following.double_barrier),
@@ -92,7 +93,14 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
 TEMPORARY = ("/grants", "/queues", "/groups", "/barriers")
 """Subtrees in which only recipes create znodes. Nothing may remain of them but `QUEUES`."""
 
-QUEUES = ("/queues", "/queues/mail", "/queues/jobs", "/queues/jobs/entries", "/queues/jobs/taken")
+QUEUES = (
+    *("/queues", "/queues/mail"),
+    *(
+        queue + part
+        for queue in ("/queues/jobs", "/queues/jobs/dead")
+        for part in ("", "/entries", "/taken", "/attempts")
+    ),
+)
 """An empty queue keeps its znodes, because the numbers of its items must not start again."""
 
 DEFAULT_DURATION = 8.0
@@ -433,16 +441,20 @@ class Simulation:
             if path.startswith(TEMPORARY) and (znode.owner or (path.endswith("/ready") and not self.beginning.disks))
         ]
 
-    async def _fall_silent(self) -> None:
-        # A member whose last slow write is still in progress may hold commands of clients that have left long ago.
+    async def _wait_for_commands(self) -> None:
         # Later commands do not count: with keep-alives, the queues may never be empty at the same time.
         last = {queue: queue.applied + len(queue.receivers) for queue in self._command_queues()}
         await self._wait(
             "every command is applied", SETTLE_WITHIN, lambda: self._has_applied(last), self._describe_members
         )
+
+    async def _fall_silent(self) -> None:
+        # A member whose last slow write is still in progress may hold commands of clients that have left long ago.
+        await self._wait_for_commands()
         if self.profile.has_chain:
             await self._end_chain()
         self._switch_off_clients()
+        await self._wait_for_commands()  # a lossy network can delay the last keep-alives, which then still count
         longest = max((_longest_lease(server) for server in self.cluster.present()), default=0.0)
         timeout = longest / self.profile.rates[0] + END_AFTER if self.profile.keeps_drift else END_ANYHOW_WITHIN
         if len(set(self.profile.priorities)) > 1:

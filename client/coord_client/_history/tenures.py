@@ -23,8 +23,8 @@ from coord_client._history.scanning import all_paths, scan
 from coord_client._operations.pages import read_lease
 from coord_client._runtime.concurrency import for_each
 from coord_client.recipes import _recognition as names
+from coord_client.recipes._common.queueing import QUEUE_SUFFIX
 from coord_client.recipes._recognition import CURATOR_PERMITS, CURATOR_QUEUE, HoldingKind
-from coord_client.recipes.semaphore import QUEUE_SUFFIX
 from coord_protocol.errors import NoAuth, NoLease
 from coord_protocol.extensions import Actor, DeletionReason, HistoryScope
 from coord_protocol.paths import join, parent_of, split

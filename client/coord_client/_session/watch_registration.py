@@ -14,6 +14,7 @@ _KINDS: Final[dict[int, WatchKind]] = {
     OpCode.GET_DATA: WatchKind.DATA,
     OpCode.EXISTS: WatchKind.DATA,
     OpCode.GET_CHILDREN2: WatchKind.CHILD,
+    OpCode.CHILDREN_RANGE: WatchKind.CHILD,
 }
 
 

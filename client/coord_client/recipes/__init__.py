@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from coord_client.recipes.locking_queue import Item, LockingQueue
     from coord_client.recipes.log._log import Log
     from coord_client.recipes.log._reader import LogEntry, LogReader
+    from coord_client.recipes.partitioner import Partition, Partitioner
     from coord_client.recipes.party import Member, Party
     from coord_client.recipes.queue import Queue
     from coord_client.recipes.read_write_lock import ReadWriteLock
@@ -50,6 +51,8 @@ __all__ = [
     "LogEntry",
     "LogReader",
     "Member",
+    "Partition",
+    "Partitioner",
     "Party",
     "Queue",
     "ReadWriteLock",
@@ -80,6 +83,8 @@ _MODULES: Final = {
     "LogEntry": "log._reader",
     "LogReader": "log._reader",
     "Member": "party",
+    "Partition": "partitioner",
+    "Partitioner": "partitioner",
     "Party": "party",
     "Queue": "queue",
     "ReadWriteLock": "read_write_lock",

@@ -19,9 +19,9 @@ Lost replies: each `add` counts once, because its transaction also writes a rece
 (`coord_client._operations.receipts`). If the session expires, or no server is reached, before the outcome is known,
 `add` raises `SessionExpired` or `ConnectionLost` with `definite` False: the addition may have been applied. Session
 expiry: has no other effect, because the znode is persistent. Fairness: `add` reads the number and writes it back only
-if it has not changed; otherwise it pauses and tries again. Of several colliding clients one always succeeds, but an
-individual client may have to try any number of times. Calls of `add` on one `Counter` object run one after the other,
-in call order.
+if it has not changed. After a collision, the clients take turns, so the cost of an addition does not grow with their
+number (`coord_client.recipes._common.turns`). On ZooKeeper, a client pauses instead, and may have to try any number of
+times. Calls of `add` on one `Counter` object run one after the other, in call order.
 """
 
 from contextlib import suppress
@@ -34,6 +34,7 @@ from coord_client._operations.policies import crdt_type
 from coord_client._operations.transaction import Check, Delete, Op, Set, fencing
 from coord_client._runtime.retry import until_answered
 from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes._common.turns import Turn
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import BadVersion, ExtensionError, LocalProtocolError, MarshallingError, NodeExists, NoNode
 
@@ -96,10 +97,10 @@ class Counter(Generic[Number]):
         amount = self._number(amount)
         try_add = self._try_add if self._ttl is None else self._try_add_pinned
         pause = FIRST_PAUSE
-        async with self._add_lock:
+        async with self._add_lock, Turn(self._client, self.path) as turn:
             while True:
                 try:
-                    return await try_add(amount, *fencing(fence))
+                    return await try_add(turn, amount, *fencing(fence))
                 except NoNode:
                     await self._refuse_crdt_subtree()  # a znode that is created in a CRDT subtree cannot be deleted
                     await until_answered(self._create)
@@ -107,23 +108,26 @@ class Counter(Generic[Number]):
                     await self._refuse_crdt_subtree()
                     raise
                 except BadVersion:
-                    await anyio.sleep(self._client.session.rng.uniform(0, pause))
-                    pause = min(2 * pause, LONGEST_PAUSE)
+                    if turn.is_available:
+                        await turn.wait()
+                    else:
+                        await anyio.sleep(self._client.session.rng.uniform(0, pause))
+                        pause = min(2 * pause, LONGEST_PAUSE)
 
-    async def _try_add(self, amount: Number, *more: Op) -> Added[Number]:
+    async def _try_add(self, turn: Turn, amount: Number, *more: Op) -> Added[Number]:
         previous, version = await self._read()
         value = previous + amount
-        await self._client.receipts.commit(Set(self.path, repr(value).encode(), version), *more, home=self.path)
+        await turn.commit(Set(self.path, repr(value).encode(), version), *more, home=self.path)
         return Added(value, previous)
 
-    async def _try_add_pinned(self, amount: Number, *more: Op) -> Added[Number]:
+    async def _try_add_pinned(self, turn: Turn, amount: Number, *more: Op) -> Added[Number]:
         """Add `amount` while an ephemeral child keeps the counter's znode from expiring.
 
         Otherwise the znode could expire after the read, and a new znode could reach the same version before the write.
         """
         pin = ContenderNode(self._client, self.path, self._client.session.unique_name(), "", needed=self.path)
         try:
-            added = await self._try_add(amount, Delete(await pin.ensure_created()), *more)
+            added = await self._try_add(turn, amount, Delete(await pin.ensure_created()), *more)
             pin.forget()
             return added
         finally:

@@ -1,8 +1,8 @@
 """Hold a grant, such as a lock, and stop the work under it before another client can get the grant.
 
 Lock, read/write lock, semaphore and election return a `Held`. The grant is lost before the session can have expired on
-the server (`Client.session_deadline`), or when another client deletes or changes the holder's znode. There are two ways
-to hold a grant:
+the server (`Client.session_deadline`), or when another client deletes or changes the holder's znode. There are three
+ways to hold a grant:
 
     lock = client.lock("/locks/report")
 
@@ -13,15 +13,19 @@ to hold a grant:
     ...
     await lock.release()           # in any task or thread
 
+    async def work(held): ...
+    await lock.run(work)           # runs `work` like a block, and acquires the lock again after each loss
+
 Code that blocks the event loop cannot be cancelled, nor can a suspended process. Requests that such code sends
 afterwards are refused if they carry the token: `held.token` for external stores, which must remember the highest token
 seen, and `held.fence()` for transactions in coord.
 """
 
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from types import TracebackType
 from typing import Final, Generic, Protocol, TypeVar
 
@@ -38,12 +42,19 @@ from coord_client._runtime.blocks import (
     inherited_blocks,
 )
 from coord_client._runtime.misuse import async_only
+from coord_client._runtime.supervision import pause_if_interrupted, require_async, run_in_block, takes_work
 from coord_client._runtime.timeouts import within
 from coord_client._runtime.validity import ValidityScope, least_margin
+from coord_client.recipes._common.background import in_background
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes._common.queueing import Contender
 from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import CoordError, LocalProtocolError, LockLost, LockTimeout
+from coord_protocol.errors import (
+    CoordError,
+    LocalProtocolError,
+    LockLost,
+    LockTimeout,
+)
 from coord_protocol.paths import parent_of
 
 # A ping is sent every third of the session timeout, so a healthy session is confirmed for more than 0.6 of the timeout.
@@ -51,6 +62,7 @@ LONGEST_MARGIN: Final = 0.5  # fraction of the session timeout
 NAMING_TIMEOUT: Final = 0.2  # seconds after a timeout in which the name of the holder is read, for the error
 
 T = TypeVar("T")
+R = TypeVar("R")
 
 
 class Claim:
@@ -206,6 +218,16 @@ class Held:
         """
         return await self._validity.wait_ended()
 
+    async def sleep(self, seconds: float) -> None:
+        """Sleep for `seconds`, but raise `LockLost` as soon as work under the lock must stop.
+
+        Use this in a thread, where nothing interrupts `time.sleep`.
+        """
+        require_seconds(seconds=seconds)
+        with anyio.move_on_after(seconds):
+            await self.wait_lost()
+        self.check()
+
     def __repr__(self) -> str:
         return self._validity.subject
 
@@ -298,6 +320,35 @@ class Lockable(Generic[T]):
         if held is None or any(each.held is held for each in self._entries):
             await entry_to_leave(entries, current_holder(), self.path).claim.release()
 
+    @takes_work
+    async def run(self, work: Callable[[T], Awaitable[R]]) -> R:
+        """Acquire the grant, call `work` with it, and start again whenever the grant ends. Return the result of `work`.
+
+        `work` is stopped like a `with` block if the grant is lost or given up, or if this call is cancelled. The call
+        continues through connection loss and session expiry, also if `work` raises these errors. So `work` must be able
+        to start again at any point, even after it has returned just when the grant was lost.
+
+        Any other error of `work` is raised after the release. Raises `LockTimeout` and `ClientClosed`.
+        """
+        require_async(self.path, work)
+        while True:
+            try:
+                for result in await run_in_block(self, work, self._give_up):
+                    return result
+            except Exception as error:
+                if not await pause_if_interrupted(self.path, error):
+                    raise
+
+    @takes_work
+    def running(self, work: Callable[[T], Awaitable[object]]) -> AbstractAsyncContextManager[None]:
+        """`async with election.running(work): …`: call `run` with `work` in the background, until `work` returns.
+
+        The scope begins at once, also without a connection. If `work` raises an error, the error is logged, and this
+        client competes again after a pause. The end of the scope stops `work`, waits for it, and releases the grant.
+        """
+        require_async(self.path, work)
+        return in_background(self._client, self.path, partial(self.run, work))
+
     async def __aenter__(self) -> T:
         """Acquire the grant for the block. Raises the errors of `acquire`."""
         entry = await self._acquire(self.timeout)
@@ -311,6 +362,11 @@ class Lockable(Generic[T]):
         entry = entry_to_leave([each for each in self._entries if each.block is not None], current_holder(), self.path)
         assert entry.block is not None
         return await entry.block.__aexit__(kind, error, trace)
+
+    def _give_up(self, held: T) -> None:
+        for entry in self._entries:
+            if entry.held is held:
+                entry.claim.give_up()
 
     async def _acquire(self, timeout: float | None) -> _Entry[T]:
         limit = within(timeout)

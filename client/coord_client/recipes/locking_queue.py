@@ -9,13 +9,19 @@
 The layout and the rules are the same as in kazoo's `LockingQueue`, so kazoo's clients can use the same queue. Items are
 znodes `entries/entry-<priority>-<number>`. The consumer of an item has an ephemeral znode of the same name in `taken`.
 Items with lower priority numbers are taken first, and items of one priority in the order of their creation. An item
-that is returned keeps its place. Curator's queues have other layouts. Each take lists the whole queue, so keep the
-queue below a few thousand items.
+that is returned keeps its place. Curator's queues have other layouts. On ZooKeeper, each take lists the whole queue, so
+keep the queue below a few thousand items there.
 
-Delivery is at least once: an item stays in the queue until a consumer's body has ended without an error. No two
-consumers hold an item at the same time. The body is cancelled, and `LockLost` is raised after it, before our session
-can have expired, or when another client deletes our znode in `taken`. Writes to znodes happen exactly once if they are
-in the same transaction as the deletion of the item: `await item.consume(Set(…), …)`.
+Attempts: each take counts as an attempt, so an item that kills its consumers is counted too. The count is the data of
+the persistent znode `attempts/<item>`, which is deleted with the item. The item's own counters would not do,
+because a restore raises them. If the body raises an error, the consumer keeps the item for a growing delay, and other
+items are taken meanwhile. After the last attempt, the item moves to the queue at `dead`. kazoo's consumers neither
+count their attempts nor delete a count.
+
+Delivery is at least once: an item stays in the queue until a consumer's body has ended without an error, or until its
+last attempt. No two consumers hold an item at the same time. The body is cancelled, and `LockLost` is raised after it,
+before our session can have expired, or when another client deletes our znode in `taken`. Writes to znodes happen
+exactly once if they are in the same transaction as the deletion of the item: `await item.consume(Set(…), …)`.
 
 Fences: each consumer of an item uses the same name in `taken`. So our consumers also create a znode with a unique name,
 `taken/<item>.<unique>`, which `item.fence()` checks. kazoo ignores that znode.
@@ -29,30 +35,38 @@ expires, or no server is reached, before the outcome is known, the operation may
 item before the waiting consumers. kazoo's consumers do not use this queue.
 """
 
-from collections.abc import AsyncIterator, Iterable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import AbstractAsyncContextManager, ExitStack, suppress
 from functools import partial
+from math import inf
+from typing import Final, NoReturn
 
 import anyio
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Check, Create, Delete, Op, fencing
-from coord_client._runtime.blocks import ended_block, guarded
+from coord_client._operations.transaction import Check, Create, Delete, Op, Set, fencing
+from coord_client._runtime.blocks import cleaning_up, ended_block, guarded
+from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.retry import retry_forever, until_answered
+from coord_client._runtime.retry import TEMPORARY, retry_forever, until_answered
+from coord_client._runtime.supervision import pause_if_interrupted, require_async, run_in_block, takes_work
 from coord_client._runtime.timeouts import within
 from coord_client._runtime.validity import ValidityScope, least_margin
-from coord_client._session.watches import Change
+from coord_client.recipes._common.background import in_background
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes._common.overflow import require_numbers_left
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
-from coord_client.recipes._common.recovery import children_and_watch
+from coord_client.recipes._common.ranges import Range, read_range, read_range_and_watch
+from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.holding import Claim
-from coord_client.recipes.queue import DEFAULT_PRIORITY, entry_prefix, in_order
+from coord_client.recipes.queue import DEFAULT_PRIORITY, count_entries, entry_prefix, first_entry, in_order
+from coord_protocol.arguments import require_seconds, require_type
 from coord_protocol.errors import (
     ApiError,
+    BadVersion,
     ClientClosed,
     ConnectionLost,
+    CoordError,
     LocalProtocolError,
     LockLost,
     LockTimeout,
@@ -61,14 +75,21 @@ from coord_protocol.errors import (
     RequestTimeout,
     SessionExpired,
 )
-from coord_protocol.paths import join, split
+from coord_protocol.extensions import ChildOrder
+from coord_protocol.paths import join, parent_of, split
+from coord_protocol.records import CREATOR_ALL_ACL
+
+DEFAULT_MAX_ATTEMPTS: Final = 10
+"""With the default delays, these attempts last about four minutes. So a short outage of a database loses no item."""
+
+LONGEST_DELAY: Final = 60.0  # seconds
 
 
 class Item:
     """An item that this client holds."""
 
     def __init__(
-        self, client: BaseClient, path: str, value: bytes, node: ContenderNode, validity: ValidityScope
+        self, client: BaseClient, path: str, value: bytes, attempt: int, node: ContenderNode, validity: ValidityScope
     ) -> None:
         self.path = path
         """Path of the item's znode."""
@@ -76,6 +97,8 @@ class Item:
         """Znode name `entry-<priority>-<number>`; the name stays the same if the item is returned and taken again."""
         self.value = value
         """Data of the item."""
+        self.attempt = attempt
+        """Number of times that the item was taken, including this time."""
         self.token = node.token
         """Fencing token: the zxid at which we took the item. It is higher than every earlier holder's token."""
         self.is_over = False
@@ -107,7 +130,8 @@ class Item:
         if self._validity.lost is not None:
             raise self._loss_error(self._validity.lost)
         transaction: list[Op] = [Delete(self.path), Delete(self._node.path), *operations, *fencing(fence)]
-        transaction.append(Delete(self.fence().path))  # last, because `operations` may check it
+        # The fence comes last, because `operations` may check it.
+        transaction += [Delete(_count_of(self.path)), Delete(self.fence().path)]
         while not self.is_over:
             # Send this only in the session that took the item. In a later session, the znode in `taken` may be another
             # client's.
@@ -131,7 +155,7 @@ class Item:
                 self._is_definite = was_definite and error.definite
                 if isinstance(error, NoNode) and error.op_index == 0 and not was_definite:
                     self.is_over = True  # an earlier attempt succeeded: only the holder may consume the item
-                elif isinstance(error, NoNode) and error.op_index in (0, 1, len(transaction) - 1):
+                elif isinstance(error, NoNode) and error.op_index in (0, 1, len(transaction) - 2, len(transaction) - 1):
                     reason = "another client deleted the item or our znode in `taken`"
                     self._validity.end(reason)  # `_on_node_changed` has ignored a deletion during the transaction
                     raise self._loss_error(reason) from error
@@ -142,7 +166,10 @@ class Item:
         self._node.forget()
 
     def give_back(self) -> None:
-        """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`."""
+        """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`.
+
+        The take still counts as an attempt.
+        """
         self._client.session.require_own_loop()
         self.is_over = True
         self._validity.give_up()
@@ -160,13 +187,10 @@ class Item:
         return error
 
 
-def _free_among(entries: list[str], taken: list[str]) -> dict[str, list[str]]:
-    """Return the free items in order, each with the fences that its former consumers have left in `taken`."""
-    free: dict[str, list[str]] = {name: [] for name in in_order(list(set(entries).difference(taken)))}
-    for name in taken:
-        if (item := name.rpartition(".")[0]) in free:
-            free[item].append(name)
-    return free
+def _count_of(entry: str) -> str:
+    """Return the path of the znode with an item's number of attempts."""
+    entries, name = split(entry)
+    return join(parent_of(entries), f"attempts/{name}")
 
 
 class _Search:
@@ -181,15 +205,39 @@ class _Search:
 class LockingQueue:
     """A queue with at-least-once delivery; see the module docstring. One object can serve several takes at once.
 
-    `client` is an open client, and `path` is the queue's znode.
+    `client` is an open client, and `path` is the queue's znode. Two arguments apply to this object's takes:
+
+    - `max_attempts`: number of attempts after which an item moves to `dead_letters`; None: no limit.
+    - `retry_delay`: seconds between the second and the third attempt, if the body has raised an error. The second
+      attempt has no delay. Later delays are 3, 7, 15, … times as long, up to a minute.
     """
 
-    def __init__(self, client: BaseClient, path: str) -> None:
+    def __init__(
+        self,
+        client: BaseClient,
+        path: str,
+        *,
+        max_attempts: int | None = DEFAULT_MAX_ATTEMPTS,
+        retry_delay: float = 1.0,
+    ) -> None:
+        require_type("max_attempts", max_attempts, int, optional=True)
+        require_seconds(retry_delay=retry_delay)
+        if max_attempts is not None and max_attempts < 1:
+            raise LocalProtocolError(f"{path}: max_attempts must be at least 1, or None, not {max_attempts}")
+        if not 0 <= retry_delay < inf:
+            raise LocalProtocolError(f"{path}: retry_delay must be a number of seconds, not {retry_delay}")
         self.path = path
+        self.max_attempts = max_attempts
+        self.retry_delay = retry_delay
         self._client = client
         self._entries = join(path, "entries")
         self._taken = join(path, "taken")
         self._consumers = ContenderQueue(client, join(path, "waiting"), LOCK_RULES["kazoo"])
+
+    @property
+    def dead_letters(self) -> "LockingQueue":
+        """The queue of the items that had their last attempt. It has no limit of attempts itself."""
+        return LockingQueue(self._client, join(self.path, "dead"), max_attempts=None, retry_delay=self.retry_delay)
 
     # Producers.
 
@@ -219,16 +267,47 @@ class LockingQueue:
 
     async def size(self) -> int:
         """Number of items, including those that consumers hold."""
-        try:
-            return len(in_order(await self._client.get_children(self._entries)))
-        except NoNode:
-            return 0
+        return await count_entries(self._client, self._entries)
 
     async def _make_paths(self) -> None:
-        await until_answered(lambda: self._client.ensure_path(self._taken))
-        await until_answered(lambda: self._client.ensure_path(self._entries))
+        for path in self._taken, join(self.path, "attempts"), self._entries:
+            await until_answered(partial(self._client.ensure_path, path))
 
     # Consumers.
+
+    @takes_work
+    async def run(self, work: Callable[[Item], Awaitable[object]]) -> NoReturn:
+        """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
+
+        An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
+        expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent a take.
+        """
+        require_async(self.path, work)
+        taken: list[Item] = []
+
+        async def note_and_work(item: Item) -> None:
+            taken.append(item)
+            await work(item)
+
+        while True:
+            taken.clear()
+            try:
+                await run_in_block(self.take(), note_and_work, Item.give_back)
+            except Exception as error:
+                if await pause_if_interrupted(self.path, error):
+                    continue
+                if not taken or self._client.session.is_closed or ended_block() is not None:
+                    raise
+                log.exception("%s: attempt %d has failed", taken[0].path, taken[0].attempt)
+
+    @takes_work
+    def running(self, work: Callable[[Item], Awaitable[object]]) -> AbstractAsyncContextManager[None]:
+        """`async with queue.running(work): …`: call `run` with `work` in the background, and log its errors.
+
+        The end of the scope stops `work`, and waits for it. The item returns to the queue, unless it was consumed.
+        """
+        require_async(self.path, work)
+        return in_background(self._client, self.path, partial(self.run, work))
 
     @scope_function
     async def take(self, *, timeout: float | None = None) -> AsyncIterator[Item]:
@@ -252,6 +331,11 @@ class LockingQueue:
                         yield item
                 if not item.is_over:
                     lost = validity.lost
+            except Exception:
+                if not item.is_over and validity.ended is None:
+                    validity.give_up()
+                    await self._after_failure(item, search)
+                raise
             finally:
                 validity.give_up()
             if lost is None and not item.is_over:
@@ -264,8 +348,8 @@ class LockingQueue:
 
     async def _find(self, search: _Search, timeout: float | None) -> Item:
         with within(timeout) as limit:
-            if timeout == 0:
-                await self._take_one_of(await self._free_items(), search)
+            while timeout == 0 and search.item is None and (names := await self._free_items()):
+                await self._take_one_of(names, search)
             while search.item is None and timeout != 0:
                 try:
                     await retry_forever(partial(self._search, search))
@@ -306,60 +390,132 @@ class LockingQueue:
     async def _take_or_wait(self, search: _Search) -> None:
         """Try to take a free item. If there is no free item, wait until there may be one."""
         woken = anyio.Event()
-        names, changes = await self._free_and_watch(woken)
-        try:
-            if names:
-                await self._take_one_of(names, search)
+        with ExitStack() as watches:
+
+            async def read_and_watch(wanted: Range) -> list[str]:
+                names, change = await read_range_and_watch(self._client, wanted)
+                watches.callback(change.cancel)
+                change.add_callback(lambda _: woken.set())
+                return names
+
+            await read_and_watch(Range(self._taken, ChildOrder.NAME, 0))
+            if free := in_order(await read_and_watch(first_entry(self._entries, self._taken))):
+                await self._take_one_of(free, search)
             else:
                 await woken.wait()
-        finally:
-            for change in changes:
-                change.cancel()
 
-    async def _free_items(self) -> dict[str, list[str]]:
-        entries: list[str] = []
-        taken: list[str] = []
-        with suppress(NoNode):
-            entries = await self._client.get_children(self._entries)
-            taken = await self._client.get_children(self._taken)
-        return _free_among(entries, taken)
+    async def _free_items(self) -> list[str]:
+        """Return the first free item, and possibly later free items, in order."""
+        return in_order(await read_range(self._client, first_entry(self._entries, self._taken)))
 
-    async def _free_and_watch(self, woken: anyio.Event) -> tuple[dict[str, list[str]], list[Change]]:
-        """List the free items, and watch for changes: `woken` is set when there may be new free items."""
-        changes: list[Change] = []
-        try:
-            entries, put = await children_and_watch(self._client, self._entries)
-            changes.append(put)
-            taken, freed = await children_and_watch(self._client, self._taken)
-            changes.append(freed)
-        except BaseException:
-            for change in changes:
-                change.cancel()
-            raise
-        for change in changes:
-            change.add_callback(lambda _: woken.set())
-        return _free_among(entries, taken), changes
-
-    async def _take_one_of(self, names: dict[str, list[str]], search: _Search) -> None:
-        for name, stale_fences in names.items():
-            for stale in stale_fences:
-                with suppress(NoNode):
-                    await self._client.delete(join(self._taken, stale))
-            # Unique data for each attempt, so that we recognize our znode if the reply to its create is lost.
-            unique = self._client.session.unique_name()
+    async def _take_one_of(self, names: list[str], search: _Search) -> None:
+        for name in names:
             entry = join(self._entries, name)
-            fence_path = join(self._taken, f"{name}.{unique}")
-            search.node = ContenderNode(
-                self._client, self._taken, name, unique, sequence=False, needed=entry, fence_path=fence_path
-            )
             try:
-                await search.node.ensure_created()
+                node, attempt = await self._lock_and_count(name, search)
+                await self._delete_stale_fences(name, node)
                 value, _ = await self._client.get(entry)
-            except (NodeExists, NoNode):  # another consumer took the item in the meantime, and may have consumed it
+            except (NodeExists, NoNode, BadVersion):  # another consumer has taken the item meanwhile
+                assert search.node is not None, "`_lock_item` sets the node"
                 await search.node.leave()
                 search.node = None
-            else:
-                margin = least_margin(self._client.session.timeout)
-                search.validity = ValidityScope(entry, self._client.session_deadline, margin=margin)
-                search.item = Item(self._client, entry, value, search.node, search.validity)
+                continue
+            validity = ValidityScope(
+                entry, self._client.session_deadline, margin=least_margin(self._client.session.timeout)
+            )
+            item = Item(self._client, entry, value, attempt, node, validity)
+            if self.max_attempts is None or item.attempt <= self.max_attempts:
+                search.item, search.validity = item, validity
                 return
+            await self._give_up(item, search)
+
+    async def _lock_and_count(self, name: str, search: _Search) -> tuple[ContenderNode, int]:
+        """Lock an item, and return the number of this attempt too. Raises `NodeExists`, `NoNode` and `BadVersion`."""
+        count = _count_of(join(self._entries, name))
+        try:
+            return await self._lock_item(name, search, Create(count, b"1")), 1
+        except NoNode as error:
+            if error.path == count:  # kazoo has created the queue
+                await self._make_paths()
+            raise
+        except NodeExists as error:
+            if error.path != count:
+                raise
+        data, stat = await self._client.get(count)
+        attempt = 1 + (int(data[:9]) if data.isdigit() else 0)
+        return await self._lock_item(name, search, Set(count, b"%d" % attempt, stat.version)), attempt
+
+    async def _lock_item(self, name: str, search: _Search, count: Op) -> ContenderNode:
+        """Create our znodes in `taken`, in one transaction with `count`."""
+        # Unique data for each attempt, so that we recognize our znode if the reply to its create is lost.
+        unique = self._client.session.unique_name()
+        entry, fence = join(self._entries, name), join(self._taken, f"{name}.{unique}")
+        search.node = ContenderNode(
+            self._client, self._taken, name, unique, sequence=False, needed=entry, also=(count,), fence_path=fence
+        )
+        await search.node.ensure_created()
+        return search.node
+
+    async def _delete_stale_fences(self, name: str, node: ContenderNode) -> None:
+        """Delete the fences of former consumers. A fence remains if another client deletes the znode in `taken`."""
+        assert node.fence_path is not None, "a taken item has a fence"
+        wanted = Range(self._taken, ChildOrder.NAME, 2, start=f"{name}.")
+        while True:
+            fences = [join(self._taken, each) for each in await read_range(self._client, wanted)]
+            stale = [Delete(each) for each in fences if each.startswith(f"{node.path}.") and each != node.fence_path]
+            if not stale:
+                return
+            try:
+                await self._client.multi([Check(node.fence_path), *stale])
+            except NoNode as error:
+                if error.op_index == 0:
+                    raise
+
+    # Failed attempts.
+
+    async def _after_failure(self, item: Item, search: _Search) -> None:
+        """Handle an error of the body. Never raises: the next consumer completes what is left."""
+        if self.max_attempts is not None and item.attempt >= self.max_attempts:
+            with cleaning_up(), suppress(CoordError):
+                await self._give_up(item, search)
+        elif delay := min(
+            self.retry_delay * (2 ** min(item.attempt - 1, 32) - 1), max(LONGEST_DELAY, self.retry_delay)
+        ):
+            await self._keep_for(delay, search)
+
+    async def _give_up(self, item: Item, search: _Search) -> None:
+        """Move an item that we hold to the dead-letter queue."""
+        dead = self.dead_letters
+        prefix = join(dead._entries, item.name[: len(entry_prefix(0))])
+        try:
+            await dead._make_paths()
+            acl, _ = await self._client.get_acl(item.path)
+            if any(entry.scheme == "digest" and entry.id.endswith(":x") for entry in acl):
+                acl = CREATOR_ALL_ACL  # the server hides digests from a client without the permission ADMIN
+            await item.consume(Create(prefix, item.value, acl=acl, sequence=True))
+        except TEMPORARY:
+            raise
+        except ApiError as error:
+            log.error(
+                "%s: cannot move the item to %s: %s; the item is kept, so delete it or remove the cause",
+                item.path,
+                dead.path,
+                error,
+            )
+            await self._keep_for(LONGEST_DELAY, search)
+        else:
+            log.warning("%s: moved to %s after %d attempts", item.path, dead.path, self.max_attempts)
+            search.node = None
+
+    async def _keep_for(self, seconds: float, search: _Search) -> None:
+        """End our fence now, and free the item later. Consumers take other items meanwhile."""
+        node, search.node = search.node, None
+        assert node is not None, "a taken item has a znode in `taken`"
+        assert node.fence_path is not None, "a taken item has a fence"
+
+        async def leave_later() -> None:
+            await anyio.sleep(seconds)
+            await node.leave()
+
+        self._client.start_soon(leave_later)
+        await clean_up(self._client, partial(self._client.delete, node.fence_path))

@@ -10,8 +10,8 @@ An item is deleted from the queue before its consumer receives it. If the consum
 
 Items are znodes `entry-<priority>-<number>` below the path, as in kazoo's `Queue`, so kazoo's clients can use the same
 queue. Curator's queues wrap items in their own format. Items with lower priority numbers are taken first, and items of
-one priority in the order of their creation. Each `get` lists the whole queue, so keep the queue below a few thousand
-items.
+one priority in the order of their creation. On ZooKeeper, each `get` lists the whole queue, so keep the queue below a
+few thousand items there.
 
 The path is not a container. If it were deleted and created again, the numbers would start again, and a slow consumer
 could delete a new item in place of the item that it has read.
@@ -21,8 +21,9 @@ Lost replies: a put or get happens once, because its transaction also writes a r
 error (`SessionExpired`, `ConnectionLost`) has `definite` False: the operation may have happened. The item may then be
 in the queue (put) or be lost (get). An item may also be lost if `get` is cancelled from outside while it takes the
 item, or raises `OperationTimeout`. If `get` returns None, it has taken no item. Session expiry: has no other effect,
-because the items are persistent znodes. Waiting consumers continue in the next session. Fairness: none among consumers;
-each put notifies all waiting consumers.
+because the items are persistent znodes. Waiting consumers continue in the next session. Fairness: consumers that find
+no item take turns, and a put notifies only the first consumer (`coord_client.recipes._common.turns`). On ZooKeeper, a
+put notifies all waiting consumers.
 """
 
 import re
@@ -36,14 +37,17 @@ from coord_client._operations.transaction import Check, Create, Delete, fencing
 from coord_client._runtime.retry import retry_forever, until_answered
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
 from coord_client.recipes._common.overflow import require_numbers_left
-from coord_client.recipes._common.recovery import children_and_watch
+from coord_client.recipes._common.ranges import Range, read_range, read_range_and_watch
+from coord_client.recipes._common.turns import Turn
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import BadArguments, NoNode, OperationTimeout
+from coord_protocol.extensions import ChildOrder
 from coord_protocol.paths import OVERFLOW_SEQUENCE, SEQUENCE_DIGITS, join, parent_of, validate_path
 
 DEFAULT_PRIORITY: Final = 100  # as in kazoo
 LAST_PRIORITY: Final = 999  # three digits, so that names sort in numeric order
 _is_entry: Final = re.compile(r"entry-\d{3}-.+").fullmatch
+_sorts_by_name: Final = re.compile(r"entry-\d{3}-\d+").fullmatch  # a negative number does not
 
 
 def entry_prefix(priority: int) -> str:
@@ -71,6 +75,17 @@ def _sort_key(name: str) -> str:
     """Return a key that puts ZooKeeper's negative numbers after its last number, and before coord's next number."""
     prefix, _, digits = name.partition("--")
     return f"{prefix}-{OVERFLOW_SEQUENCE}-{2**32 - int(digits[:SEQUENCE_DIGITS])}" if digits.isdecimal() else name
+
+
+def first_entry(path: str, unless_in: str = "") -> Range:
+    """Return the range with the entry below `path` that is taken first. `unless_in`: see `ChildrenRangeRequest`."""
+    return Range(path, ChildOrder.NAME, 1, containing=("entry-",), unless_in=unless_in, is_expected=_sorts_by_name)
+
+
+async def count_entries(client: BaseClient, path: str) -> int:
+    """Return the number of children of `path`, without listing them."""
+    stat = await client.exists(path)
+    return 0 if stat is None else stat.num_children
 
 
 class Queue:
@@ -107,36 +122,39 @@ class Queue:
         """
         deadline = anyio.current_time() + seconds_of(timeout)
         names: list[str] = []
-        while True:
-            with anyio.CancelScope(deadline=deadline) as search:
-                names = names or await retry_forever(self._entries if timeout == 0 else self._wait_for_entries)
-                if not names:
+        has_collided = False
+        async with Turn(self._client, self.path) as turn:
+            while True:
+                with anyio.CancelScope(deadline=deadline) as search:
+                    wait = partial(self._wait_for_entries, turn, has_collided=has_collided)
+                    names = names or await retry_forever(self._first_entries if timeout == 0 else wait)
+                    if not names:
+                        return None
+                    path, has_collided = join(self.path, names.pop(0)), True
+                    try:
+                        value, _ = await retry_forever(partial(self._client.get, path))
+                    except NoNode:
+                        continue
+                if search.cancelled_caught:
                     return None
-                path = join(self.path, names.pop(0))
-                try:
-                    value, _ = await retry_forever(partial(self._client.get, path))
-                except NoNode:
-                    continue
-            if search.cancelled_caught:
-                return None
-            if await self._delete(path, deadline + REPLY_TIMEOUT, fence):
-                return value
+                if await self._delete(turn, path, deadline + REPLY_TIMEOUT, fence):
+                    return value
 
     async def size(self) -> int:
         """Number of items in the queue."""
-        return len(await self._entries())
+        return await count_entries(self._client, self.path)
 
-    async def _entries(self) -> list[str]:
-        try:
-            return in_order(await self._client.get_children(self.path))
-        except NoNode:
-            return []
+    async def _first_entries(self) -> list[str]:
+        return in_order(await read_range(self._client, first_entry(self.path)))
 
-    async def _wait_for_entries(self) -> list[str]:
-        if entries := await self._entries():
-            return entries
+    async def _wait_for_entries(self, turn: Turn, *, has_collided: bool) -> list[str]:
+        while turn.is_available and not turn.is_first:
+            if not has_collided and (entries := await self._first_entries()):
+                return entries
+            await turn.wait()
+            has_collided = False
         while True:
-            names, change = await children_and_watch(self._client, self.path)
+            names, change = await read_range_and_watch(self._client, first_entry(self.path))
             try:
                 if entries := in_order(names):
                     return entries
@@ -144,11 +162,11 @@ class Queue:
             finally:
                 change.cancel()
 
-    async def _delete(self, path: str, deadline: float, fence: Check | None) -> bool:
+    async def _delete(self, turn: Turn, path: str, deadline: float, fence: Check | None) -> bool:
         """Delete an item. Return False if another consumer took it first."""
         with anyio.CancelScope(deadline=deadline):
             try:
-                await self._client.receipts.commit(Delete(path), *fencing(fence), home=self._receipts_home)
+                await turn.commit(Delete(path), *fencing(fence), home=self._receipts_home)
             except NoNode:
                 return False
             return True

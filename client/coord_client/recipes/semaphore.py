@@ -19,13 +19,11 @@ Text that is not a number is ignored, as in kazoo. To change the number, delete 
 If this recipe has created the znode, the servers delete it some time after the last permit.
 """
 
-from typing import Final
-
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import create_in_containers
 from coord_client._operations.transaction import Create, Delete
 from coord_client.recipes._common.contenders import ContenderNode
-from coord_client.recipes._common.queueing import LOCK_RULES, Contender, ContenderQueue, read_contenders
+from coord_client.recipes._common.queueing import LOCK_RULES, QUEUE_SUFFIX, Contender, ContenderQueue, read_contenders
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import (
@@ -38,8 +36,6 @@ from coord_protocol.errors import (
     RequestTimeout,
 )
 from coord_protocol.paths import join
-
-QUEUE_SUFFIX: Final = "-__lock__"  # appended to the path for the queue, as in kazoo
 
 
 class Semaphore(Lockable[Held]):

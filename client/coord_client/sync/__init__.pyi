@@ -2,7 +2,7 @@
 
 Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not edit."""
 
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import AbstractContextManager
 from random import Random
 from ssl import SSLContext
@@ -239,6 +239,7 @@ def connect(
     name: str | None = None,
     auth: Iterable[tuple[str, str | bytes]] | Renewable[Iterable[tuple[str, str | bytes]]] = (),
     default_acl: Iterable[ACL] | None = None,
+    wait: bool = True,
     connect_timeout: float | None = None,
     look_up_timeout: float | None = None,
     retry_timeout: float | None = None,
@@ -673,7 +674,7 @@ class Transaction(_MustBeUsed):
 
     operations: list[Op]
 
-    def __init__(self, send: Callable[[list[Op]], Awaitable[list[OpResult]]], *first: Op) -> None: ...
+    def __init__(self, send: Callable[[list[Op]], list[OpResult]], *first: Op) -> None: ...
     @property
     def results(self) -> list[OpResult]:
         """One result for each operation. Raises `LocalProtocolError` until the transaction is committed.

@@ -6,6 +6,7 @@
     attribute                                       the same
     `async with`, `async for`, `anext`              `with`, `for`, `next`
     object of the API: Lock, Held, Change, …        its facade
+    async function as the argument `work`           plain function, which gets a thread of its own
     value: str, Stat, NamedTuple, Enum, error, …    the same
 
 Objects of the API are: instances of classes defined in `coord_client`, except values; context managers and iterators
@@ -19,13 +20,16 @@ import functools
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from enum import Enum
+from types import GenericAlias
 from typing import Any, Final, Self
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.blocks import entry_to_leave
 from coord_client._runtime.misuse import mark_used
+from coord_client._runtime.supervision import has_work
 from coord_client.sync._portal import Portal, current_caller, the_portal
 from coord_client.sync._scope import Scope
+from coord_client.sync._work import in_thread
 
 
 class Facade:
@@ -39,6 +43,10 @@ class Facade:
     def __init__(self, *arguments: Any, **options: Any) -> None:
         portal = _portal_of(arguments, options)
         self._bind(portal, portal.call(self._api, *map(_to_async, arguments), **_options_to_async(options)))
+
+    def __class_getitem__(cls, parameters: object) -> GenericAlias:
+        """Allow annotations such as `Partition[int]`."""
+        return GenericAlias(cls, parameters)
 
     def _bind(self, portal: Portal, target: Any) -> None:
         self._portal = portal
@@ -155,6 +163,10 @@ def _forwarding(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
     @_looks_like(function)
     def forward(self: Facade, *arguments: Any, **options: Any) -> Any:
         bound = getattr(self._target, name)
+        if has_work(function):
+            convert = functools.partial(in_thread, portal=self._portal, to_facade=to_facade)
+            arguments = tuple(map(convert, arguments))
+            options = {option: convert(given) for option, given in options.items()}
         try:
             result = self._portal.call(bound, *map(_to_async, arguments), **_options_to_async(options))
         except BaseException:

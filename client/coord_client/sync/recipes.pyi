@@ -5,7 +5,7 @@ Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not ed
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Any, Generic, Literal, Self, overload
+from typing import Any, Generic, Literal, NoReturn, Self, overload
 
 from coord_client._operations.transaction import Check, Op
 from coord_client._znode import Znode
@@ -14,6 +14,7 @@ from coord_client.recipes._common.queueing import Layout
 from coord_client.recipes.config_cache import ConfigState, RejectedData, T
 from coord_client.recipes.counter import Number
 from coord_client.recipes.key_value_map import Absent, MapChange, RejectedEntry, V
+from coord_client.recipes.partitioner import Id
 from coord_client.recipes.replicated._replica import S_co, StateMachine
 from coord_client.recipes.replicated._stream import C, R
 from coord_client.recipes.subtree import TreeChange
@@ -41,6 +42,8 @@ __all__ = [
     "LogEntry",
     "LogReader",
     "Member",
+    "Partition",
+    "Partitioner",
     "Party",
     "Queue",
     "ReadWriteLock",
@@ -265,11 +268,17 @@ class Held:
 
         Use this after `acquire`, and in tasks that are not cancelled with the lock's block."""
 
+    def sleep(self, seconds: float) -> None:
+        """Sleep for `seconds`, but raise `LockLost` as soon as work under the lock must stop.
+
+        Use this in a thread, where nothing interrupts `time.sleep`."""
+
 class Item:
     """An item that this client holds."""
 
     path: str
     value: bytes
+    attempt: int
     token: Any
     is_over: bool
 
@@ -286,7 +295,9 @@ class Item:
         item then. Raises `LockLost` if we no longer held the item. `fence`: the fence of another grant."""
 
     def give_back(self) -> None:
-        """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`."""
+        """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`.
+
+        The take still counts as an attempt."""
 
 class KeyValueMap(Generic[V]):
     """A mapping that is stored in the children of a znode; see the module docstring.
@@ -421,11 +432,23 @@ class Lock(_Lockable[Held]):
 class LockingQueue:
     """A queue with at-least-once delivery; see the module docstring. One object can serve several takes at once.
 
-    `client` is an open client, and `path` is the queue's znode."""
+    `client` is an open client, and `path` is the queue's znode. Two arguments apply to this object's takes:
+
+    - `max_attempts`: number of attempts after which an item moves to `dead_letters`; None: no limit.
+    - `retry_delay`: seconds between the second and the third attempt, if the body has raised an error. The second
+      attempt has no delay. Later delays are 3, 7, 15, … times as long, up to a minute."""
 
     path: str
+    max_attempts: int | None
+    retry_delay: float
 
-    def __init__(self, client: _BaseClient, path: str) -> None: ...
+    def __init__(
+        self, client: _BaseClient, path: str, *, max_attempts: int | None = ..., retry_delay: float = 1.0
+    ) -> None: ...
+    @property
+    def dead_letters(self) -> LockingQueue:
+        """The queue of the items that had their last attempt. It has no limit of attempts itself."""
+
     def put(self, value: bytes, priority: int = ..., *, fence: Check | None = None) -> None:
         """Add an item with the data `value`. Returns when it is committed. Creates missing parents.
 
@@ -438,6 +461,17 @@ class LockingQueue:
 
     def size(self) -> int:
         """Number of items, including those that consumers hold."""
+
+    def run(self, work: Callable[[Item], object]) -> NoReturn:
+        """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
+
+        An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
+        expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent a take."""
+
+    def running(self, work: Callable[[Item], object]) -> AbstractContextManager[None]:
+        """`with queue.running(work): …`: call `run` with `work` in the background, and log its errors.
+
+        The end of the scope stops `work`, and waits for it. The item returns to the queue, unless it was consumed."""
 
     def take(self, *, timeout: float | None = None) -> AbstractContextManager[Item]:
         """`with queue.take() as item: …`: take the first free item.
@@ -502,6 +536,37 @@ class LogReader:
 
     def __iter__(self) -> Self: ...
     def __next__(self) -> LogEntry: ...
+
+class Partition(Held, Generic[Id]):
+    """A partition that this worker owns. Its token is higher than the token of each earlier owner of the partition."""
+
+    id: Id
+
+class Partitioner(Generic[Id]):
+    """One worker of a group that shares partitions; see the module docstring.
+
+    `client` is an open client, and `path` is the group's znode. `partitions` are numbers, or names that are valid for
+    znodes. `name` and `margin` are the same as for `Lock`."""
+
+    path: str
+    name: Any
+
+    def __init__(
+        self, client: _BaseClient, path: str, partitions: Iterable[Id], *, name: str | None = None, margin: float = 0.0
+    ) -> None: ...
+    def run(self, work: Callable[[Partition[Id]], object]) -> NoReturn:
+        """Join the group, and call `work` for each partition that this worker gets, until this call is cancelled.
+
+        The calls of `work` run at the same time. A call is stopped when its partition moves or is lost, like the block
+        of a lock. If `work` returns, the worker keeps the partition. If `work` raises an error, the error is logged,
+        and `work` is called again after a pause. So one bad partition does not stop the other partitions.
+
+        Continues through connection loss and session expiry. Raises `ClientClosed` and `NoAuth`."""
+
+    def running(self, work: Callable[[Partition[Id]], object]) -> AbstractContextManager[None]:
+        """`with partitioner.running(work): …`: call `run` with `work` in the background, and log its errors.
+
+        The end of the scope stops all calls of `work`, waits for them, and leaves the group."""
 
 class Party:
     """A group that clients join and watch; see the module docstring.
@@ -825,6 +890,21 @@ class _Lockable(Generic[T]):
         `held`: the result of `acquire`. It is needed only if other tasks or threads hold several permits through this
         object. Raises `LocalProtocolError` if there is nothing to release. But with `held`, the call does nothing if
         the grant was released before, for example by `held.release()` or `resign()`."""
+
+    def run(self, work: Callable[[T], R]) -> R:
+        """Acquire the grant, call `work` with it, and start again whenever the grant ends. Return the result of `work`.
+
+        `work` is stopped like a `with` block if the grant is lost or given up, or if this call is cancelled. The call
+        continues through connection loss and session expiry, also if `work` raises these errors. So `work` must be able
+        to start again at any point, even after it has returned just when the grant was lost.
+
+        Any other error of `work` is raised after the release. Raises `LockTimeout` and `ClientClosed`."""
+
+    def running(self, work: Callable[[T], object]) -> AbstractContextManager[None]:
+        """`with election.running(work): …`: call `run` with `work` in the background, until `work` returns.
+
+        The scope begins at once, also without a connection. If `work` raises an error, the error is logged, and this
+        client competes again after a pause. The end of the scope stops `work`, waits for it, and releases the grant."""
 
     def __enter__(self) -> T:
         """Acquire the grant for the block. Raises the errors of `acquire`."""

@@ -13,12 +13,14 @@ import trio
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.demo.worker_pool import (
+    LEADER,
     RESULTS,
     SESSION_TIMEOUT,
     WorkerEnded,
     WorkerPool,
     add_jobs,
     faulty_jobs,
+    is_late_write_refused,
     open_pool,
 )
 from coord.testing.local.cluster import LocalCluster, MemberEnded, NoLeader, running
@@ -27,7 +29,6 @@ from coord_client import Client, connect
 from coord_protocol.errors import ConnectionLost
 
 JOB_COUNT: Final = 120
-JOB_SECONDS: Final = 0.4
 WORKERS: Final = ("w1", "w2", "w3", "w4")
 DEMO_TIMEOUT: Final = 100.0  # seconds; the demo takes a quarter of this on an idle machine
 POLL_INTERVAL: Final = 0.01  # seconds between two checks of the workers' reports
@@ -77,7 +78,7 @@ class Demo:
         pool = self._pool
         self._print(f"member {await self._cluster.leader()} leads the cluster")
         self._print(f"to see more, run in another terminal: coord top --servers {self._cluster.address(1)}")
-        jobs = await add_jobs(self._client, JOB_COUNT, JOB_SECONDS)
+        jobs = await add_jobs(self._client, JOB_COUNT)
         self._print(f"{len(jobs)} jobs for {len(WORKERS)} workers, which elect a leader")
         for name in WORKERS:
             await pool.start(name)
@@ -90,16 +91,18 @@ class Demo:
         self._print(f"{killed} is started again")
 
         await self._until_done(0.3)
-        token = pool.token
+        old_leader = await self._client.election(LEADER).leader()
+        assert old_leader is not None, "a pool with workers has a leader"
         suspended = await self._end_leading_worker("kill -STOP", SIGSTOP)
         pool.processes[suspended].send_signal(SIGCONT)
-        self._print(f"kill -CONT {suspended}, which continues to write with token {token}")
-        await _until(lambda: token in pool.refused)
-        self._print(f"the late write with token {token} was refused")
+        self._print(f"kill -CONT {suspended}, which stops leading and joins the pool again")
+        if not await is_late_write_refused(self._client, old_leader):
+            raise Failure(f"a late write with token {old_leader.token} was accepted", ExitCode.NO)
+        self._print(f"a late write with the old token {old_leader.token} was refused")
 
         await self._until_done(0.6)
         await self._kill_leading_server()
-        if faulty := await faulty_jobs(self._client, jobs, pool):
+        if faulty := await faulty_jobs(self._client, jobs):
             raise Failure(f"jobs that were not done exactly once: {', '.join(faulty)}", ExitCode.NO)
         click.echo(f"{len(jobs)} jobs, {len(jobs)} results, none twice: each was done exactly once.")
 
@@ -134,7 +137,7 @@ class Demo:
         self._print(f"member {leader} is back")
 
     async def _until_done(self, share: float) -> None:
-        await _until(lambda: self._pool.done.total() >= share * JOB_COUNT)
+        await _until(lambda: self._pool.done >= share * JOB_COUNT)
 
     def _print_failover(self, what: str, failed_at: float) -> None:
         self._print(f"{what}, {trio.current_time() - failed_at:.2f} s after the failure")

@@ -12,12 +12,15 @@ from typing import Final
 import trio
 
 from coord.testing.local.processes import end, lines_of, open_process
-from coord_client import Client, Create
+from coord_client import Check, Client, NoNode
+from coord_client.recipes import Contender, LockingQueue
 
 SESSION_TIMEOUT: Final = 3.0  # seconds; another worker is elected this long after a worker dies
 LINES_KEPT: Final = 20  # last lines of a worker's output that `WorkerEnded` shows; enough for a traceback
 JOBS: Final = "/pool/jobs"  # the layout of examples/worker_pool.py
 RESULTS: Final = "/pool/results"
+REPORT: Final = "/pool/report"
+LEADER: Final = "/pool/leader"
 
 
 class WorkerEnded(Exception):
@@ -43,10 +46,8 @@ class WorkerPool:
         self.leader = ""
         """Name of the worker that was elected last, with fencing token `token`."""
         self.token = 0
-        self.done: Counter[str] = Counter()
-        """Number of "done" reports by job."""
-        self.refused: list[int] = []
-        """Fencing tokens of late writes that were refused."""
+        self.done = 0
+        """Number of jobs that the workers have reported as done."""
         self._servers = servers
         self._listeners = listeners
 
@@ -62,13 +63,11 @@ class WorkerPool:
         last: deque[str] = deque(maxlen=LINES_KEPT)
         async for line in lines_of(process.stdout):
             last.append(line)
-            match line.replace("=", " ").split():
-                case [_, "done", "job", job]:
-                    self.done[job] += 1
-                case [name, "leads", "token", token]:
+            match line.split():
+                case [_, "done", _]:
+                    self.done += 1
+                case [name, "leads", "with", "token", token]:
                     self.leader, self.token = name, int(token)
-                case [_, "refused", "token", token]:
-                    self.refused.append(int(token))
         if await process.wait() != -signal.SIGKILL:
             raise WorkerEnded("\n".join([f"a worker ended with {process.returncode}:", *last]))
 
@@ -85,18 +84,26 @@ async def open_pool(servers: str) -> AsyncIterator[WorkerPool]:
             await end(pool.processes.values())
 
 
-async def add_jobs(client: Client, count: int, seconds: float) -> list[str]:
-    """Add `count` jobs that take `seconds` each, and return their names."""
-    await client.ensure_path(JOBS)
+async def add_jobs(client: Client, count: int) -> list[str]:
+    """Add `count` jobs, and return their names."""
+    jobs = [f"job-{number}" for number in range(count)]
     await client.ensure_path(RESULTS)
-    creates = [Create(f"{JOBS}/job-", str(seconds).encode(), sequence=True) for _ in range(count)]
-    return [str(path).removeprefix(f"{JOBS}/") for path in await client.transaction(*creates).commit()]
+    await LockingQueue(client, JOBS).put_all(map(str.encode, jobs))
+    return jobs
 
 
-async def faulty_jobs(client: Client, jobs: Sequence[str], pool: WorkerPool) -> list[str]:
-    """Wait until no job is left, and return the names of the jobs that were not done exactly once."""
-    while await client.get_children(JOBS):
+async def faulty_jobs(client: Client, jobs: Sequence[str]) -> list[str]:
+    """Wait until no job is left, and return the names of the jobs that do not have exactly one result."""
+    while await LockingQueue(client, JOBS).size():
         await trio.sleep(0.05)
-    results = {job: await client.exists(f"{RESULTS}/{job}") for job in jobs}
-    # The version of a result is 0 unless it was written again.
-    return [job for job, stat in results.items() if stat is None or stat.version > 0 or pool.done[job] > 1]
+    results = Counter([(await client.get(f"{RESULTS}/{name}")).data for name in await client.get_children(RESULTS)])
+    return [job for job in jobs if results[job.encode()] != 1]
+
+
+async def is_late_write_refused(client: Client, leader: Contender) -> bool:
+    """Send a write of a former leader, as if the network had delayed it. Return whether its fence has refused it."""
+    try:
+        await client.transaction(Check(leader.znode)).set(REPORT, b"stale").commit()
+    except NoNode as error:
+        return error.op_index == 0
+    return False

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from coord_client import Actor, HoldingKind
 from coord_client._operations.receipts import is_receipt
+from coord_client.recipes._common.queueing import QUEUE_SUFFIX
 from coord_client.recipes._recognition import (
     CURATOR_PERMITS,
     CURATOR_QUEUE,
@@ -23,7 +24,6 @@ from coord_client.recipes._recognition import (
     kind_of_queue,
     number_of,
 )
-from coord_client.recipes.semaphore import QUEUE_SUFFIX
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.paths import join, split
 

@@ -22,8 +22,8 @@ from coord.cli.tui.holdings import WITH_QUEUE, Holding
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, ClusterView, ms_of
 from coord_client import Client, DeletionReason, EventType, History, PastChange
 from coord_client._operations.receipts import is_receipt
+from coord_client.recipes._common.queueing import QUEUE_SUFFIX
 from coord_client.recipes._recognition import CURATOR_PERMITS, CURATOR_QUEUE, is_curator_permit, is_permit, is_queued
-from coord_client.recipes.semaphore import QUEUE_SUFFIX
 from coord_protocol.errors import CoordError, NoAuth
 from coord_protocol.paths import join, split
 

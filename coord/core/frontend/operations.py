@@ -57,6 +57,14 @@ def _first_path(frame: bytes) -> list[str]:
         return []
 
 
+def _paths_of_range(frame: bytes) -> list[str]:
+    try:
+        request = extensions.ChildrenRangeRequest.decode(frame, BODY)
+    except MarshallingError:
+        return []
+    return [request.path or "/", request.unless_in] if request.unless_in else [request.path or "/"]
+
+
 def _paths_of_multi_read(frame: bytes) -> Iterator[str]:
     """Yield the paths while the frame is decoded, so that the caller can pause. A malformed operation ends them."""
     with suppress(MarshallingError):
@@ -153,6 +161,7 @@ _ROWS: Final = (
     _read(OpCode.GET_CHILDREN, requests.GetChildrenRequest, _first_path, ReplySize.CHILDREN),
     _read(OpCode.GET_CHILDREN2, requests.GetChildrenRequest, _first_path, ReplySize.CHILDREN),
     _read(OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest, _first_path),
+    _read(OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest, _paths_of_range),
     _read(OpCode.GET_ACL, requests.GetACLRequest, _first_path),
     _read(OpCode.GET_ALL_CHILDREN_NUMBER, requests.GetAllChildrenNumberRequest, _first_path, shows_descendants=True),
     _read(OpCode.MULTI_READ, None, _paths_of_multi_read),

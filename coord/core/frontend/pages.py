@@ -15,8 +15,11 @@ from coord.core.frontend.visibility import Viewer
 from coord.core.limits import Limit
 from coord.core.state.leases import Lease
 from coord.core.state.machine import Machine
+from coord.core.state.sorted_children import SortedChildren
 from coord.core.state.tree import ROOT
-from coord_protocol.extensions import ChildrenPage, LeaseInfo, LeaseListResponse
+from coord.core.state.znode import Znode
+from coord_protocol.extensions import ChildrenPage, ChildrenRange, ChildrenRangeRequest, LeaseInfo, LeaseListResponse
+from coord_protocol.paths import join
 
 MAX_PAGE_ITEMS: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of leases and paths in one page: about 5 ms of work for leases, less for paths."""
@@ -24,6 +27,13 @@ MAX_PAGE_ITEMS: Final[Annotated[int, Limit(smallest=1)]] = 1000
 MAX_PAGE_CHARACTERS: Final[Annotated[int, Limit(smallest=1)]] = 128 * 1024
 """Total length of names, metadata and paths at which a page ends. With four bytes for each character and one more
 lease, a page is still shorter than the 1 MiB that all clients accept."""
+
+MAX_RANGE_WORK: Final[Annotated[int, Limit(smallest=1)]] = 1_000_000
+"""Number of compared characters at which a range ends: a few milliseconds, or about 4,000 contenders of a lock."""
+
+_MAX_TEXTS: Final = 16
+_WORK_PER_NAME: Final = 50
+_WORK_PER_LISTED_CHARACTER: Final = 8  # so that a reply is shorter than the 1 MiB that all clients accept
 
 
 class Page:
@@ -88,6 +98,30 @@ class Page:
     @property
     def _is_full(self) -> bool:
         return self._items >= MAX_PAGE_ITEMS or self._characters >= MAX_PAGE_CHARACTERS or self._viewer.is_spent
+
+
+def range_of(children: SortedChildren, request: ChildrenRangeRequest, excluded: Znode | None) -> ChildrenRange:
+    """Return a range of sorted children. `excluded` is the znode at `request.unless_in`."""
+    below, other_below = join(request.path or ROOT, ""), join(request.unless_in or ROOT, "")
+    others, texts = (excluded and excluded.children) or (), request.containing.split("/", _MAX_TEXTS)
+    if len(texts) > _MAX_TEXTS:
+        return ChildrenRange([], is_cut=True)
+    names: list[str] = []
+    work = 0
+    start = below + request.start if request.start else None
+    for path in children.paths_from(start, is_descending=request.is_descending):
+        if len(names) >= request.limit:
+            break
+        name = path[len(below) :]
+        work += (len(name) + _WORK_PER_NAME) * (len(texts) + 1) + len(other_below)
+        if work > MAX_RANGE_WORK or len(names) >= MAX_PAGE_ITEMS:
+            return ChildrenRange(names, is_cut=True)
+        if other_below + name not in others and any(text in name for text in texts):
+            work += _WORK_PER_LISTED_CHARACTER * len(name)
+            if work > MAX_RANGE_WORK:
+                return ChildrenRange(names, is_cut=True)
+            names.append(name)
+    return ChildrenRange(names, is_cut=False)
 
 
 def _position(paths: dict[str, Any], before: int) -> int:

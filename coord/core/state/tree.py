@@ -17,6 +17,7 @@ from coord.core.state.alerts import Alert, CounterNearOverflow, WritesRefused
 from coord.core.state.policies import Policies
 from coord.core.state.quotas import QUOTA_PATH, Quotas
 from coord.core.state.sizes import DATA_BYTE, ZNODE, Size, Sizes, compact, overhead_of
+from coord.core.state.sorted_children import ChildIndexes
 from coord.core.state.znode import NEAR_OVERFLOW, Znode
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
@@ -103,6 +104,9 @@ class Tree:
         wait for the chain. The machine resets it after the command."""
         self.handed_over = 0
         """Index up to which all members have handed over their CRDT writes (`coord.core.state.merging`). Derived."""
+
+        self.child_indexes = ChildIndexes()
+        """Sorted children of the znodes whose ranges clients have read at this member. Not replicated."""
 
         self.alerts: list[Alert] = []
         """Alerts since the caller last cleared the list. Not replicated."""
@@ -324,6 +328,8 @@ class Tree:
         length = len(znode.data or b"")
         self._count(parent_path, 1, length, overhead_of(path, znode.acl))
         self.longest_data = max(self.longest_data, length)
+        if parent_path in self.child_indexes.by_parent:
+            self.child_indexes.on_added(parent_path, path)
         if znode.expiry:
             self.expirable[path] = None
         if self.quotas is not None:
@@ -339,6 +345,8 @@ class Tree:
         """Remove a znode from the derived values."""
         self._count(parent_path, -1, -len(znode.data or b""), -overhead_of(path, znode.acl))
         self._ancestor_acls.pop(path, None)
+        if parent_path in self.child_indexes.by_parent:
+            self.child_indexes.on_removed(parent_path, path)
         if znode.expiry:
             del self.expirable[path]
         if self.quotas is not None:

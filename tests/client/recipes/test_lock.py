@@ -83,7 +83,7 @@ async def test_release_notifies_only_one_contender() -> None:
         await anyio.sleep(0.5)
 
         assert log == ["a begins"]
-        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE, OpCode.GET_CHILDREN2]
+        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE, OpCode.CHILDREN_RANGE]
 
 
 @on_both_backends

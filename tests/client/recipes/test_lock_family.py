@@ -273,7 +273,14 @@ async def test_body_is_cancelled_when_znode_is_deleted(server: InlineServer, cas
 @for_every_lock
 async def test_lost_reply_leaves_no_orphan(server: InlineServer, case: Case) -> None:
     """Runs once for each request of the client."""
-    for opcode in (OpCode.CREATE2, OpCode.MULTI, OpCode.GET_DATA, OpCode.GET_CHILDREN2, OpCode.DELETE):
+    for opcode in (
+        OpCode.CREATE2,
+        OpCode.MULTI,
+        OpCode.GET_DATA,
+        OpCode.CHILDREN_RANGE,
+        OpCode.GET_CHILDREN2,
+        OpCode.DELETE,
+    ):
         for action in (Action.CUT_BEFORE, Action.CUT_AFTER):
             async with client_of(server) as client:
                 async with case.lock(client) as held:

@@ -208,13 +208,13 @@ async def test_put_notifies_only_one_consumer() -> None:
         for _ in range(10):
             tasks.start_soon(wait_for_items, client, got)
         await anyio.sleep(1.0)
-        before = server.count(OpCode.GET_CHILDREN2)
+        before = server.count(OpCode.CHILDREN_RANGE)
         await LockingQueue(client, PATH).put(b"1")
         await anyio.sleep(0.5)
 
-        # The consumer that takes the item lists entries and taken. The next one reads the queue of consumers and lists
-        # both, too.
-        assert server.count(OpCode.GET_CHILDREN2) - before <= 2 + 1 + 2
+        # The consumer that takes the item reads the entries, `taken` and its fences. The next consumer reads the queue
+        # of consumers, the entries and `taken`, and the last two again when the item is consumed.
+        assert 0 < server.count(OpCode.CHILDREN_RANGE) - before <= 3 + 3 + 2
         assert got == [b"1"]
         tasks.cancel_scope.cancel()
 

@@ -105,7 +105,7 @@ async def test_each_reader_reads_the_queue_once_after_the_writer() -> None:
         await anyio.sleep(0.5)
 
         assert sorted(scene.log) == ["+r1", "+r2", "+r3"]
-        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE, *3 * [OpCode.GET_CHILDREN2]]
+        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE, *3 * [OpCode.CHILDREN_RANGE]]
 
 
 @on_both_backends

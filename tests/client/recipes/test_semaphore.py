@@ -85,7 +85,8 @@ async def test_only_first_of_queue_watches_permits() -> None:
 
         seen = [opcode for opcode, _ in server.seen]
         assert seen.count(OpCode.MULTI) == 1
-        assert seen.count(OpCode.GET_CHILDREN2) == 3, "the first looks for a permit; the next for its turn and for one"
+        assert seen.count(OpCode.GET_CHILDREN2) == 2, "the first contender and the next contender look for a permit"
+        assert seen.count(OpCode.CHILDREN_RANGE) == 1, "only the next contender reads the queue"
         tasks.cancel_scope.cancel()
 
 

@@ -150,6 +150,9 @@ class _Types(ast.NodeTransformer):
                 if isinstance(named, ast.Name):
                     self.visit(named)
             return found
+        if name == "Awaitable":  # the result of the argument `work`
+            result: ast.expr = self.visit(found.slice)
+            return result
         if name == "AsyncGenerator" and isinstance(found.slice, ast.Tuple):
             found.slice = found.slice.elts[0]  # an Iterator has no send type
         self.generic_visit(found)

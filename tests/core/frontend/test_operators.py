@@ -23,6 +23,7 @@ FOR_ALL: Final = {
     OpCode.CRDT,
     OpCode.FRESHNESS,
     OpCode.CHILDREN_PAGE,
+    OpCode.CHILDREN_RANGE,
     OpCode.RAISE_COUNTERS,
     OpCode.READ_CHANGES,
     OpCode.READ_HISTORY,

@@ -285,6 +285,9 @@ PROBES: Final[dict[str, Probe]] = {
     "getChildren2": _asks((OpCode.GET_CHILDREN2, requests.GetChildrenRequest(OWN, False))),
     "childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(OWN, 0))),
     "last childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(PARENT, 1))),
+    "childrenRange": _asks(
+        (OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest(PARENT, False, 1, True, "", 1, "", OWN))
+    ),
     "readChanges": _asks((OpCode.READ_CHANGES, extensions.ReadChangesRequest(OWN, True, 2**62, 0, False, False))),
     "readHistory": _asks((OpCode.READ_HISTORY, extensions.ReadHistoryRequest(OWN, 2, False, 0, 0, 0, 0, 0, -1))),
     "eraseHistory": _operator_asks((OpCode.ERASE_HISTORY, extensions.EraseHistoryRequest())),

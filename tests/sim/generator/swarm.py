@@ -119,7 +119,7 @@ REPLICATING = ("log", "replicated", "changes")
 
 RECIPES = (
     *("lock", "read_write_lock", "semaphore", "election", "lease", "threads", "counter", "mail", "jobs"),
-    *("tree_cache", "settings", "party", "services", "barrier", "double_barrier", *REPLICATING),
+    *("tree_cache", "settings", "party", "services", "barrier", "double_barrier", *REPLICATING, "partitioner"),
 )
 """Workloads of `tests.sim.programs`. Each seed has one of them."""
 

@@ -10,16 +10,17 @@ from math import inf
 import trio
 
 from coord.testing.sim.violation import Violation
-from coord_client.recipes import ReadWriteLock, Semaphore
+from coord_client.recipes import Partition, Partitioner, ReadWriteLock, Semaphore
 from coord_client.recipes.holding import Held
 from coord_client.sync._facade import to_facade
 from coord_client.sync._portal import Portal
 from coord_protocol.errors import LockError, NodeExists, NoLease
 from tests.sim.checks.exclusivity import Belief, Claim
-from tests.sim.programs.program import EXPECTED, Program
+from tests.sim.programs.program import EXPECTED, Program, Znodes, children_of
 from tests.sim.programs.threads import LockStepLoop
 
 PERMITS = 2
+PARTITIONS = 5
 
 
 async def work(program: Program, path: str, token: int, believes: Callable[[], bool], limit: float = 1) -> None:
@@ -92,6 +93,36 @@ async def election(program: Program) -> None:
             leadership.resign()
 
     await program.repeat(step)
+
+
+async def partitioner(program: Program) -> None:
+    """Share partitions. Workers come and go, and in the end each worker has its share."""
+    owned: set[Partition[int]] = set()
+
+    async def own(partition: Partition[int]) -> None:
+        owned.add(partition)
+        claim = Claim(program.name, partition.token, lambda: partition.lost is None)
+        program.world.exclusivity.begin(partition.path, claim)
+        try:
+            await trio.sleep_forever()
+        finally:
+            owned.remove(partition)
+            program.world.exclusivity.end(partition.path, claim)
+
+    async def step() -> None:
+        with trio.move_on_after(3 * _duration(program)):
+            await worker.run(own)
+
+    def difference(znodes: Znodes) -> object:
+        least, larger = divmod(PARTITIONS, max(len(children_of(znodes, "/data/group/workers")), 1))
+        held = [children_of(znodes, f"/data/group/owners/{number}") for number in range(PARTITIONS)]
+        is_settled = least <= len(owned) <= least + bool(larger) and all(len(owners) == 1 for owners in held)
+        return not is_settled and f"{program.name} owns {sorted(each.id for each in owned)}; the locks have {held}"
+
+    worker = Partitioner(program.client, "/data/group", range(PARTITIONS))
+    await program.repeat(step)
+    async with worker.running(own):
+        await program.expect("each worker gets its share of the partitions", difference)
 
 
 async def lease(program: Program) -> None:

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 import trio
 
 from coord_client import Create
-from coord_client.recipes import Counter, LockingQueue, Queue
-from coord_protocol.errors import CoordError, LockLost
+from coord_client.recipes import Counter, Item, LockingQueue, Queue
+from coord_protocol.errors import CoordError, LockLost, LockTimeout
 from tests.sim.programs.locks import work
 from tests.sim.programs.program import Program, Znodes, children_of
 
@@ -85,7 +85,7 @@ async def mail(program: Program) -> None:
 
 
 async def jobs(program: Program) -> None:
-    effects, queue = program.world.effects["jobs"], LockingQueue(program.client, "/queues/jobs")
+    effects, queue = program.world.effects["jobs"], LockingQueue(program.client, "/queues/jobs", max_attempts=2)
     await program.retry(lambda: program.client.ensure_path("/data/done"))
 
     async def put() -> None:
@@ -104,13 +104,20 @@ async def jobs(program: Program) -> None:
 
             await work(program, f"job {item.value.decode()}", item.token, believes)
             program.disturb()
+            if program.world.rng.random() < 0.2:
+                raise LockTimeout("the work has failed")
             await item.consume(Create("/data/done/", item.value, sequence=True))
 
     def difference(znodes: Znodes) -> object:
         done = [value.decode() for value in children_of(znodes, "/data/done").values()]
-        return children_of(znodes, "/queues/jobs/entries") or effects.difference(done)
+        left = children_of(znodes, "/queues/jobs/entries") | children_of(znodes, "/queues/jobs/dead/entries")
+        return left or effects.difference(done)
 
-    await _produce_and_consume(program, put, take, difference)
+    async def finish_dead_letter(item: Item) -> None:
+        await item.consume(Create("/data/done/", item.value, sequence=True))
+
+    async with queue.dead_letters.running(finish_dead_letter):
+        await _produce_and_consume(program, put, take, difference)
 
 
 async def _produce_and_consume(

@@ -1,11 +1,14 @@
 """Run a function in the background while a scope is open."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 
 import anyio
 
 from coord_client._operations.base_client import BaseClient
+from coord_client._runtime.misuse import checked_scope
+from coord_client._runtime.supervision import keep_running
 from coord_protocol.errors import ClientClosed
 
 
@@ -35,3 +38,11 @@ async def running(client: BaseClient, work: Callable[[], Awaitable[None]]) -> As
         scope.cancel()
         with anyio.CancelScope(shield=True):
             await ended.wait()
+
+
+def in_background(
+    client: BaseClient, path: str, function: Callable[[], Awaitable[object]]
+) -> AbstractAsyncContextManager[None]:
+    """Return the scope of a recipe's method `running`. It calls `function` again after each error."""
+    supervised = partial(keep_running, path, function, lambda: client.session.is_closed)
+    return checked_scope("running", running(client, supervised))

@@ -15,7 +15,7 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import create_in_containers
-from coord_client._operations.transaction import Check, Create, fencing
+from coord_client._operations.transaction import Check, Create, Op, fencing
 from coord_client._session.connection import NO_SESSION
 from coord_client._session.watches import Change, WatchEvent
 from coord_client.recipes._common.recovery import clean_up
@@ -35,6 +35,8 @@ class ContenderNode:
     With `needed`, the znode is created only while that path exists; otherwise `ensure_created` raises `NoNode`.
     With `fence`, the znode is created only while that grant holds; otherwise `ensure_created` raises `LockLost`.
 
+    `also`: further operations for the transaction that creates the znode.
+
     `fence_path`: a second ephemeral znode below `parent`, with a unique name. It is created together with our znode,
     and deleted before it. A fence needs it if other clients may use the name of our znode later.
 
@@ -51,6 +53,7 @@ class ContenderNode:
         sequence: bool = True,
         needed: str | None = None,
         fence: Check | None = None,
+        also: tuple[Op, ...] = (),
         fence_path: str | None = None,
         leave_to: Callable[[str, str], Awaitable[None]] | None = None,
     ) -> None:
@@ -75,7 +78,7 @@ class ContenderNode:
         self._prefix = prefix
         self._sequence = sequence
         self._checks = () if needed is None else (Check(needed),)
-        self._fencing = fencing(fence)
+        self._also = (*also, *fencing(fence))
         self._change: Change | None = None
         self._changed_by_other: str | None = None
         """Description of the change that another client has made to the watched znode; None without a change."""
@@ -135,7 +138,7 @@ class ContenderNode:
         data = self.name.encode()
         create = Create(self.path, data, ephemeral=True, sequence=self._sequence)
         more = [] if self.fence_path is None else [Create(self.fence_path, ephemeral=True)]
-        if others := (*self._checks, *more, *self._fencing):
+        if others := (*self._checks, *more, *self._also):
             return await create_in_containers(self._client, create, *others)
         with suppress(NoNode):
             return await self._client.create(self.path, data, ephemeral=True, sequence=self._sequence)

@@ -6,7 +6,8 @@ before it. A contender watches only the last contender that it waits for, so tha
 all.
 
 When that znode is deleted, the contender reads the queue again. Its own server answers this read, so the only write of
-a hand-off is the release. The read is necessary:
+a hand-off is the release. coord returns only the contender's own znode and the last znode that it waits for, so the
+length of the queue does not matter. The read is necessary:
 
 - The owner of the deleted znode may only have stopped waiting, and contenders before it may still exist.
 - Even if the deleted znode was the only one before ours, our own znode may be gone. One transaction can delete both
@@ -35,12 +36,17 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Delete
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes._common.overflow import require_ordered
+from coord_client.recipes._common.ranges import Range, read_range
 from coord_protocol.errors import ApiError, NoNode
+from coord_protocol.extensions import ChildOrder
 from coord_protocol.paths import join, split
 
 Layout = Literal["kazoo", "curator"]
 
 READER_INFIXES: Final = ("__rlock__", "__READ__")
+
+QUEUE_SUFFIX: Final = "-__lock__"
+"""Appended to the path of a recipe for the queue of its waiting clients, as in kazoo's semaphore."""
 
 
 class Contender(NamedTuple):
@@ -100,7 +106,10 @@ class ContenderQueue:
         self._client = client
         self._rules = rules
         self._mark = mark
-        infixes = "|".join(re.escape(infix) for infix in sorted({rules.infix, *rules.waits_for}))
+        self._infixes = tuple(sorted({rules.infix, *rules.waits_for}))
+        self._ordered_below = 10**9 if any(infix.endswith("-") for infix in self._infixes) else 10**10
+        """Lowest number that a range may take for a negative number: see `ChildOrder.SEQUENCE`."""
+        infixes = "|".join(map(re.escape, self._infixes))
         self._parse = re.compile(rf"({infixes})(\d{{10}}|-\d{{9,10}})$").search
 
     # Waiting.
@@ -114,9 +123,10 @@ class ContenderQueue:
         """Wait until we hold the lock. Without `may_wait`, return False at once if the lock is not free."""
         while True:
             znode = await node.ensure_created()
-            require_ordered(self.path, int(znode.removeprefix(node.path)))
+            number = int(znode.removeprefix(node.path))
+            require_ordered(self.path, number)
             _, ours = split(znode)
-            queue = await self._read()
+            queue = await (self._read_before(ours) if number < self._ordered_below else self._read())
             if ours not in queue:
                 node.forget()  # our znode was deleted by another client: join the queue again
                 continue
@@ -133,14 +143,33 @@ class ContenderQueue:
             await node.wait_for(change)
 
     async def _read(self) -> dict[str, str]:
-        """Names of the contenders in queue order, with the infix of each.
+        """Return the names of all contenders in queue order, with the infix of each."""
+        try:
+            return self.in_order(await self._client.get_children(self.path))
+        except NoNode:
+            return {}
+
+    async def _read_before(self, ours: str) -> dict[str, str]:
+        """Like `_read`, but only our znode and the last contender that it waits for are certain to be included."""
+        awaited = self._rules.waits_for
+
+        def is_expected(name: str) -> bool:
+            return name == ours or self._infix_of_ordered(name) in awaited
+
+        wanted = Range(self.path, ChildOrder.SEQUENCE, 2, ours, True, (ours, *awaited), is_expected=is_expected)
+        return self.in_order(await read_range(self._client, wanted))
+
+    def _infix_of_ordered(self, name: str) -> str | None:
+        """Return the infix of a contender; None for other names, and for numbers that a range may put in a wrong
+        order."""
+        match = self._parse(name)
+        return match[1] if match and 0 <= int(match[2]) < self._ordered_below else None
+
+    def in_order(self, children: list[str]) -> dict[str, str]:
+        """Return the contenders among `children` in queue order, with the infix of each.
 
         ZooKeeper's negative numbers come first, because kazoo and Curator take the lock with such a number.
         """
-        try:
-            children = await self._client.get_children(self.path)
-        except NoNode:
-            return {}
         numbered = sorted((int(match[2]), match.string, match[1]) for match in map(self._parse, children) if match)
         return {name: infix for _, name, infix in numbered}
 
@@ -180,9 +209,11 @@ class ContenderQueue:
 
     async def first(self) -> Contender | None:
         """Return the first contender, or None if the queue is empty."""
-        for name in await self._read():
-            for contender in await read_contenders(self._client, self.path, [name]):
-                return contender
+        wanted = Range(self.path, ChildOrder.SEQUENCE, 1, containing=self._infixes, is_expected=self._infix_of_ordered)
+        while names := self.in_order(await read_range(self._client, wanted)):
+            for name in names:
+                for contender in await read_contenders(self._client, self.path, [name]):
+                    return contender
         return None
 
 

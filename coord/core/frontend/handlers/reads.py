@@ -20,7 +20,7 @@ from coord.core.frontend.events import ClientEvent, ReplyTooLong
 from coord.core.frontend.handlers.changes import ChangesHandler
 from coord.core.frontend.handlers.listings import MIN_CACHED_CHILDREN, Listings, encode_names
 from coord.core.frontend.operations import Operation, ReplySize
-from coord.core.frontend.pages import Page
+from coord.core.frontend.pages import Page, range_of
 from coord.core.frontend.reply_encoding import HEAD_BYTES, pack_head
 from coord.core.frontend.request import BODY, Caller, LimitExceeded
 from coord.core.frontend.view import TreeView, View
@@ -31,7 +31,10 @@ from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
 from coord_protocol.errors import Code, MarshallingError
 from coord_protocol.extensions import (
+    ChildOrder,
     ChildrenPageRequest,
+    ChildrenRange,
+    ChildrenRangeRequest,
     LeaseInfoRequest,
     LeaseListRequest,
 )
@@ -141,6 +144,7 @@ class ReadHandler:
             OpCode.GET_CHILDREN: partial(self._list, has_stat=False),
             OpCode.GET_CHILDREN2: partial(self._list, has_stat=True),
             OpCode.CHILDREN_PAGE: self._list_page,
+            OpCode.CHILDREN_RANGE: self._list_range,
             OpCode.GET_ACL: self._get_acl,
             OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
             OpCode.GET_EPHEMERALS: self._get_ephemerals,
@@ -262,6 +266,34 @@ class ReadHandler:
         if isinstance(found, Code):
             return self._error(xid, found)
         return self._ok(xid, self._view.list_page(Page(self._machine, caller), path, found, request.before))
+
+    def _list_range(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
+        request = ChildrenRangeRequest.decode(frame, BODY)
+        if not min(ChildOrder) <= request.order <= max(ChildOrder) or request.limit < 0:
+            return self._error(xid, Code.BAD_ARGUMENTS)
+        return self._try_range(caller, xid, request) or self._list_range_later(caller, xid, request)
+
+    def _list_range_later(self, caller: Caller, xid: int, request: ChildrenRangeRequest) -> ReplySteps:
+        while (reply := self._try_range(caller, xid, request)) is None:
+            yield None
+        return reply
+
+    def _try_range(self, caller: Caller, xid: int, request: ChildrenRangeRequest) -> bytes | None:
+        """Return the reply, or None if the children are not sorted yet."""
+        path, tree = request.path or "/", self._machine.tree
+        found = self._look_up(caller, path, READ)
+        excluded = self._look_up(caller, request.unless_in, READ) if request.unless_in else Code.NO_NODE
+        if isinstance(found, Code) or excluded is Code.NO_AUTH:
+            return self._error(xid, found if isinstance(found, Code) else Code.NO_AUTH)
+        if found.children and (path not in tree.znodes or found.children is not tree.znodes[path].children):
+            result = ChildrenRange([], is_cut=True)  # the index lacks the unmerged children of a CRDT znode
+        elif (children := tree.child_indexes.find(path, found.children or (), ChildOrder(request.order))) is None:
+            return None
+        else:
+            result = range_of(children, request, None if isinstance(excluded, Code) else excluded)
+        if request.watch:
+            self._watches.add_child(caller.connection, path)
+        return self._ok(xid, result)
 
     def _get_acl(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         found = self._look_up(caller, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)

@@ -1,0 +1,126 @@
+"""An item that always fails does not block a `LockingQueue`."""
+
+from contextlib import suppress
+
+import anyio
+import pytest
+
+from coord_client import ACL, LockLost, LockTimeout, NoNode
+from coord_client.recipes import Item, LockingQueue
+from coord_protocol.records import READ_ACL_UNSAFE
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+
+
+async def consume_for(seconds: float, queue: LockingQueue) -> list[tuple[int, bytes, int]]:
+    """Take items, and fail for the item "bad". Return the second, the value and the attempt of each take."""
+    takes = []
+    with anyio.move_on_after(seconds):
+        while True:
+            with suppress(KeyError):
+                async with queue.take() as item:
+                    takes.append((round(anyio.current_time()), item.value, item.attempt))
+                    if item.value == b"bad":
+                        raise KeyError("bug")
+    return takes
+
+
+@pytest.mark.parametrize("extensions", [True, False], ids=["coord", "ZooKeeper"])
+async def test_other_items_pass_a_bad_item_until_it_moves_to_the_dead_letters(
+    autojump_clock: object, *, extensions: bool
+) -> None:
+    async with client_of(InlineServer(extensions=extensions)) as client:
+        queue = LockingQueue(client, "/jobs", max_attempts=4)
+        await queue.put_all([b"bad", b"good"], priority=7)
+
+        takes = await consume_for(60, queue)
+
+        assert takes == [(0, b"bad", 1), (0, b"bad", 2), (0, b"good", 1), (1, b"bad", 3), (4, b"bad", 4)]
+        assert await queue.size() == 0
+        async with queue.dead_letters.take(timeout=0) as dead:
+            assert (dead.value, dead.attempt, dead.name[:10]) == (b"bad", 1, "entry-007-")
+
+
+async def test_run_continues_after_errors_and_an_expired_session(
+    autojump_clock: object, caplog: pytest.LogCaptureFixture
+) -> None:
+    server, done = InlineServer(), list[bytes]()
+
+    async def work(item: Item) -> None:
+        if item.value == b"bad":
+            raise KeyError("bug")
+        if item.attempt == 1:
+            server.expire(client.session_id)
+            await anyio.sleep_forever()
+        done.append(item.value)
+
+    async with client_of(server) as client:
+        queue = LockingQueue(client, "/jobs", max_attempts=2)
+        await queue.put_all([b"bad", b"one", b"two"])
+        with anyio.move_on_after(60):
+            await queue.run(work)
+
+        assert (done, await queue.dead_letters.size()) == ([b"one", b"two"], 1)
+        assert caplog.text.count("KeyError: 'bug'") == 2
+
+
+async def test_item_that_kills_its_consumers_moves_too(autojump_clock: object) -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        queue = LockingQueue(client, "/jobs", max_attempts=2)
+        await queue.put_all([b"fatal", b"good"])
+        for _ in range(2):
+            with suppress(LockLost):
+                async with queue.take():
+                    server.expire(client.session_id)
+                    await anyio.sleep_forever()
+
+        async with queue.take() as item:
+            assert item.value == b"good"
+
+        assert (await queue.size(), await queue.dead_letters.size()) == (0, 1)
+
+
+async def test_fence_ends_with_the_block_although_the_item_is_kept(autojump_clock: object) -> None:
+    async with client_of(InlineServer()) as client:
+        queue = LockingQueue(client, "/jobs")
+        await queue.put(b"bad")
+        for _ in range(2):
+            with suppress(KeyError):
+                async with queue.take() as item:
+                    raise KeyError("bug")
+
+        with pytest.raises(NoNode):
+            await client.transaction(item.fence()).commit()
+        with pytest.raises(LockTimeout):
+            await queue.take(timeout=0).__aenter__()
+
+
+async def test_dead_letter_keeps_its_acl_and_read_only_item_is_still_taken(autojump_clock: object) -> None:
+    server, private = InlineServer(), (ACL(31, "ip", "0.0.0.0/0"),)
+    async with client_of(server) as client:
+        queue = LockingQueue(client, "/jobs", max_attempts=1)
+        await queue.put_all([b"bad", b"read-only"])
+        for name, acl in zip(sorted(server.children("/jobs/entries")), (private, READ_ACL_UNSAFE), strict=True):
+            await client.set_acl(f"/jobs/entries/{name}", acl)
+
+        assert [value for _, value, _ in await consume_for(1, queue)] == [b"bad", b"read-only"]
+
+        async with queue.dead_letters.take() as dead:
+            assert (await client.get_acl(dead.path))[0] == private
+
+
+async def test_item_that_cannot_move_is_kept_and_reported(
+    autojump_clock: object, caplog: pytest.LogCaptureFixture
+) -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        queue = LockingQueue(client, "/jobs", max_attempts=1)
+        await queue.put_all([b"bad", b"good"])
+        await client.create("/jobs/dead", acl=READ_ACL_UNSAFE)
+
+        takes = await consume_for(200, queue)
+
+        assert [value for _, value, _ in takes] == [b"bad", b"good"]
+        assert await queue.size() == 1
+        assert "cannot move the item to /jobs/dead" in caplog.text

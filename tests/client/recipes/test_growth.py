@@ -1,0 +1,160 @@
+"""The requests and the received bytes of one operation do not grow with the number of waiters, items or writers."""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from functools import partial
+from typing import Any
+
+import anyio
+import pytest
+
+from coord_client import Client
+from coord_client.recipes import Counter, Lock, LockingQueue, Queue, ReadWriteLock, Semaphore
+from coord_protocol.errors import Code
+from coord_protocol.requests import OpCode
+from tests.client.inline_server import Action, InlineServer, Link, Reply
+from tests.client.opening import client_of
+
+PATH = "/recipe"
+OPERATIONS = 10
+
+Operate = Callable[[], Awaitable[object]]
+Body = Callable[[Client], Coroutine[Any, Any, object]]
+Scene = Callable[[InlineServer, int], AbstractAsyncContextManager[Operate]]
+"""Prepares a recipe of a size, and returns the function that causes `OPERATIONS` operations."""
+
+
+@asynccontextmanager
+async def crowd(server: InlineServer, size: int, body: Body) -> AsyncIterator[Client]:
+    """Run `body` for `size` clients. Return another client."""
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(client_of(server, timeout=600)) for _ in range(size + 1)]
+        async with anyio.create_task_group() as tasks:
+            for client in clients[1:]:
+                tasks.start_soon(body, client)
+            await anyio.sleep(0.1)
+            yield clients[0]
+            tasks.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def hand_offs(
+    make: Callable[[Client], AbstractAsyncContextManager[object]], server: InlineServer, size: int
+) -> AsyncIterator[Operate]:
+    releases: list[anyio.Event] = []
+
+    async def contend(client: Client) -> None:
+        while True:
+            async with make(client):
+                releases.append(anyio.Event())
+                await releases[-1].wait()
+
+    async def operate() -> None:
+        for _ in range(OPERATIONS):
+            releases.pop(0).set()
+            await anyio.sleep(0.01)
+
+    async with crowd(server, size, contend):
+        yield operate
+
+
+async def take(queue: Queue | LockingQueue) -> None:
+    if isinstance(queue, Queue):
+        await queue.get()
+    else:
+        async with queue.take():
+            pass
+
+
+@asynccontextmanager
+async def idle_consumers(kind: type[Queue | LockingQueue], server: InlineServer, size: int) -> AsyncIterator[Operate]:
+    async def consume(client: Client) -> None:
+        while True:
+            await take(kind(client, PATH))
+
+    async def operate() -> None:
+        for _ in range(OPERATIONS):
+            await kind(producer, PATH).put(b"job")
+            await anyio.sleep(0.01)
+        assert await kind(producer, PATH).size() == 0
+
+    async with crowd(server, size, consume) as producer:
+        yield operate
+
+
+@asynccontextmanager
+async def backlog(kind: type[Queue | LockingQueue], server: InlineServer, size: int) -> AsyncIterator[Operate]:
+    async def operate() -> None:
+        for _ in range(OPERATIONS):
+            await take(queue)
+
+    async with client_of(server) as client:
+        queue = kind(client, PATH)
+        for _ in range(3 * size):
+            await queue.put(b"job")
+        yield operate
+
+
+async def cost(scene: Scene, size: int, patch: pytest.MonkeyPatch) -> tuple[int, int]:
+    """Return the requests and the received bytes of the scene's operations."""
+    server, received, answer = InlineServer(), [0], Link.answer
+
+    def count(link: Link, body: bytes) -> None:
+        received[0] += len(body)
+        answer(link, body)
+
+    async with scene(server, size) as operate:
+        server.seen.clear()
+        with patch.context() as counting:
+            counting.setattr(Link, "answer", count)
+            await operate()
+        return len(server.seen) - server.count(OpCode.PING), received[0]
+
+
+SCENES: dict[str, Scene] = {
+    "lock": partial(hand_offs, lambda client: Lock(client, PATH)),
+    "readers": partial(hand_offs, lambda client: ReadWriteLock(client, PATH).read()),
+    "semaphore": partial(hand_offs, lambda client: Semaphore(client, PATH, 3)),
+    **{f"consumers of {kind.__name__}": partial(idle_consumers, kind) for kind in (Queue, LockingQueue)},
+    **{f"items of {kind.__name__}": partial(backlog, kind) for kind in (Queue, LockingQueue)},
+}
+
+
+@pytest.mark.parametrize("scene", SCENES.values(), ids=list(SCENES))
+async def test_cost_does_not_grow(scene: Scene, monkeypatch: pytest.MonkeyPatch, autojump_clock: object) -> None:
+    (few_requests, few_bytes), (requests, size) = await cost(scene, 10, monkeypatch), await cost(scene, 80, monkeypatch)
+
+    assert 0 < requests <= 1.2 * few_requests
+    assert 0 < size <= 1.2 * few_bytes
+
+
+async def test_requests_of_an_addition_do_not_grow_with_the_writers(autojump_clock: object) -> None:
+    async def requests_per_addition(writers: int) -> float:
+        server = InlineServer()
+        async with crowd(server, writers, lambda client: Counter(client, PATH).add(1)) as reader:
+            assert await Counter(reader, PATH).value() == writers
+            return len(server.seen) / writers
+
+    assert await requests_per_addition(80) <= 1.2 * await requests_per_addition(10)
+
+
+async def test_consumer_that_cannot_join_the_queue_pauses(autojump_clock: object) -> None:
+    server = InlineServer()
+    async with client_of(server) as client:
+        server.on_request = lambda opcode, _: Reply(Code.NOT_READ_ONLY) if opcode == OpCode.CREATE2 else Action.SERVE
+
+        assert await Queue(client, PATH).get(timeout=5) is None
+
+        assert server.count(OpCode.CREATE2) <= 11
+
+
+async def test_frozen_client_in_the_queue_only_delays_a_counter(autojump_clock: object) -> None:
+    server = InlineServer()
+    async with (
+        client_of(server) as frozen,
+        frozen.lock(f"{PATH}-__lock__"),
+        crowd(server, 5, lambda client: Counter(client, PATH).add(1)) as reader,
+    ):
+        await anyio.sleep(40)
+
+        assert await Counter(reader, PATH).value() == 5

@@ -1,0 +1,111 @@
+"""childrenRange returns the same names as a sorted listing, whatever has happened to the children."""
+
+from random import Random
+
+import pytest
+
+from coord.core.frontend import pages
+from coord.core.state import sorted_children
+from coord_protocol.errors import Code
+from coord_protocol.extensions import ChildOrder, ChildrenRange, ChildrenRangeRequest
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
+from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode, SetACLRequest
+from tests.core.users import connected, create
+from tests.core.world import World
+
+
+def expected(names: set[str], excluded: set[str], request: ChildrenRangeRequest) -> list[str]:
+    def key(name: str) -> tuple[str, str]:
+        return name[-10:] if request.order == ChildOrder.SEQUENCE else "", name
+
+    ordered = sorted(names - excluded, key=key, reverse=request.is_descending)
+    if request.start:
+        start = key(request.start)
+        ordered = [name for name in ordered if (key(name) <= start if request.is_descending else key(name) >= start)]
+    return [name for name in ordered if any(text in name for text in request.containing.split("/"))][: request.limit]
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_range_equals_the_sorted_listing(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sorted_children, "MAX_UNINDEXED", 8)
+    monkeypatch.setattr(sorted_children, "MAX_SORTED", 2)
+    world, random = World(), Random(seed)
+    client, children = connected(world), {"/a": set[str](), "/b": set[str]()}
+    indexes = world.leader.machine.tree.child_indexes.by_parent
+    for parent in children:
+        create(client, parent)
+
+    def name() -> str:
+        return f"{random.choice('xy')}-{random.randrange(12):010}"
+
+    for _ in range(400):
+        parent, child = random.choice(("/a", "/a", "/b")), name()
+        path = f"{parent}/{child}"
+        write = (OpCode.CREATE, CreateRequest(path, b"", OPEN_ACL_UNSAFE, 0))
+        operation = (OpCode.DELETE, DeleteRequest(path, -1)) if child in children[parent] else write
+        if random.random() < 0.2:
+            client.ask(OpCode.MULTI, encode_multi_request([operation, (OpCode.DELETE, DeleteRequest("/none", -1))]))
+        else:
+            assert client.ask(*operation)[0] == Code.OK
+            children[parent] ^= {child}
+        start, texts, other = random.choice(("", name())), random.choice(("", "x", "y/1")), random.random() < 0.5
+        request = ChildrenRangeRequest(
+            "/a",
+            False,
+            random.choice(list(ChildOrder)),
+            random.random() < 0.5,
+            start,
+            random.randrange(6),
+            texts,
+            "/b" * other,
+        )
+
+        found = client.call(OpCode.CHILDREN_RANGE, request, ChildrenRange)
+
+        assert (found.names, found.is_cut) == (
+            expected(children["/a"], children["/b"] if other else set(), request),
+            False,
+        )
+    assert "/a" in indexes or len(children["/a"]) <= 8
+    for child in children["/a"]:
+        client.ask(OpCode.DELETE, DeleteRequest(f"/a/{child}", -1))
+    assert not indexes
+
+
+def test_index_follows_changes_while_it_is_built(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sorted_children, "MAX_UNINDEXED", 2)
+    monkeypatch.setattr(sorted_children, "MAX_SORTED", 2)
+    indexes, children = sorted_children.ChildIndexes(), ["/a/1", "/a/2", "/a/3", "/a/4"]
+    assert indexes.find("/a", children, ChildOrder.NAME) is None
+
+    indexes.on_removed("/a", "/a/1")
+    indexes.on_removed("/a", "/a/4")
+    indexes.on_added("/a", "/a/1")
+
+    index = indexes.find("/a", children[:3], ChildOrder.NAME)
+    assert index is not None
+    assert list(index.paths_from(None, is_descending=False)) == children[:3]
+
+
+def test_search_for_a_rare_name_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pages, "MAX_RANGE_WORK", 1000)
+    client = connected(World())
+    for path in "/a", *(f"/a/{number}" for number in range(20)), "/a/rare":
+        create(client, path)
+
+    request = ChildrenRangeRequest("/a", False, ChildOrder.NAME, False, "", 1, "rare", "")
+
+    assert client.call(OpCode.CHILDREN_RANGE, request, ChildrenRange).is_cut
+
+
+@pytest.mark.parametrize(("path", "unless_in"), [("/closed", ""), ("/open", "/closed")])
+def test_range_needs_the_permission_to_list_both_znodes(path: str, unless_in: str) -> None:
+    client = connected(World())
+    for each in "/open", "/closed":
+        create(client, each)
+    client.ask(OpCode.SET_ACL, SetACLRequest("/closed", (ACL(31, "ip", "10.9.9.9"),), -1))
+
+    request = ChildrenRangeRequest(path, False, ChildOrder.NAME, False, "", 1, "", unless_in)
+
+    assert client.ask(OpCode.CHILDREN_RANGE, request)[0] == Code.NO_AUTH
