@@ -13,7 +13,7 @@ from struct import error as struct_error
 from typing import Annotated, Final
 
 from coord.core.frontend import reply_encoding
-from coord.core.frontend.backend import Backend
+from coord.core.frontend.backend import Backend, ReadPlan
 from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.connection import (
     BLOCKED,
@@ -26,6 +26,7 @@ from coord.core.frontend.connection import (
     Connection,
     Observer,
     Phase,
+    ReplySteps,
     Served,
     Slot,
 )
@@ -37,7 +38,7 @@ from coord.core.frontend.handlers.writes import WriteHandler
 from coord.core.frontend.mounted import MountedRequests
 from coord.core.frontend.operations import OPERATIONS, Kind, Operation
 from coord.core.frontend.reply import Handler, Reply, ReplyContext
-from coord.core.frontend.request import Request
+from coord.core.frontend.request import Caller, Request
 from coord.core.frontend.router import LONG_READ_BYTES, Router
 from coord.core.frontend.sessions.keep_alives import KeepAlives
 from coord.core.limits import Limit
@@ -165,6 +166,15 @@ class Dispatcher:
     def _entry_for_read(self, operation: Operation, answer: Answer) -> _Serve:
         clock, router, output = self._clock, self._router, self._output
 
+        def answer_in_turn(caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
+            """Answer a read that may have waited. Its znode may have got a backend with data of its own meanwhile."""
+            router.update()  # the earlier write may be in the same entry batch as the policy
+            if router.with_own_data and len(frame) <= LONG_READ_BYTES:
+                route = router.route_read(operation, frame)
+                if route and route.backend.has_own_data and route.backend.plan_read() is ReadPlan.NOW:
+                    return self._mounted.schedulers[route.backend].handlers[operation.opcode](caller, xid, frame)
+            return answer(caller, xid, frame)
+
         def serve_read(connection: Connection, xid: int, frame: bytes) -> Served:
             if connection.liveness.touched_at != clock.now:  # a call of `_touch` costs 2 % of a pipelined read
                 self._keep_alives.touch(connection)
@@ -176,7 +186,7 @@ class Dispatcher:
                         return self._mounted.read(route, connection, operation, xid, frame)
                     connection.queue.confirmed_xid = None
             if connection.queue.pending or not operation.is_cheap:
-                return self._tree_reads.serve(connection, operation, xid, frame)
+                return self._tree_reads.serve(connection, operation, xid, frame, answer_in_turn)
             # `ReadScheduler.serve` would do the same for a cheap read, but a pipelined read would take 29 % longer.
             try:
                 reply = answer(connection.caller, xid, frame)

@@ -80,8 +80,8 @@ class Router:
         self._recompute()
 
     def update(self) -> None:
-        """Recompute the routes if the policies have changed. The frontend calls this after each entry batch; no request
-        is routed within a batch."""
+        """Recompute the routes if the policies have changed. The frontend calls this after each entry batch, and
+        before a read that it answers within a batch."""
         policies = self._machine.tree.policies
         if policies is not self._policies or (policies is not None and policies.version != self._version):
             self._recompute()

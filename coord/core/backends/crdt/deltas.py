@@ -2,7 +2,7 @@
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from operator import itemgetter
 from struct import Struct
@@ -311,7 +311,7 @@ class DeltaStore(MergeListener):
     def add(self, changes: DeltaChanges) -> None:
         """Store and show what is new among these changes of a delta, and notify the clients that watch its znodes."""
         assert not self._machine.merging.has(changes.id), "a merged delta is not shown again"
-        view, news = self.view, self._take(changes)
+        news = self._take(changes)
         if news.id not in self.unmerged or not (news.entries or news.additions):
             return
         key = _KEY.pack(_KIND, *news.id)
@@ -320,15 +320,19 @@ class DeltaStore(MergeListener):
         # Copies are urgent, too: the reply to a repeated addition relies on them.
         self._log.keep(values, is_urgent=True)
         self.stored_changes += 1
-        for path in news.entries:
-            if not self._fire_created(view.refresh(path)) and self._notifier.has_watchers and view.exists(path):
-                self._notifier.fire(ChangeKind.DATA_CHANGED, path, view.acl_of(path))
-        self._notifier.finish()
+        self._show(news.entries)
         self._schedule.wake()  # the exchange may have work now
 
     def show_hidden(self) -> None:
         """Show entries that have arrived before this member knew their policy."""
-        self._fire_created(self.view.refresh_hidden())
+        self._show(self.view.revealed())
+
+    def _show(self, paths: Iterable[str]) -> None:
+        """Show the entries of znodes, and fire their watches."""
+        view = self.view
+        for path in paths:
+            if not self._fire_created(view.refresh(path)) and self._notifier.has_watchers and view.exists(path):
+                self._notifier.fire(ChangeKind.DATA_CHANGED, path, view.acl_of(path))
         self._notifier.finish()
 
     def store_commit_index(self) -> None:

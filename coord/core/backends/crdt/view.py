@@ -66,9 +66,10 @@ class DeltaView:
         until it is merged."""
         self.sizes: dict[str, int] = {}
         """Sum of `_growth` for each subtree, its root included."""
-        self._hidden: dict[str, None] = {}
-        """Paths with entries that fit no policy in this member's tree. The member that sent the entries may have
-        applied more of the log, and know a newer policy."""
+        self._hidden: dict[str, list[Entry]] = {}
+        """Entries that fit no policy in this member's tree, by path. The member that sent the entries may have applied
+        more of the log, and know a newer policy. Reads leave them out until a refresh, whose caller fires the
+        watches."""
 
     # Reading
 
@@ -77,7 +78,7 @@ class DeltaView:
         base = self._machine.znodes.get(path) or self._new.get(path)
         if base is None or (type_ := self.type_of(path)) is None:
             return base
-        entries = self._fitting(path)
+        entries = [entry for entry in self._fitting(path) if entry not in self._hidden.get(path, ())]
         data, siblings = self._merged_value(path, base, entries)
         if not data and type_ is DataType.COUNTER:
             data = b"0"
@@ -184,8 +185,8 @@ class DeltaView:
         is_changed = True
         while is_changed:  # if a znode appears or disappears, its parent may do so too, or may have been merged
             base, entries = self._machine.znodes.get(path), self._fitting(path)
-            if len(entries) < len(self._entries.get(path, ())):
-                self._hidden[path] = None
+            if len(entries) < len(stored := self._entries.get(path, _NO_ENTRIES)):
+                self._hidden[path] = [one for one in stored.values() if not fits_policy(self._machine.tree, path, one)]
             is_new = base is None and (bool(entries) or path in self._new_children)
             is_changed = is_new != (path in self._new)
             if is_changed and is_new:
@@ -205,9 +206,11 @@ class DeltaView:
             if path in self._new:
                 self.refresh(path)
 
-    def refresh_hidden(self) -> list[str]:
-        """Check whether some of the hidden entries fit a policy now. Return the paths of the znodes that appear."""
-        return [new for path in list(islice(self._hidden, STEP)) for new in self.refresh(path)]
+    def revealed(self) -> list[str]:
+        """Return paths with hidden entries that fit a policy now. The caller then calls `refresh` for each path."""
+        paths = list(islice(self._hidden, STEP))
+        self._hidden.update({path: self._hidden.pop(path) for path in paths})  # the next call checks other paths
+        return [path for path in paths if any(fits_policy(self._machine.tree, path, one) for one in self._hidden[path])]
 
     def _add_new(self, path: str) -> None:
         assert path != ROOT, "the tree always has its root"

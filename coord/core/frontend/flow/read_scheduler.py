@@ -6,7 +6,7 @@ earlier requests are answered.
 """
 
 from coord.core.frontend.clock import TurnClock
-from coord.core.frontend.connection import FAST, MAX_QUEUED_BYTES, SLOT_BYTES, SLOW, Connection, Served, Slot
+from coord.core.frontend.connection import FAST, MAX_QUEUED_BYTES, SLOT_BYTES, SLOW, Answer, Connection, Served, Slot
 from coord.core.frontend.flow.reply_queue import ReplyQueue
 from coord.core.frontend.handlers.reads import ReadHandler
 from coord.core.frontend.operations import Operation
@@ -23,9 +23,11 @@ class ReadScheduler:
         self._replies = replies
         self._read_index = read_index
 
-    def serve(self, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
-        """Answer a read as soon as the earlier requests of its connection are answered."""
-        answer, queue = self.handlers[operation.opcode], connection.queue
+    def serve(
+        self, connection: Connection, operation: Operation, xid: int, frame: bytes, answer: Answer | None = None
+    ) -> Served:
+        """Answer a read as soon as the earlier requests of its connection are answered, by default with its handler."""
+        answer, queue = answer or self.handlers[operation.opcode], connection.queue
         if not queue.pending:
             self._replies.answer_read(connection, operation, answer, xid, frame)
             return FAST if operation.is_cheap and not connection.outbox.large_bytes else SLOW

@@ -5,7 +5,7 @@ import pytest
 from coord.core.backends.crdt import deltas
 from coord.core.backends.crdt.exchange import MAX_PART_BYTES
 from coord.core.crdt.delta import DeltaChanges, DeltaId, DeltaPart
-from coord.core.crdt.entries import Element, Text
+from coord.core.crdt.entries import Element, Sum, Text
 from coord.core.frontend import pages
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import FromPeer, Persisted
@@ -13,8 +13,17 @@ from coord.core.replica.messages import Deltas
 from coord.core.state.acl import CLOSED, OPEN, READ
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, ChildrenPage, ChildrenPageRequest, CrdtRequest
+from coord_protocol.policies import policy_path
 from coord_protocol.records import ACL
-from coord_protocol.requests import CreateRequest, GetChildrenRequest, GetDataRequest, OpCode, SetACLRequest
+from coord_protocol.requests import (
+    CreateRequest,
+    GetChildrenRequest,
+    GetDataRequest,
+    GetDataResponse,
+    OpCode,
+    SetACLRequest,
+    WatcherType,
+)
 from tests.core.backends.chain.world import create, intercept
 from tests.core.crdt_subtrees import crdt_world, joined, names, reconnected
 from tests.core.membership import operator
@@ -40,6 +49,43 @@ def test_unmerged_znode_is_listed_once_after_a_merge_has_created_it_as_a_parent(
     world.pass_time(0.1)
 
     assert names(joined(world, holder)) == ["parent"]
+
+
+def test_addition_that_arrives_before_its_policy_is_shown_only_with_an_event() -> None:
+    world, holder = with_unmerged("unrelated")
+    writer, reader = joined(world, world.leader.member), joined(world, holder)
+    create(writer, "/count")
+    world.parts[holder].deltas.add(DeltaChanges(DeltaId(holder, 77, 2), {"/count": (1, Sum(1, 5, 0))}, {}))
+    reader.ask(OpCode.GET_DATA, GetDataRequest("/count", True))
+    watches = world.replicas[holder].machine.watches
+
+    policy = CreateRequest(policy_path("/count"), b"kind=crdt type=counter", OPEN, 0)
+    assert writer.ask(OpCode.CREATE, policy)[0] == Code.OK
+
+    for _ in range(10):
+        is_watched = watches.contains(reader.connection.id, "/count", WatcherType.DATA)
+        znode = world.parts[holder].deltas.view.find("/count")
+        assert znode is not None
+        assert (znode.data == b"5") != is_watched
+        world.pass_time(0.05)
+    assert not is_watched
+
+
+def test_read_that_waits_while_its_policy_begins_is_answered_as_a_crdt_read() -> None:
+    world, holder = with_unmerged("unrelated")
+    writer, reader = joined(world, world.leader.member), joined(world, holder)
+    create(writer, "/count")
+    with_policy = CreateRequest(policy_path("/count"), b"kind=crdt type=counter", OPEN, 0)
+    world.cut_off.add(holder)
+    reader.request(OpCode.CREATE, with_policy)
+    reader.request(OpCode.CREATE, CreateRequest("/later", b"", OPEN, 0))
+    reader.request(OpCode.GET_DATA, GetDataRequest("/count", False))
+
+    world.cut_off.remove(holder)
+    world.pass_time(1.0, step=0.05)
+
+    assert [reader.take()[2] for _ in range(2)] == [Code.OK, Code.OK]
+    assert GetDataResponse.decode(reader.take()[3]).data == b"0"  # the tree has no data
 
 
 def test_pages_skip_no_unmerged_child_while_other_children_are_merged(monkeypatch: pytest.MonkeyPatch) -> None:
