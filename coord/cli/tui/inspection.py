@@ -119,7 +119,7 @@ async def _summary(client: Client, path: str, stat: Stat, names: Sequence[str]) 
     """Describe the queue, log or replicated object whose children include `names`; return "" for other znodes."""
     if in_order(list(names[:10])):
         return f"queue of {count(stat.num_children)}"
-    if "entries" in names and {"entries", "taken", "waiting"}.issuperset(names):
+    if "entries" in names and {"entries", "taken", "waiting", "attempts", "dead"}.issuperset(names):
         entries = await client.exists(join(path, "entries"))
         taken = await anext(client.children_in_pages(join(path, "taken"))) if "taken" in names else []
         busy = len({name.partition(".")[0] for name in taken})  # an item in `taken` can have a fence with a suffix

@@ -229,7 +229,7 @@ def read_looks_before_its_own_write_is_applied(patch: pytest.MonkeyPatch) -> Non
     serve = ReadScheduler.serve
 
     def serve_early(
-        self: ReadScheduler, connection: Connection, operation: Operation, xid: int, frame: bytes
+        self: ReadScheduler, connection: Connection, operation: Operation, xid: int, frame: bytes, *_: object
     ) -> Served:
         if not connection.queue.pending:
             return serve(self, connection, operation, xid, frame)
