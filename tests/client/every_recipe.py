@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import anyio
 
+import coord_client.recipes
 from coord_client import Client
 from examples.replicated_bank import Bank, Deposit
 
@@ -48,13 +49,15 @@ async def taken(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def partitioned(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
-    started = anyio.Event()
+    owned: list[object] = []
 
-    async def work(partition: object) -> None:
-        started.set()
+    async def own(partition: object) -> None:
+        owned.append(partition)
 
+    work = own if recipes is coord_client.recipes else owned.append  # threads need a plain function
     async with recipes.Partitioner(client, path, [1]).running(work):
-        await started.wait()
+        while not owned:
+            await anyio.sleep(0.01)
         yield
 
 

@@ -84,8 +84,10 @@ def first_entry(path: str, unless_in: str = "") -> Range:
 
 async def count_entries(client: BaseClient, path: str) -> int:
     """Return the number of children of `path`, without listing them."""
-    stat = await client.exists(path)
-    return 0 if stat is None else stat.num_children
+    try:
+        return (await client.get(path)).stat.num_children  # not `exists`, for which ZooKeeper checks no ACL
+    except NoNode:
+        return 0
 
 
 class Queue:
