@@ -128,10 +128,21 @@ async def test_cost_does_not_grow(scene: Scene, monkeypatch: pytest.MonkeyPatch,
     assert 0 < size <= 1.2 * few_bytes
 
 
-async def test_requests_of_an_addition_do_not_grow_with_the_writers(autojump_clock: object) -> None:
+async def test_requests_of_an_addition_do_not_grow_with_the_writers(
+    autojump_clock: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = Link.send
+
+    async def send_slowly(link: Link, item: bytes) -> None:
+        await anyio.sleep(0.002)  # without a delay, a short random pause would prevent all further collisions
+        await send(link, item)
+
+    monkeypatch.setattr(Link, "send", send_slowly)
+
     async def requests_per_addition(writers: int) -> float:
         server = InlineServer()
         async with crowd(server, writers, lambda client: Counter(client, PATH).add(1)) as reader:
+            await anyio.sleep(30)
             assert await Counter(reader, PATH).value() == writers
             return len(server.seen) / writers
 
