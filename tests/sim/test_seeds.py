@@ -46,7 +46,7 @@ def assert_all_well(outcomes: Sequence[RunResult]) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1800)  # it takes ten minutes on an idle machine
+@pytest.mark.timeout(1800)  # it has exceeded 900 s on a busy machine
 def test_seeds_reach_all_rare_situations() -> None:
     """A rule is only tested if the situations that it covers occur."""
     outcomes = [run_seed(seed) for seed in MANY_SEEDS]

@@ -5,7 +5,7 @@ children gets an index when the first range is requested, and the tree updates t
 
 The order of creation cannot replace the index. An import, a load and a failed multi all change that order.
 
-An index takes about 150 bytes for each child, and a znode has at most two. The limit of the state does not count them.
+An index takes up to 130 bytes for each child, and a znode has at most two. The limit of the state does not count them.
 """
 
 from collections.abc import Callable, Collection, Iterator
@@ -21,7 +21,7 @@ MAX_UNINDEXED: Final[Annotated[int, Limit(smallest=1)]] = 64
 """Number of children that each request sorts anew. An index is dropped at half of this number."""
 
 MAX_SORTED: Final[Annotated[int, Limit(smallest=1)]] = 1000
-"""Number of children that one step adds to a new index: two or three milliseconds."""
+"""Number of children that one step adds to a new index: less than ten milliseconds."""
 
 
 def _sequence_key(path: str) -> tuple[str, str]:

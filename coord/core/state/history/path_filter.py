@@ -20,7 +20,7 @@ MAX_PATH_LENGTH: Final = 256
 """Length to which paths are cut. The total length of a path's ancestors grows with the square of its depth."""
 
 MAX_KEYS: Final = 16_384
-"""Number of paths and ancestors in one filter: 16 KiB, and about ten milliseconds. A file with more is always read."""
+"""Number of paths and ancestors in one filter: 16 KiB, and about 30 ms. A file with more is always read."""
 
 _ALL: Final = b"\xff"
 
