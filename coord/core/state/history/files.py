@@ -102,8 +102,6 @@ class _StoredRows(Sequence[Row]):
     @cached_property
     def _decoder(self) -> "msgspec.msgpack.Decoder[Row]":
         acls = _decode_acls(self._stored.acls)
-        if not acls:
-            return _OPEN_ROW
 
         def access_of(_: type, indexes: Any) -> Access:
             acl, ancestors = indexes
@@ -180,7 +178,6 @@ def _decode(decoder: "msgspec.msgpack.Decoder[_T]", data: bytes) -> _T:
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 _HEAD: Final = msgspec.msgpack.Decoder(FileHead)
-_OPEN_ROW: Final["msgspec.msgpack.Decoder[Row]"] = msgspec.msgpack.Decoder(Row)
 _SEGMENTS: Final = msgspec.msgpack.Decoder(list[_StoredSegment])
 _decode_acls: Final = msgspec.msgpack.Decoder(list[Acl]).decode
 _decode_list: Final = msgspec.msgpack.Decoder(list[Raw]).decode
