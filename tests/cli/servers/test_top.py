@@ -11,7 +11,9 @@ from coord.cli import main
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
 from coord_client import connect
+from coord_client.recipes import Partition, Partitioner
 from tests.cli.processes import coord
+from tests.waiting import until
 
 
 @pytest.mark.ci
@@ -56,6 +58,22 @@ async def test_json_has_the_filtered_list_with_names_and_times(coord_address: st
     assert (holding["kind"], holding["path"], holding["waiting"]) == ("election", "/scheduler", [])
     assert (holder["name"], holder["owner"]["name"], holder["token"]) == ("db7", "web", held.token)
     assert holder["held_since"] == holder["created"] is not None
+
+
+@pytest.mark.e2e
+async def test_top_lists_the_owners_of_partitions(coord_address: str) -> None:
+    owned: list[Partition[int]] = []
+
+    async def work(partition: Partition[int]) -> None:
+        owned.append(partition)
+
+    async with connect(coord_address, name="w1") as client, Partitioner(client, "/orders", range(2)).running(work):
+        await until(lambda: len(owned) == 2)
+        arguments = ["top", "--json", "--filter", "/orders/owners", "--servers", coord_address]
+        result = await trio.to_thread.run_sync(CliRunner().invoke, main, arguments)
+
+    owners = {each["path"]: each["holders"][0]["name"] for each in json.loads(result.stdout)["holdings"]}
+    assert owners == {"/orders/owners/0": "w1", "/orders/owners/1": "w1"}
 
 
 def test_top_names_servers_that_do_not_answer() -> None:
