@@ -69,7 +69,7 @@ CREATED_BY_COORD: Final = {
     *("CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
     *("CommandStream", "Held", "Item", "Leadership", "Lockable", "LogReader", "Registration", "Replicated"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
-    *("ClusterHistory", "ServerStatus"),
+    *("ClusterHistory", "Partition", "ServerStatus"),
 }
 """Classes whose constructors are left out, like the constructors of exceptions, enums and records."""
 
