@@ -27,18 +27,19 @@ A *grant* is something that a client holds until it releases or loses it: a lock
 All errors can be imported from this package. `coord_protocol.errors` shows their hierarchy.
 """
 
+from coord_client._admin.admin import Admin
 from coord_client._client import Client
 from coord_client._connecting import connect
 from coord_client._history.queries import ClusterHistory
 from coord_client._history.results import Gap, History, Moment, PastChange, PastZnode, Tenure
 from coord_client._operations.changes import ChangeSet, ChangeStream, ZnodeEvent
 from coord_client._operations.lease_key import LeaseKey
-from coord_client._operations.leases import Lease
-from coord_client._operations.pages import ChildPages
+from coord_client._operations.leases import Lease, Leases
 from coord_client._operations.transaction import Check, Create, Delete, Op, Set, Transaction
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Change, WatchEvent, WatchStream
 from coord_client._znode import Znode
+from coord_client.crdt import Crdts
 from coord_client.recipes._recognition import HoldingKind
 from coord_protocol.errors import (
     ApiError,
@@ -127,6 +128,7 @@ __all__ = [
     "OPEN_ACL_UNSAFE",
     "READ_ACL_UNSAFE",
     "Actor",
+    "Admin",
     "ApiError",
     "AppendConflict",
     "AuthFailed",
@@ -137,13 +139,13 @@ __all__ = [
     "ChangeSet",
     "ChangeStream",
     "Check",
-    "ChildPages",
     "Client",
     "ClientClosed",
     "ClusterHistory",
     "CommandAborted",
     "ConnectionLost",
     "CoordError",
+    "Crdts",
     "Create",
     "DataInconsistency",
     "Delete",
@@ -164,6 +166,7 @@ __all__ = [
     "LeaseInfo",
     "LeaseKey",
     "LeaseLost",
+    "Leases",
     "LocalProtocolError",
     "LockError",
     "LockLost",

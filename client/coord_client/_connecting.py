@@ -83,7 +83,7 @@ async def connect(
       Otherwise `coord_client.renewal.tls_files(…)`, or an `ssl.SSLContext`. New connections use renewed files.
     - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
       to CRDT subtrees. Other writes raise `NotReadOnly`.
-    - `status_only`: open no session. Only `Client.status` then works, but it needs no quorum. ZooKeeper ignores this.
+    - `status_only`: open no session. Only `Admin.status` then works, but it needs no quorum. ZooKeeper ignores this.
     - `max_request_bytes`: the setting `jute.maxbuffer` of ZooKeeper servers; coord announces its own limit. Larger
       requests raise `RequestTooLarge`.
 
@@ -112,10 +112,10 @@ async def connect(
         credentials=target.credentials,
         accepts_read_only=read_only,
     )
-    async with client_tasks(session) as tasks:
+    async with client_tasks(session):
         if wait:
             await wait_for_first_connection(session, target.hosts)
-        yield Client(session, tasks, target.acl)
+        yield Client(session, target.acl)
 
 
 class _Target(NamedTuple):

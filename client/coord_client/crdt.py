@@ -1,9 +1,9 @@
 """The data types of CRDT subtrees, in which every server accepts writes alone.
 
-    await client.set_policy("/visits", "kind=crdt type=counter")
-    await client.counter("/visits/home").add(1)
+    await client.admin.set_policy("/visits", "kind=crdt type=counter")
+    await client.crdt.counter("/visits/home").add(1)
 
-    policy                     method of the client    class
+    policy                     method of client.crdt   class
     kind=crdt type=counter     counter                 CrdtCounter
     kind=crdt type=max         max_register            CrdtMaxRegister
     kind=crdt type=register    register                CrdtRegister
@@ -122,7 +122,7 @@ def _require_whole(name: str, number: object) -> None:
 
 
 class CrdtCounter:
-    """A whole number that clients add to at any server, also without a quorum. `Client.counter` returns it.
+    """A whole number that clients add to at any server, also without a quorum. `Crdts.counter` returns it.
 
     Two additions may return the same value, so do not use it for ids or limits. `coord_client.recipes.Counter` is the
     ordinary counter: it needs no policy, and puts all additions in one order.
@@ -150,7 +150,7 @@ class CrdtCounter:
 
 
 class CrdtMaxRegister:
-    """The highest whole number that any client has written. `Client.max_register` returns it."""
+    """The highest whole number that any client has written. `Crdts.max_register` returns it."""
 
     def __init__(self, session: Session, full: str, acl: tuple[ACL, ...]) -> None:
         self._session = session
@@ -179,7 +179,7 @@ class Texts(NamedTuple):
 
 
 class CrdtRegister:
-    """One line of text, or several texts if clients have written at the same time. `Client.register` returns it."""
+    """One line of text, or several texts if clients have written at the same time. `Crdts.register` returns it."""
 
     def __init__(self, session: Session, full: str, acl: tuple[ACL, ...]) -> None:
         self._session = session
@@ -209,7 +209,7 @@ def _texts_of(response: CrdtResponse) -> Texts:
 
 
 class CrdtSet:
-    """A set of names that only grows. Each element is a child of the set's znode. `Client.grow_only_set` returns it."""
+    """A set of names that only grows. Each element is a child of the set's znode. `Crdts.grow_only_set` returns it."""
 
     def __init__(self, session: Session, full: str, acl: tuple[ACL, ...]) -> None:
         self._session = session
@@ -242,3 +242,31 @@ class CrdtSet:
             raise LocalProtocolError(f"{shown}: an element is the name of a znode, without a slash, not {element!r}")
         validate_path(join(shown, element))
         return join(self._full, element)
+
+
+class Crdts:
+    """The data types of CRDT subtrees; see `coord_client.crdt`. `Client.crdt` is this object."""
+
+    def __init__(self, session: Session, acl: tuple[ACL, ...]) -> None:
+        self._session = session
+        self._acl = acl
+        self._additions = Additions(session)
+
+    def counter(self, path: str) -> CrdtCounter:
+        """Return the counter at `path`, in a subtree with `kind=crdt type=counter`.
+
+        The ordinary counter, which needs no policy and gives unique values, is `coord_client.recipes.Counter`.
+        """
+        return CrdtCounter(self._additions, self._session, self._session.chroot.to_server(path), self._acl)
+
+    def max_register(self, path: str) -> CrdtMaxRegister:
+        """Return the max-register at `path`, in a subtree with `kind=crdt type=max`."""
+        return CrdtMaxRegister(self._session, self._session.chroot.to_server(path), self._acl)
+
+    def register(self, path: str) -> CrdtRegister:
+        """Return the register at `path`, in a subtree with `kind=crdt type=register`."""
+        return CrdtRegister(self._session, self._session.chroot.to_server(path), self._acl)
+
+    def grow_only_set(self, path: str) -> CrdtSet:
+        """Return the set at `path`, in a subtree with `kind=crdt type=set`."""
+        return CrdtSet(self._session, self._session.chroot.to_server(path), self._acl)

@@ -90,7 +90,7 @@ async def _back_up(client: Client, archive: Archive, report: Report, *, is_whole
 
 async def _save_whole(client: Client, archive: Archive, why: WholeBackupReason, report: Report) -> BackupResult:
     for _ in range(ATTEMPTS):
-        taken = await client.snapshot()
+        taken = await client.admin.snapshot()
         draft = archive.begin_state()
         file_id = size = 0
         while size == 0 or draft.size < size:

@@ -395,7 +395,7 @@ def add_subtrees(address: Address) -> None:
         for path in [*POLICIES, *QUOTAS]:
             client.ensure_path(path)
         for path, policy in POLICIES.items():
-            client.set_policy(path, policy)
+            client.admin.set_policy(path, policy)
         for path, znodes in QUOTAS.items():
             limits = b"count=-1,bytes=-1=;countHardLimit=%d" % znodes
             client.create(f"/zookeeper/quota{path}")

@@ -65,7 +65,7 @@ async def follower_of(cluster: LocalCluster) -> int:
 
 
 async def form_chain(cluster: LocalCluster, client: Client) -> None:
-    await client.set_policy("/idle", "kind=chain")
+    await client.admin.set_policy("/idle", "kind=chain")
     with trio.fail_after(JOIN_TIMEOUT):
         for address in map(cluster.address, cluster.members):
             while (await trio.to_thread.run_sync(monitor, address)).get("zk_coord_chain_serving") != "1":
@@ -80,7 +80,7 @@ async def compare_at(cluster: LocalCluster, role: str, mix: str, rounds: int, se
         # Many short rounds in random order, because the speed of a shared machine changes within seconds.
         for number in range(rounds):
             for variant in Random(number).sample(list(rates), len(rates)):
-                await (form_chain(cluster, client) if variant.has_chain else client.clear_policy("/idle"))
+                await (form_chain(cluster, client) if variant.has_chain else client.admin.clear_policy("/idle"))
                 rates[variant].append(await trio.to_thread.run_sync(rate, address, mix, variant.policy, seconds))
     click.echo(f"{'reads' if mix == 'get' else 'writes'}/s at the {role}")
     for variant, measured in rates.items():
@@ -113,12 +113,12 @@ async def compare_crdt_writes(directory: Path) -> None:
     async with running(directory / "minority") as cluster:
         member = await follower_of(cluster)
         async with connect(cluster.address(member)) as client:
-            await client.set_policy("/visits", "kind=crdt type=counter")
+            await client.admin.set_policy("/visits", "kind=crdt type=counter")
         cluster.network.isolate(member)
         async with connect(cluster.address(member), read_only=True) as client:
             for _ in range(WRITES):
                 start = time.perf_counter()
-                await client.counter("/visits").add(1)
+                await client.crdt.counter("/visits").add(1)
                 writes.append(time.perf_counter() - start)
                 syncs.append(time_sync(directory / "probe"))
     click.echo(

@@ -81,7 +81,7 @@ def take_snapshot(address: Address) -> float:
     """Have the server take a snapshot now. Returns the seconds until it was durable."""
     begin = time.monotonic()
     with connect(str(address)) as operator:
-        operator.snapshot()
+        operator.admin.snapshot()
     return time.monotonic() - begin
 
 

@@ -117,8 +117,7 @@ async def test_get_children_optionally_includes_stat() -> None:
             await client.create(f"/{name}")
 
         assert sorted(await client.get_children("/")) == ["a", "b", "zookeeper"]
-        children, stat = await client.get_children_and_stat("/")
-        assert stat.num_children == len(children) == 3
+        assert sorted(await client.get_children("/", in_pages=True)) == ["a", "b", "zookeeper"]
 
 
 @on_both_backends
@@ -196,7 +195,7 @@ async def test_watch_reports_all_changes_until_closed() -> None:
                 EventType.DELETED,
             ]
 
-        assert (await client.status()).watches == 0
+        assert (await client.admin.status()).watches == 0
 
 
 @on_both_backends
@@ -282,7 +281,7 @@ async def test_watch_is_removed_on_zookeeper_without_persistent_type() -> None:
     async with client_of(server) as client:
         async with client.watch("/a"):
             pass
-        assert (await client.status()).watches == 0
+        assert (await client.admin.status()).watches == 0
 
         async with client.watch("/a"):
             _, change = await client.exists_and_watch("/a")
@@ -299,9 +298,9 @@ async def test_client_uses_offered_extensions() -> None:
     async with client_of(server, name="worker 7") as client:
         await client.sync()
         zxid = server.zxid
-        status = await client.status()
+        status = await client.admin.status()
         assert (status.member, status.leader, status.applied_index) == (1, 1, zxid)
-        (lease,) = await client.leases("session")
+        (lease,) = await client.leases.list("session")
         assert (lease.lease_id, lease.name) == (client.session_id, "worker 7")
 
 
@@ -310,7 +309,7 @@ async def test_extensions_raise_clear_error_on_zookeeper() -> None:
     """No request is sent, because ZooKeeper would close the connection."""
     server = InlineServer(extensions=False)
     async with client_of(server) as client:
-        for operation in (client.status(), client.leases()):
+        for operation in (client.admin.status(), client.leases.list()):
             with pytest.raises(ExtensionUnavailable, match="plain ZooKeeper"):
                 await operation
 

@@ -30,13 +30,13 @@ from coord_protocol.policies import DataType, policy_path
 COUNTER = "kind=crdt type=counter"
 
 CALLS: dict[DataType, list[Callable[[Client, str], Awaitable[object]]]] = {
-    DataType.COUNTER: [lambda c, path: c.counter(path).add(), lambda c, path: c.counter(path).value()],
-    DataType.MAXIMUM: [lambda c, path: c.max_register(path).write(1), lambda c, path: c.max_register(path).value()],
-    DataType.REGISTER: [lambda c, path: c.register(path).write("+1"), lambda c, path: c.register(path).read()],
+    DataType.COUNTER: [lambda c, path: c.crdt.counter(path).add(), lambda c, path: c.crdt.counter(path).value()],
+    DataType.MAXIMUM: [lambda c, path: c.crdt.max_register(path).write(1), lambda c, path: c.crdt.max_register(path).value()],
+    DataType.REGISTER: [lambda c, path: c.crdt.register(path).write("+1"), lambda c, path: c.crdt.register(path).read()],
     DataType.SET: [
-        lambda c, path: c.grow_only_set(path).add("a"),
-        lambda c, path: c.grow_only_set(path).contains("a"),
-        lambda c, path: c.grow_only_set(path).elements(),
+        lambda c, path: c.crdt.grow_only_set(path).add("a"),
+        lambda c, path: c.crdt.grow_only_set(path).contains("a"),
+        lambda c, path: c.crdt.grow_only_set(path).elements(),
     ],
 }
 
@@ -50,7 +50,7 @@ async def client() -> AsyncIterator[Client]:
 async def create_each_type(client: Client) -> None:
     """Create the subtrees /counter, /max, /register and /set."""
     for type_ in DataType:
-        await client.set_policy(f"/{type_}", Policy(type=type_))
+        await client.admin.set_policy(f"/{type_}", Policy(type=type_))
 
 
 @pytest.mark.parametrize("type_", DataType)
@@ -59,8 +59,8 @@ async def test_new_znode_has_the_default_acl_or_is_refused(type_: DataType) -> N
     async with coord.simulated(servers=1) as world:
         stranger = await world.connect()
         owner = await world.connect(auth=[("digest", "ann:secret")], default_acl=CREATOR_ALL_ACL)
-        await stranger.set_policy("/open", Policy(type=type_))
-        await owner.set_policy("/own", Policy(type=type_))
+        await stranger.admin.set_policy("/open", Policy(type=type_))
+        await owner.admin.set_policy("/own", Policy(type=type_))
 
         await write(owner, "/own/written")
         await owner.ensure_path("/own/created")
@@ -69,7 +69,7 @@ async def test_new_znode_has_the_default_acl_or_is_refused(type_: DataType) -> N
         with pytest.raises(ExtensionError):
             await owner.create("/open/a")
 
-        assert await owner.list_children("/open") == []
+        assert await owner.get_children("/open", in_pages=True) == []
         for path in ("/own/written", "/own/created"):
             with pytest.raises(NoAuth):
                 await read(stranger, path)
@@ -78,27 +78,27 @@ async def test_new_znode_has_the_default_acl_or_is_refused(type_: DataType) -> N
 async def test_default_acl_does_not_apply_to_a_znode_that_exists() -> None:
     async with coord.simulated(servers=1) as world:
         client = await world.connect(auth=[("digest", "ann:secret")], default_acl=CREATOR_ALL_ACL)
-        await (await world.connect()).set_policy("/open", COUNTER)
+        await (await world.connect()).admin.set_policy("/open", COUNTER)
         await client.ensure_path("/open/a", acl=OPEN_ACL_UNSAFE)
 
         await client.ensure_path("/open/a")
 
-        assert await client.counter("/open/a").add(2) == 2
+        assert await client.crdt.counter("/open/a").add(2) == 2
 
 
 async def test_unwritten_objects_are_empty(client: Client) -> None:
     await create_each_type(client)
 
     for below in ("", "/missing"):
-        assert await client.counter(f"/counter{below}").value() == 0
-        assert await client.max_register(f"/max{below}").value() is None
-        assert (await client.register(f"/register{below}").read()).texts == ()
-        assert await client.grow_only_set(f"/set{below}").elements() == set()
+        assert await client.crdt.counter(f"/counter{below}").value() == 0
+        assert await client.crdt.max_register(f"/max{below}").value() is None
+        assert (await client.crdt.register(f"/register{below}").read()).texts == ()
+        assert await client.crdt.grow_only_set(f"/set{below}").elements() == set()
 
 
 async def test_write_after_reading_an_unwritten_register_replaces_nothing(client: Client) -> None:
     await create_each_type(client)
-    register = client.register("/register/colour")
+    register = client.crdt.register("/register/colour")
     nothing = await register.read()
     await register.write("red")
 
@@ -116,15 +116,15 @@ async def test_objects_refuse_other_subtrees(client: Client) -> None:
                 with pytest.raises(ExtensionError, match=f"has type={other}, .* needs .* type={type_}"):
                     await call(client, f"/{other}/a")
     with pytest.raises(ExtensionError, match=r"the ordinary counter is `coord_client\.recipes\.Counter`"):
-        await client.counter("/plain").add()
+        await client.crdt.counter("/plain").add()
     for element in ("", "a/b"):
         with pytest.raises(LocalProtocolError, match="an element is the name of a znode"):
-            await client.grow_only_set("/set").add(element)
+            await client.crdt.grow_only_set("/set").add(element)
 
 
 async def test_invalid_writes_are_explained(client: Client) -> None:
     await create_each_type(client)
-    counter = client.counter("/counter/a")
+    counter = client.crdt.counter("/counter/a")
 
     for amount in (1.5, True):
         with pytest.raises(TypeError, match="amount must be int"):
@@ -132,7 +132,7 @@ async def test_invalid_writes_are_explained(client: Client) -> None:
     with pytest.raises(ExtensionError, match=r"refused: '\+\d+' is not \+N or -N with at most 18 digits$"):
         await counter.add(2**70)
     with pytest.raises(NoNode, match=r"^/counter/a: no such znode: create it first, as the parent of /counter/a/b"):
-        await client.counter("/counter/a/b").add()
+        await client.crdt.counter("/counter/a/b").add()
     for path in ("/counter", "/counter/a"):
         with pytest.raises(ExtensionError, match=rf"^{path}: .* use `client\.counter`"):
             await Counter(client, path).add(1)
@@ -141,17 +141,17 @@ async def test_invalid_writes_are_explained(client: Client) -> None:
 
 async def test_register_write_without_seen_replaces_all_texts(client: Client) -> None:
     await create_each_type(client)
-    register = client.register("/register")
+    register = client.crdt.register("/register")
     await register.write("red")
 
     assert [(await register.write(text)).texts for text in ("blue", "")] == [("blue",), ()]
 
 
 async def test_conflicting_policy_is_named_and_creates_no_znode(client: Client) -> None:
-    await client.set_policy("/totals", COUNTER)
-    await client.set_policy("/flags", "kind=chain")
-    await client.set_policy("/app/a/config", "reads=linearizable")
-    await client.set_policy("/site/visits", COUNTER)
+    await client.admin.set_policy("/totals", COUNTER)
+    await client.admin.set_policy("/flags", "kind=chain")
+    await client.admin.set_policy("/app/a/config", "reads=linearizable")
+    await client.admin.set_policy("/site/visits", COUNTER)
 
     for path, policy, conflict in (
         ("/totals/a/b", "kind=chain", f"is inside /totals ({COUNTER})"),
@@ -162,15 +162,15 @@ async def test_conflicting_policy_is_named_and_creates_no_znode(client: Client) 
         ("/site", "kind=chain", f"contains /site/visits ({COUNTER})"),
     ):
         with pytest.raises(BadArguments) as refused:
-            await client.set_policy(path, policy)
+            await client.admin.set_policy(path, policy)
         assert str(refused.value).startswith(f"{path}: {conflict}; choose ")
     assert [await client.exists(path) for path in ("/totals/a", "/flags/a", "/app")] == [None] * 3
 
 
 async def test_errors_without_a_quorum_say_so(coord_world: SimulatedWorld) -> None:
     majority = await coord_world.connect(servers=[1])
-    await majority.set_policy("/totals", COUNTER)
-    await majority.set_policy("/flags", "kind=chain")
+    await majority.admin.set_policy("/totals", COUNTER)
+    await majority.admin.set_policy("/flags", "kind=chain")
     await trio.sleep(1)
     coord_world.partition({1, 2}, {3})
     await trio.sleep(5)
@@ -182,13 +182,13 @@ async def test_errors_without_a_quorum_say_so(coord_world: SimulatedWorld) -> No
 
 
 async def test_closed_subtree_is_reopened_by_its_policy(client: Client) -> None:
-    await client.set_policy("/totals", f"{COUNTER} writes=off")
+    await client.admin.set_policy("/totals", f"{COUNTER} writes=off")
     with pytest.raises(ExtensionError, match="reopen the subtree with `coord policy set`"):
-        await client.counter("/totals").add()
+        await client.crdt.counter("/totals").add()
 
-    await client.set_policy("/totals", COUNTER)
+    await client.admin.set_policy("/totals", COUNTER)
 
-    assert await client.counter("/totals").add() == 1
+    assert await client.crdt.counter("/totals").add() == 1
 
 
 async def test_set_and_max_register_merge_after_a_partition(coord_world: SimulatedWorld) -> None:
@@ -200,7 +200,7 @@ async def test_set_and_max_register_merge_after_a_partition(coord_world: Simulat
     minority = await coord_world.connect(servers=[3], read_only=True)
 
     for client, name, number in ((minority, "a", 7), (majority, "b", -5)):
-        names, highest = client.grow_only_set("/set/names"), client.max_register("/max/highest")
+        names, highest = client.crdt.grow_only_set("/set/names"), client.crdt.max_register("/max/highest")
         await names.add(name)
         await names.add(name)
         assert await names.elements() == {name}
@@ -208,9 +208,9 @@ async def test_set_and_max_register_merge_after_a_partition(coord_world: Simulat
     coord_world.heal()
     await trio.sleep(5)
 
-    assert await majority.grow_only_set("/set/names").elements() == {"a", "b"}
-    assert [await majority.grow_only_set("/set/names").contains(name) for name in "ac"] == [True, False]
-    assert await majority.max_register("/max/highest").value() == 7
+    assert await majority.crdt.grow_only_set("/set/names").elements() == {"a", "b"}
+    assert [await majority.crdt.grow_only_set("/set/names").contains(name) for name in "ac"] == [True, False]
+    assert await majority.crdt.max_register("/max/highest").value() == 7
 
 
 @pytest.mark.ci
@@ -219,85 +219,85 @@ async def test_new_cluster_accepts_a_policy_at_once(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path, ports[:3], ports[3:]) as cluster:
         await cluster.start(1, 2, 3)
         async with connect(cluster.address(1)) as client:
-            await client.set_policy("/totals", COUNTER, timeout=30)
+            await client.admin.set_policy("/totals", COUNTER, timeout=30)
 
-            assert await client.counter("/totals").add(5) == 5
+            assert await client.crdt.counter("/totals").add(5) == 5
 
 
 async def test_nearest_policy_is_inherited(client: Client) -> None:
-    await client.set_policy("/a", "reads=linearizable")
-    await client.set_policy("/a/b/c", "reads=any")
+    await client.admin.set_policy("/a", "reads=linearizable")
+    await client.admin.set_policy("/a/b/c", "reads=any")
 
-    assert await client.get_policy("/a/b") is None
-    assert str(await client.get_policy("/a/b", inherited=True)) == "reads=linearizable"
-    assert str(await client.get_policy("/a/b/c/d", inherited=True)) == "reads=any"
-    assert [await client.clear_policy(path) for path in ("/a", "/a", "/a/b/c")] == [True, False, True]
+    assert await client.admin.get_policy("/a/b") is None
+    assert str(await client.admin.get_policy("/a/b", inherited=True)) == "reads=linearizable"
+    assert str(await client.admin.get_policy("/a/b/c/d", inherited=True)) == "reads=any"
+    assert [await client.admin.clear_policy(path) for path in ("/a", "/a", "/a/b/c")] == [True, False, True]
     assert await client.exists(policy_path("/a/b/c")) is None
 
 
 async def test_crdt_policy_is_replaced_unless_data_would_be_converted(client: Client) -> None:
-    await client.set_policy("/totals", "kind=crdt type=set")
-    await client.set_policy("/totals", COUNTER)
-    await client.counter("/totals/home").add(5)
+    await client.admin.set_policy("/totals", "kind=crdt type=set")
+    await client.admin.set_policy("/totals", COUNTER)
+    await client.crdt.counter("/totals/home").add(5)
 
     with pytest.raises(NotEmpty, match=r"^/totals: is not empty, [^:]*; choose a new path"):
-        await client.set_policy("/totals", "kind=crdt type=max")
-    assert await client.counter("/totals/home").add(1) == 6
-    await client.set_policy("/totals", "reads=linearizable")
+        await client.admin.set_policy("/totals", "kind=crdt type=max")
+    assert await client.crdt.counter("/totals/home").add(1) == 6
+    await client.admin.set_policy("/totals", "reads=linearizable")
 
     assert (await client.get("/totals/home")).data == b"6"
-    assert str(await client.get_policy("/totals")) == "reads=linearizable"
+    assert str(await client.admin.get_policy("/totals")) == "reads=linearizable"
 
 
 async def test_crdt_policy_stays_open_until_each_member_has_merged(coord_world: SimulatedWorld) -> None:
     client = await coord_world.connect(servers=[1])
-    await client.set_policy("/totals", COUNTER)
+    await client.admin.set_policy("/totals", COUNTER)
     await trio.sleep(1)
     coord_world.partition({1, 2}, {3})
     await trio.sleep(5)
-    await (await coord_world.connect(servers=[3], read_only=True)).counter("/totals").add(5)
+    await (await coord_world.connect(servers=[3], read_only=True)).crdt.counter("/totals").add(5)
 
     with pytest.raises(ExtensionError, match="/totals: refused: the subtree keeps its CRDT policy"):
-        await client.clear_policy("/totals", timeout=0.5)
-    assert await client.counter("/totals").add(1) == 1
+        await client.admin.clear_policy("/totals", timeout=0.5)
+    assert await client.crdt.counter("/totals").add(1) == 1
     with trio.move_on_after(0.5):
-        await client.clear_policy("/totals")
-    assert await client.counter("/totals").add(1) == 2
+        await client.admin.clear_policy("/totals")
+    assert await client.crdt.counter("/totals").add(1) == 2
     coord_world.heal()
 
-    assert await client.clear_policy("/totals")
+    assert await client.admin.clear_policy("/totals")
     assert (await client.get("/totals")).data == b"7"
 
 
 async def test_policy_is_cleared_although_another_client_gives_up_clearing_it(coord_world: SimulatedWorld) -> None:
     patient, impatient = await coord_world.connect(servers=[1]), await coord_world.connect(servers=[1])
-    await patient.set_policy("/totals", COUNTER)
+    await patient.admin.set_policy("/totals", COUNTER)
     coord_world.partition({1, 2}, {3})
     await trio.sleep(5)
 
     async def give_up() -> None:
         with trio.move_on_after(1):
-            await impatient.clear_policy("/totals")
+            await impatient.admin.clear_policy("/totals")
         coord_world.heal()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(give_up)
         await trio.sleep(0.5)
-        assert await patient.clear_policy("/totals")
+        assert await patient.admin.clear_policy("/totals")
 
 
 async def test_addition_is_sent_again_if_the_server_sends_its_client_away(
     client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await client.set_policy("/totals", COUNTER)
+    await client.admin.set_policy("/totals", COUNTER)
     answers = iter([False, True])
     monkeypatch.setattr(CrdtBackend, "accepts_writes", lambda self, has_session: next(answers))
 
-    assert await client.counter("/totals").add(5) == 5
+    assert await client.crdt.counter("/totals").add(5) == 5
 
 
 async def test_cache_follows_a_counter_through_merges_and_the_end_of_its_policy(client: Client) -> None:
-    await client.set_policy("/totals", COUNTER)
+    await client.admin.set_policy("/totals", COUNTER)
     async with TreeCache(client, "/totals") as cache:
 
         async def cached() -> bytes | None:
@@ -307,11 +307,11 @@ async def test_cache_follows_a_counter_through_merges_and_the_end_of_its_policy(
 
         async with trio.open_nursery() as nursery:
             for _ in range(200):  # many more writes than merges
-                nursery.start_soon(client.counter("/totals").add)
-        await client.counter("/totals").add()
+                nursery.start_soon(client.crdt.counter("/totals").add)
+        await client.crdt.counter("/totals").add()
         assert await cached() == b"201"
 
-        await client.clear_policy("/totals")
+        await client.admin.clear_policy("/totals")
         await client.set("/totals", b"plain")
         assert await cached() == b"plain"
 
@@ -320,28 +320,28 @@ async def test_max_register_that_is_created_without_data_is_zero(client: Client)
     await create_each_type(client)
     await client.ensure_path("/max/peak")
 
-    assert await client.max_register("/max/peak").write(-5) == 0
+    assert await client.crdt.max_register("/max/peak").write(-5) == 0
 
 
 def test_policy_is_relative_to_the_chroot(coord_address: str) -> None:
     with connect_in_thread(f"{coord_address}/crdt-tenant") as tenant, connect_in_thread(coord_address) as outside:
-        tenant.set_policy("/totals", COUNTER)
+        tenant.admin.set_policy("/totals", COUNTER)
 
-        assert tenant.counter("/totals/home").add(-2) == -2
-        assert str(outside.get_policy("/crdt-tenant/totals")) == COUNTER
-        assert outside.get_policy("/totals") is None
+        assert tenant.crdt.counter("/totals/home").add(-2) == -2
+        assert str(outside.admin.get_policy("/crdt-tenant/totals")) == COUNTER
+        assert outside.admin.get_policy("/totals") is None
         with pytest.raises(BadArguments, match=r"^/totals/a: is inside /totals "):
-            tenant.set_policy("/totals/a", "kind=chain")
+            tenant.admin.set_policy("/totals/a", "kind=chain")
         with pytest.raises(BadArguments, match=r"^/totals/\.\.: "):
-            tenant.grow_only_set("/totals").add("..")
-        assert tenant.clear_policy("/totals")
-        assert outside.get_policy("/crdt-tenant/totals") is None
+            tenant.crdt.grow_only_set("/totals").add("..")
+        assert tenant.admin.clear_policy("/totals")
+        assert outside.admin.get_policy("/crdt-tenant/totals") is None
 
 
 @pytest.mark.needs("zookeeper")
 async def test_zookeeper_has_no_policies(zookeeper_address: str) -> None:
     async with connect(zookeeper_address) as client:
         with pytest.raises(ExtensionUnavailable, match="/totals: the server has no policies"):
-            await client.set_policy("/totals", COUNTER)
+            await client.admin.set_policy("/totals", COUNTER)
 
         assert await client.exists("/totals") is None

@@ -32,7 +32,6 @@ async def test_data_operations(world: ClientWorld) -> None:
         assert (await client.set("/a", b"22", version=0)).version == 1
         assert (await client.get("/a")).data == b"22"
         assert await client.get_children("/a") == ["b"]
-        assert (await client.get_children_and_stat("/a"))[1] == await client.exists("/a")
         await client.sync()
         for error, refused in (
             (NodeExists, client.create("/a")),
@@ -50,9 +49,9 @@ async def test_data_operations(world: ClientWorld) -> None:
 async def test_client_reads_at_least_what_another_one_has_seen(world: ClientWorld) -> None:
     async with world.connect() as writer, world.connect() as reader:
         await writer.create("/a", b"1")
-        token = writer.token()
+        token = writer.position()
         await reader.sync(at_least=token)
-        assert reader.token() >= token
+        assert reader.position() >= token
         assert (await reader.get("/a")).data == b"1"
         with pytest.raises(LocalProtocolError, match="does not belong to this cluster"):
             await reader.sync(at_least=1 << 60)
@@ -196,8 +195,8 @@ async def test_extensions_work_where_offered(world: ClientWorld) -> None:
     async with world.connect(name="worker 7") as client:
         if not client.session.has_extensions:
             with pytest.raises(ExtensionUnavailable):
-                await client.status()
+                await client.admin.status()
             return
-        assert await client.status()
-        names = {lease.lease_id: lease.name for lease in await client.leases("session")}
+        assert await client.admin.status()
+        names = {lease.lease_id: lease.name for lease in await client.leases.list("session")}
         assert names[client.session_id] == "worker 7"

@@ -94,7 +94,7 @@ async def test_addition_is_sent_again_in_the_next_session(world: SimulatedWorld,
     client = await crdt_client(world, "counter")
     nursery.start_soon(lose_reply, world, client, 5.0)
 
-    assert await client.counter("/m").add(1) == 1
+    assert await client.crdt.counter("/m").add(1) == 1
 
 
 async def test_text_is_not_written_twice(world: SimulatedWorld, nursery: trio.Nursery) -> None:
@@ -103,7 +103,7 @@ async def test_text_is_not_written_twice(world: SimulatedWorld, nursery: trio.Nu
     nursery.start_soon(lose_reply, world, client, 0.1)
 
     with pytest.raises(ConnectionLost) as caught:
-        await client.register("/m").write("green")
+        await client.crdt.register("/m").write("green")
 
     assert not caught.value.definite
 
@@ -163,7 +163,7 @@ async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, w
                     await is_over.wait()
 
     writes: dict[str, Callable[[], Awaitable[object]]] = {
-        "add": client.counter("/m").add,
+        "add": client.crdt.counter("/m").add,
         "put": lambda: queue.put(b""),
         "create": Barrier(client, "/barrier").create,
         "consume": lambda: item.consume(),  # noqa: PLW0108  (`item` is assigned later)

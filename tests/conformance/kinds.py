@@ -49,7 +49,7 @@ class Kind:
         """Create the root of the subtree, and set its policy."""
         await client.ensure_path(self.root)
         if self.policy:
-            await client.set_policy(self.root, self.policy)
+            await client.admin.set_policy(self.root, self.policy)
 
     def __str__(self) -> str:
         return self.name

@@ -17,7 +17,7 @@ async def test_chroot_above_or_at_the_subtree_changes_only_the_paths(coord_addre
         await client.ensure_path(kind.root)
         async with connect(f"{coord_address}/app") as above, connect(coord_address + kind.root) as inside:
             if kind.policy:
-                await above.set_policy(root, kind.policy)
+                await above.admin.set_policy(root, kind.policy)
             _, change = await above.exists_and_watch(f"{root}/a")
 
             assert await inside.create("/a", kind.data(1)) == "/a"
@@ -28,5 +28,5 @@ async def test_chroot_above_or_at_the_subtree_changes_only_the_paths(coord_addre
             assert (event.type, event.path) == (EventType.CREATED, f"{root}/a")
             assert await inside.get_children("/") == ["a"]
             assert (await inside.get("/a")).data == (await client.get(f"{kind.root}/a")).data == kind.shown(2)
-        policies = {subtree.path: subtree.policy for subtree in (await client.status()).subtrees}
+        policies = {subtree.path: subtree.policy for subtree in (await client.admin.status()).subtrees}
         assert policies == ({kind.root: kind.policy} if kind.policy else {})

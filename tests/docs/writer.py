@@ -19,7 +19,7 @@ def write(servers: str) -> None:
     tls.load_cert_chain("operator.pem", "operator.key")
     auth = [("digest", f"super:{Path('password').read_text().strip()}")]
     with connect(servers, tls=tls, auth=auth, session_timeout=30) as client, client.lock("/writer"):
-        client.snapshot()  # proves the password, which the `coord` command does not need on a server's machine
+        client.admin.snapshot()  # proves the password, which the `coord` command does not need on a server's machine
         client.create("/writes")
         for number in itertools.count():
             if Path("finished").exists():

@@ -28,7 +28,7 @@ async def until_peers_are(cluster: LocalCluster, member: int, condition: Callabl
     with trio.fail_after(WAIT_TIMEOUT):
         async with connect(cluster.address(member)) as client:
             while True:
-                status = await client.status()
+                status = await client.admin.status()
                 if all(condition(peer) for number, peer in status.members.items() if number != member):
                     return
                 await trio.sleep(POLL_PAUSE)

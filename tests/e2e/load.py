@@ -67,6 +67,6 @@ async def loaded(servers: str) -> AsyncIterator[tuple[Load, Client]]:
             await lease.create("/owned")
             yield load, holder
             assert not load.has_intruded
-            assert [info.name for info in await holder.leases("lease")] == ["kept"]
+            assert [info.name for info in await holder.leases.list("lease")] == ["kept"]
             assert await holder.exists("/owned")
         nursery.cancel_scope.cancel()

@@ -180,7 +180,7 @@ async def test_whole_state_is_saved_when_log_does_not_reach_back(tmp_path: Path)
             async with trio.open_nursery() as nursery:
                 for _ in range(250):
                     nursery.start_soon(client.set, "/a", bytes(10_000))
-        await client.snapshot()
+        await client.admin.snapshot()
         said = await coord(old, "backup", backup)
         assert said.text.startswith("saved a full backup")
         assert "log does not reach back" in said.text

@@ -30,7 +30,7 @@ async def test_minority_counts_through_a_crash(tmp_path: Path) -> None:
         cluster.network.isolate(alone)
 
         async with connect(cluster.address(alone), read_only=True, connect_timeout=20) as client:
-            visits = client.counter("/visits")
+            visits = client.crdt.counter("/visits")
             assert [await visits.add(1) for _ in range(100)] == list(range(1, 101))
             with pytest.raises(NotReadOnly):
                 await client.create("/other")
@@ -41,10 +41,10 @@ async def test_minority_counts_through_a_crash(tmp_path: Path) -> None:
             assert await visits.value() == 105
 
         async with connect(cluster.address(others[0])) as client:
-            assert await client.counter("/visits").add(7) == 7
+            assert await client.crdt.counter("/visits").add(7) == 7
             cluster.network.heal()
             with trio.fail_after(20):
-                while await client.counter("/visits").value() != 112:
+                while await client.crdt.counter("/visits").value() != 112:
                     await trio.sleep(0.05)
 
 

@@ -30,7 +30,7 @@ async def test_counter_keeps_what_all_servers_accept_while_its_policy_is_cleared
             async with connect(cluster.address(member)) as client:
                 while True:
                     try:
-                        await client.counter("/visits").add(1)
+                        await client.crdt.counter("/visits").add(1)
                     except ExtensionError:  # the subtree is closed, or has no policy any more
                         return
                     accepted += 1
@@ -54,12 +54,12 @@ async def test_policy_is_kept_while_a_server_may_have_writes(tmp_path: Path) -> 
         async with connect(cluster.address(leader)) as client:
             cluster.network.isolate(alone)
             async with connect(cluster.address(alone), read_only=True, connect_timeout=20) as cut_off:
-                assert await cut_off.counter("/visits").add(5) == 5
+                assert await cut_off.crdt.counter("/visits").add(5) == 5
 
             refused = await coord(shell, "policy", "clear", "/visits")
             assert refused.code == ExitCode.CANNOT
             assert re.search(f"(a member|member {alone}) may have writes that are not merged yet", refused.stderr)
-            assert await client.counter("/visits").add(7) == 7
+            assert await client.crdt.counter("/visits").add(7) == 7
 
         cluster.network.heal()
         with trio.fail_after(60):

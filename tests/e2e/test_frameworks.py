@@ -146,7 +146,7 @@ def test_two_processes_run_one_job_per_period(
     client.ensure_path(results)
 
     with running(command), running(command) as until:
-        until(lambda: sum(each.lease_id != client.session_id for each in client.leases()) == 2)  # both compete
+        until(lambda: sum(each.lease_id != client.session_id for each in client.leases.list()) == 2)  # both compete
         until(lambda: bool(client.get_children(results)))
         began, before = time.monotonic(), len(client.get_children(results))
         until(lambda: len(client.get_children(results)) >= before + 8)

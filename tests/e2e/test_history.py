@@ -32,7 +32,7 @@ async def check_all(cluster: LocalCluster, heads: list[HistoryHead], zxid: int) 
     for member in cluster.members:
         async with connect(cluster.address(member)) as client:
             for head in heads:
-                newer = await client.prove(head, zxid=zxid)
+                newer = await client.admin.prove(head, zxid=zxid)
                 assert newer.zxid >= head.zxid
                 assert HistoryHead.parse(str(newer)) == newer
 
@@ -42,12 +42,12 @@ async def test_each_member_proves_all_heads(tmp_path: Path) -> None:
     async with running(tmp_path, options=("--snapshot-log-bytes", "1000000")) as cluster:
         async with connect(cluster.servers) as client:
             await client.create("/a")
-            first = await client.head()
+            first = await client.admin.head()
             await write(client, 50)
             zxid = (await client.set("/a", b"mine")).mzxid
-            heads = [await client.head()]
+            heads = [await client.admin.head()]
             await write(client, 20)
-            heads.append(await client.prove(heads[0], zxid=zxid))
+            heads.append(await client.admin.prove(heads[0], zxid=zxid))
         await check_all(cluster, [first, *heads], zxid)
 
         for member in cluster.members:
@@ -58,7 +58,7 @@ async def test_each_member_proves_all_heads(tmp_path: Path) -> None:
 
         async with connect(cluster.servers) as client:
             with pytest.raises(HistoryChanged, match="no write of zxid"):
-                await client.prove(zxid=1 << 40)
+                await client.admin.prove(zxid=1 << 40)
 
 
 def rewrite_log(directory: Path) -> None:
@@ -79,7 +79,7 @@ async def test_rewritten_log_is_detected(tmp_path: Path) -> None:
     async with running(tmp_path, size=1) as cluster:
         async with connect(cluster.servers) as client:
             await client.create("/account", b"balance=100")
-            head = await client.head()
+            head = await client.admin.head()
         await cluster.kill(1)
         rewrite_log(tmp_path / "member-1")
         await cluster.start()
@@ -87,4 +87,4 @@ async def test_rewritten_log_is_detected(tmp_path: Path) -> None:
         async with connect(cluster.servers) as client:
             assert (await client.get("/account")).data == b"balance=900", "the server does not notice it"
             with pytest.raises(HistoryChanged, match="is not the same as before"):
-                await client.prove(head)
+                await client.admin.prove(head)

@@ -133,7 +133,7 @@ async def has_restored(cluster: LocalCluster, member: int) -> bool:
     """Return whether the member has reported a loss, and serves as a follower again."""
     try:
         async with connect(cluster.address(member), connect_timeout=1.0) as client:
-            status = await client.status()
+            status = await client.admin.status()
     except CoordError:
         return False
     events = {event.what for event in status.events}

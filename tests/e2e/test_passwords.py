@@ -96,7 +96,7 @@ async def use_in_acls(address: str, parent: str, replies: list[bytes]) -> None:
                 await client.create(f"{parent}/kept-{number}", acl=acl)
         replies += [
             await reply_to(client, OpCode.WHO_AM_I),
-            repr((await client.leases(), await client.status())).encode(),
+            repr((await client.leases.list(), await client.admin.status())).encode(),
         ]
         replies += [ask(address, word).encode() for word in WORDS]
 

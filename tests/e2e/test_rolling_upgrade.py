@@ -66,7 +66,7 @@ async def active_levels(cluster: LocalCluster) -> set[int]:
     levels = set()
     for member in cluster.members:
         async with connect(cluster.address(member)) as client:
-            levels.add((await client.status()).feature_level.active)
+            levels.add((await client.admin.status()).feature_level.active)
     return levels
 
 
@@ -87,7 +87,7 @@ async def upgrade_one_by_one(
             for member in cluster.members:
                 assert await active_levels(cluster) == {levels[0]}, "as long as one runs the earlier release"
                 async with connect(cluster.address(member)) as operator:
-                    await operator.snapshot()  # written by the earlier release, and read by the later one
+                    await operator.admin.snapshot()  # written by the earlier release, and read by the later one
                 await cluster.stop(member)
                 await load.progress()
                 cluster.environments[member] = after

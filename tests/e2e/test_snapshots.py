@@ -56,7 +56,7 @@ async def test_members_restart_from_snapshots_after_kill(tmp_path: Path) -> None
             await cluster.start()
             await expect(client, 1500)
             assert (await client.get("/owned")).data == b"by a lease"
-            assert [info.name for info in await client.leases("lease")] == ["kept"]
+            assert [info.name for info in await client.leases.list("lease")] == ["kept"]
 
 
 @pytest.mark.ci
@@ -83,9 +83,9 @@ async def test_damaged_newest_snapshot_loses_nothing(tmp_path: Path) -> None:
     async with running(tmp_path, size=1, options=OPTIONS) as cluster, connect(cluster.servers) as client:
         await client.create("/fill")
         await fill(client, 0, 300)
-        await client.snapshot()
+        await client.admin.snapshot()
         await fill(client, 300, 200)
-        await client.snapshot()
+        await client.admin.snapshot()
         (member,) = cluster.members
         await cluster.kill(member)
         newest = snapshots_of(cluster, member)[-1]

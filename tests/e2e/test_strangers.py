@@ -112,7 +112,7 @@ async def store_secrets(stack: AsyncExitStack, server: str, *, closes_root: bool
     await lease.create("/closed/private-of-lease")
     await ended.create("/gone")
     await ended.create("/gone/private-of-ended-session", ephemeral=True)
-    await owner.end_lease(ended.session_id)
+    await owner.admin.revoke_lease(ended.session_id)
     await owner.delete("/gone")
     if closes_root:
         await owner.set_acl("/", CLOSED)

@@ -51,7 +51,7 @@ from coord_client import NotOperator, fencing, sync
 
 with sync.connect(address) as client, client.lock("/lock") as held:
     try:
-        client.snapshot()
+        client.admin.snapshot()
     except NotOperator:
         print("not an operator")
     try:

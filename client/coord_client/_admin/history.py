@@ -1,8 +1,8 @@
 """Proofs that the cluster's history was only appended to; see `coord_protocol.history` for the hashes.
 
-    head = await client.head()            # store it outside of the cluster
+    head = await client.admin.head()            # store it outside of the cluster
     …
-    head = await client.prove(head)       # raises HistoryChanged if entries before it were changed or removed
+    head = await client.admin.prove(head)       # raises HistoryChanged if entries before it were changed or removed
 
 The client trusts no server: it verifies the proofs itself.
 """

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from anyio import TypedAttributeProvider
 from anyio.abc import SocketAttribute
@@ -36,8 +36,6 @@ from coord_protocol.records import OPEN_ACL_UNSAFE
 if TYPE_CHECKING:
     from random import Random
 
-    from anyio.abc import TaskGroup
-
     from coord_protocol.status import OperatorSocketAddress
 
 OTHER_SERVER_TIMEOUT: Final = 1.0  # seconds to connect to each other server; most are on other machines, and not needed
@@ -45,11 +43,6 @@ _SOCKET_ADDRESS: Final = Address("localhost", DEFAULT_PORT)  # stands for the op
 
 C = TypeVar("C", bound=BaseClient)
 T = TypeVar("T")
-
-
-class _OpenSession(NamedTuple):
-    session: Session
-    tasks: TaskGroup
 
 
 async def as_operator(client: C, work: Callable[[C], Awaitable[T]]) -> T:
@@ -64,13 +57,13 @@ async def as_operator(client: C, work: Callable[[C], Awaitable[T]]) -> T:
         try:
             return await work(client)
         except (NoAuth, QuotaExceeded):
-            operator = await _find_operator(client.session, stack) if client.may_use_operator_socket else None
+            operator = await _find_operator(client.session, stack) if client.session.may_use_operator_socket else None
             if operator is None:
                 raise
-        return await work(type(client)(operator.session, operator.tasks, OPEN_ACL_UNSAFE))
+        return await work(type(client)(operator, OPEN_ACL_UNSAFE))
 
 
-async def _find_operator(refused: Session, stack: AsyncExitStack) -> _OpenSession | None:
+async def _find_operator(refused: Session, stack: AsyncExitStack) -> Session | None:
     """Open a session at the operator socket of a server in the list of `refused`, or return None. `stack` closes it."""
     with suppress(CoordError, OSError):
         return await stack.enter_async_context(_operator_at_server_of(refused, refused))
@@ -83,21 +76,21 @@ async def _find_operator(refused: Session, stack: AsyncExitStack) -> _OpenSessio
     for address in refused.connector.host_provider.addresses:
         with suppress(CoordError, OSError):
             other = await stack.enter_async_context(_open(address, Chroot(), options, refused.rng))
-            return await stack.enter_async_context(_operator_at_server_of(other.session, refused))
+            return await stack.enter_async_context(_operator_at_server_of(other, refused))
     return None
 
 
 @asynccontextmanager
-async def _open(address: Address, chroot: Chroot, options: SessionOptions, rng: Random) -> AsyncIterator[_OpenSession]:
+async def _open(address: Address, chroot: Chroot, options: SessionOptions, rng: Random) -> AsyncIterator[Session]:
     """Open a session without credentials at one server."""
     session = Session(HostProvider([address], shuffle=rng.shuffle, jitter=rng.random), chroot, options, rng)
-    async with client_tasks(session) as tasks:
+    async with client_tasks(session):
         await wait_for_first_connection(session, str(address))
-        yield _OpenSession(session, tasks)
+        yield session
 
 
 @asynccontextmanager
-async def _operator_at_server_of(session: Session, refused: Session) -> AsyncIterator[_OpenSession]:
+async def _operator_at_server_of(session: Session, refused: Session) -> AsyncIterator[Session]:
     """Open a session at the operator socket of the server of `session`, with the chroot of the `refused` session.
 
     Raises `OSError` or `CoordError` if this process cannot use that socket.
@@ -131,7 +124,7 @@ async def _checked_socket_of(session: Session) -> OperatorSocketAddress:
             connect_timeout=session.options.connect_timeout, is_status_only=True, dial=lambda _: _dial_socket(named)
         )
         async with _open(_SOCKET_ADDRESS, Chroot(), options, session.rng) as probe:
-            reported = (await read_status(probe.session)).operator_socket
+            reported = (await read_status(probe)).operator_socket
     except CoordError as error:
         raise ConnectionError(f"cannot check the server's socket for operators: {error}") from error
     # A server in another container reports another path, and its addresses do not belong to this machine.

@@ -4,21 +4,18 @@ from __future__ import annotations
 
 from math import inf
 
-from coord_client._admin.operators import as_operator
 from coord_client._history.pages import ALL_DATA, Bound, HistoryReader, Selection
 from coord_client._history.results import History, Moment, PastChange, PastZnode, Tenure
 from coord_client._history.tenures import HolderQuery
 from coord_client._history.undoing import read_children, read_znodes
 from coord_client._operations.base_client import BaseClient
-from coord_client._session.connection import Request
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import LocalProtocolError
-from coord_protocol.extensions import EraseHistoryRequest, HistoryScope
-from coord_protocol.requests import OpCode
+from coord_protocol.extensions import HistoryScope
 
 
 class ClusterHistory:
-    """The past of the cluster's znodes. `Client.history` returns it.
+    """The past of the cluster's znodes. `Client.history` is this object.
 
     A *moment* is a zxid (`int`), a time (`datetime`; local if it has no time zone), or a distance into the past
     (`timedelta`). Times are on the servers' clocks. A moment in the future raises `LocalProtocolError`, except for a
@@ -118,14 +115,6 @@ class ClusterHistory:
         Raises `NoNode` if `path` did not exist then, and the errors of `read`.
         """
         return await read_children(self._reader, path, at)
-
-    async def erase(self) -> None:
-        """Erase the history of all members, for example after a secret was stored by mistake.
-
-        Requires operator rights, see `Client.end_lease`. Watches can no longer resume from earlier positions.
-        """
-        request = Request(OpCode.ERASE_HISTORY, EraseHistoryRequest().encode(), is_repeatable=True)
-        await as_operator(self._client, lambda client: client.session.call_extension(request))
 
     async def _period(
         self, path: str, since: Moment | None, until: Moment | None

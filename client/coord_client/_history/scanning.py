@@ -43,7 +43,7 @@ async def scan(
             znode = await _get(client, path)
             acl = (await client.get_acl(path))[0] if with_acls else None
             if follows and znode.stat.num_children:
-                children = (join(path, name) for name in await client.list_children(path))
+                children = (join(path, name) for name in await client.get_children(path, in_pages=True))
                 waiting.extend(each for each in children if follows(each) and not is_left_out(client, root, each))
             found[path] = PastZnode(znode.data, znode.stat, acl)
         except NoNode:

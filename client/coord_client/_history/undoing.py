@@ -148,7 +148,7 @@ async def read_children(reader: HistoryReader, path: str, at: Moment) -> list[st
 
     with client.session.past.pinned(path):
         with suppress(NoNode):
-            names.update(await client.list_children(path))
+            names.update(await client.get_children(path, in_pages=True))
             exists = True
         await rewind.run(take_back)
     if not exists:

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
+from typing import Final, Literal, TypeVar, overload
 
 import anyio
 
@@ -29,12 +29,11 @@ from coord_client._operations.transaction import (
     missing_parent,
     result_of,
 )
-from coord_client._runtime.blocks import outside_of_blocks
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.misuse import checked_scope
 from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_client._session.other_members import OtherMembers
-from coord_client._session.past import FIRST_TOKEN
+from coord_client._session.past import FIRST_POSITION
 from coord_client._session.sasl import SASL_SCHEMES
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
@@ -81,10 +80,6 @@ from coord_protocol.requests import (
     WhoAmIResponse,
 )
 
-if TYPE_CHECKING:
-    from anyio.abc import TaskGroup
-
-
 T = TypeVar("T")
 
 UNWATCH_TIMEOUT: Final = 1.0  # seconds to remove a watch from the server; after that, its events are ignored
@@ -98,17 +93,14 @@ def process_name() -> str:
 class BaseClient:
     """The state of a session, and its reads, writes, transactions and watches."""
 
-    def __init__(self, session: Session, tasks: TaskGroup, default_acl: tuple[ACL, ...]) -> None:
+    def __init__(self, session: Session, default_acl: tuple[ACL, ...]) -> None:
         self.session = session
         self.name: str = process_name() if session.options.name is None else session.options.name
         """Name that other clients see as the holder of this client's locks; by default `host:pid`."""
         self.default_acl = default_acl
         """ACL of each znode that this client or one of its recipes creates without an explicit ACL."""
-        self.may_use_operator_socket = True
-        """Whether a request that needs operator rights is repeated on the server's operator socket if it is refused."""
         self.receipts = IdempotentCommits(self)
         """Commits transactions exactly once; see `coord_client._operations.receipts`."""
-        self._tasks = tasks
 
     # State of the session.
 
@@ -127,21 +119,9 @@ class BaseClient:
         return self.session.session_id
 
     @property
-    def session_deadline(self) -> float:
-        """Time until which the session is known to be alive, on the clock of `anyio.current_time()`."""
-        return self.session.deadline
-
-    @property
     def is_read_only(self) -> bool:
         """Whether the server of the latest connection had no quorum; see `read_only` of `connect`."""
         return self.session.is_read_only
-
-    def require_quorum(self) -> None:
-        """Make later connections only to servers with a quorum, as without `connect(read_only=True)`.
-
-        The current connection stays open.
-        """
-        self.session.require_quorum()
 
     # Writes.
 
@@ -393,26 +373,6 @@ class BaseClient:
             return None
         return ExistsResponse.decode(answer.frame, ANSWER_OFFSET).stat
 
-    async def get_children(self, path: str) -> list[str]:
-        """Return the names of the children of `path`, in no defined order. Raises `NoNode`."""
-        return (await self._get_children(path, None)).children
-
-    async def list_children(self, path: str) -> list[str]:
-        """Like `get_children`, but read the children of `path` in pages, so that the list can have any length.
-
-        The pages may show different states of the tree. A ZooKeeper has no pages, and sends the whole list at once.
-        """
-        return await self.children_in_pages(path).read_all()
-
-    def children_in_pages(self, path: str) -> ChildPages:
-        """Iterate over the children of `path` in pages: `async for names in client.children_in_pages(path): …`.
-
-        A page has at most 1,000 names, so a list of any length takes little memory. The newest children come first.
-        Each child that exists during the whole iteration is listed, and may be listed again after deletions of other
-        children. A ZooKeeper sends the whole list as one page. The iteration raises `NoNode`.
-        """
-        return ChildPages(self.session, self.session.chroot.to_server(path))
-
     async def count_descendants(self, path: str) -> int:
         """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
         full = self.session.chroot.to_server(path)
@@ -420,10 +380,15 @@ class BaseClient:
         answer = await self.session.call(Request(OpCode.GET_ALL_CHILDREN_NUMBER, body, full, is_repeatable=True))
         return GetAllChildrenNumberResponse.decode(answer.frame, ANSWER_OFFSET).total_number
 
-    async def get_children_and_stat(self, path: str) -> tuple[list[str], Stat]:
-        """Return the names of the children, and the `Stat` of `path`. Raises `NoNode`."""
-        response = await self._get_children(path, None)
-        return response.children, response.stat
+    async def get_children(self, path: str, *, in_pages: bool = False) -> list[str]:
+        """Return the names of the children of `path`, in no defined order. Raises `NoNode`.
+
+        By default, one reply of at most 64 MiB has all names, from one state of the tree. With `in_pages`, the list
+        can have any length, but its pages may show different states. A ZooKeeper sends the whole list in both cases.
+        """
+        if in_pages:
+            return await ChildPages(self.session, self.session.chroot.to_server(path)).read_all()
+        return (await self._get_children(path, None)).children
 
     async def get_children_and_watch(self, path: str) -> tuple[list[str], Change]:
         """Like `get_children`, and watch for the next child created or deleted, or the deletion of `path`."""
@@ -470,8 +435,8 @@ class BaseClient:
     async def sync(self, path: str = "/", *, at_least: int | None = None) -> None:
         """Wait until the server has applied all writes committed before this call, so that later reads see them.
 
-        `at_least`: the `token()` of another client. The call then waits only if this client has not seen that state
-        yet. Raises `HistoryChanged` for a token of another cluster, or from before a restore.
+        `at_least`: the `position()` of another client. The call then waits only if this client has not seen that state
+        yet. Raises `HistoryChanged` for a position of another cluster, or from before a restore.
 
         `path` is sent to the server, as in ZooKeeper. The call covers the writes to all paths.
         """
@@ -482,9 +447,9 @@ class BaseClient:
         await self.session.call(Request(OpCode.SYNC, SyncRequest(full).encode(), full, is_repeatable=True))
         if at_least is None or self._has_seen(at_least):
             return
-        if at_least >= FIRST_TOKEN:
+        if at_least >= FIRST_POSITION:
             raise HistoryChanged(
-                f"{path}: the position or token {at_least} is from another cluster, or from before a restore or a loss"
+                f"{path}: the position {at_least} is from another cluster, or from before a restore or a loss"
                 " of data; discard it, and read the data again"
             )
         raise LocalProtocolError(
@@ -492,12 +457,15 @@ class BaseClient:
             " zxid and the servers"
         )
 
-    def _has_seen(self, token: int) -> bool:
-        return 0 <= self.session.past.zxid_of(token) <= self.session.last_zxid
+    def _has_seen(self, position: int) -> bool:
+        return 0 <= self.session.past.zxid_of(position) <= self.session.last_zxid
 
-    def token(self) -> int:
-        """Return a 64-bit number for the newest state that this client has seen. Any client can pass it to `sync`."""
-        return self.session.past.token(self.session.past.zxid)
+    def position(self) -> int:
+        """Return a 64-bit number for the newest state that this client has seen.
+
+        Any client can pass it to `sync` as `at_least`, or to `watch` as `after`.
+        """
+        return self.session.past.position(self.session.past.zxid)
 
     # Identity.
 
@@ -566,7 +534,7 @@ class BaseClient:
     ) -> AsyncIterator[ChangeStream]:
         if after == "now":
             await self.sync(path)
-            after = self.token()
+            after = self.position()
         else:
             if not isinstance(after, int):
                 raise wrong_type("after", after, 'a zxid (an int) or "now"')
@@ -600,14 +568,3 @@ class BaseClient:
             if watches.remove_stream(full, stream):
                 with anyio.move_on_after(UNWATCH_TIMEOUT, shield=True):
                     await self.session.unwatch(full, mode)
-
-    # Background tasks.
-
-    def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
-        """Run `function` with `args` in the background until the client is closed. Do nothing if it is closed.
-
-        The function must handle its own errors. It belongs to the client, and not to the `with` block of a lock.
-        """
-        if not self.session.is_closed:
-            with outside_of_blocks():
-                self._tasks.start_soon(function, *args)

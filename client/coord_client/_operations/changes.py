@@ -144,7 +144,7 @@ class ChangeStream:
     @property
     def position(self) -> int:
         """A 64-bit number for `zxid` in this cluster. A new watch with `after=position` continues the iteration."""
-        return self._cursor.past.token(self.zxid)
+        return self._cursor.past.position(self.zxid)
 
     @property
     def zxid(self) -> int:

@@ -19,7 +19,7 @@ class ListingClient(Protocol):
 
     session: Session
 
-    async def list_children(self, path: str) -> list[str]: ...
+    async def get_children(self, path: str, *, in_pages: bool) -> list[str]: ...
 
     async def multi(self, operations: list[Op]) -> list[OpResult]: ...
 
@@ -53,11 +53,11 @@ async def delete_subtree(client: ListingClient, path: str, version: int, deleted
 async def _list_subtree(client: ListingClient, path: str) -> list[str]:
     """Return `path` and all its descendants, parents before children. Raises `NoNode` if `path` does not exist."""
     found = [path]
-    children = {path: await client.list_children(path)}
+    children = {path: await client.get_children(path, in_pages=True)}
 
     async def list_children(parent: str) -> None:
         with suppress(NoNode):
-            children[parent] = await client.list_children(parent)
+            children[parent] = await client.get_children(parent, in_pages=True)
 
     while level := sorted(join(parent, name) for parent, names in children.items() for name in names):
         found += level

@@ -6,7 +6,7 @@
 
 A lease belongs to every process that knows its key. The lease survives the connection, the session and even the process
 that asked for it, as long as some process keeps it alive. `detach` leaves the scope without ending the lease, and
-`client.resume_lease(key)` takes the lease over, in the same process or another one. Otherwise the lease is revoked at
+`client.leases.resume(key)` takes the lease over, in the same process or another one. Otherwise the lease is revoked at
 the end of the scope, and its znodes are deleted at once.
 
 If the lease ends while the body runs, the body is stopped (`coord_client._runtime.blocks`), and `LeaseLost` is raised:
@@ -45,7 +45,7 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.lease_key import LeaseKey
-from coord_client._operations.pages import read_lease
+from coord_client._operations.pages import add_older_znodes, read_lease, read_leases
 from coord_client._operations.transaction import Check
 from coord_client._runtime.blocks import cleaning_up, guarded
 from coord_client._runtime.event_loop import new_event
@@ -69,6 +69,7 @@ from coord_protocol.extensions import (
     LeaseAndSecret,
     LeaseGrantRequest,
     LeaseGrantResponse,
+    LeaseInfo,
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
     LeaseRevokeRequest,
@@ -87,7 +88,7 @@ class Lease:
 
     def __init__(self, client: BaseClient, key: LeaseKey, name: str, ttl: float, confirmed_at: float) -> None:
         self.key = key
-        """Key to take over the lease with `Client.resume_lease`."""
+        """Key to take over the lease with `Leases.resume`."""
         self.id: int = key.id
         """Id of the lease, as in `LeaseInfo.lease_id`."""
         self.name = name
@@ -214,7 +215,7 @@ class Lease:
 
 
 async def revoke(session: Session, key: LeaseKey) -> None:
-    """Implement `Client.revoke_lease`."""
+    """End a lease. Raises `NoLease`."""
     body = LeaseRevokeRequest(key.id, key.secret).encode()
     await session.call_extension(Request(OpCode.LEASE_REVOKE, body, is_repeatable=True))
 
@@ -237,7 +238,7 @@ class LeaseKeeper:
 
     def resume(self, key: LeaseKey) -> AbstractAsyncContextManager[Lease]:
         """Return a scope with a lease that was granted before."""
-        return checked_scope("resume_lease", self._hold(partial(self._resumed, key)))
+        return checked_scope("leases.resume", self._hold(partial(self._resumed, key)))
 
     @asynccontextmanager
     async def _hold(self, take: Callable[[], Awaitable[Lease]]) -> AsyncIterator[Lease]:
@@ -249,7 +250,7 @@ class LeaseKeeper:
             self._lease_added.set()
             if not self._is_running:
                 self._is_running = True
-                self._client.start_soon(self._keep_all_alive)
+                self._client.session.start_soon(self._keep_all_alive)
             with guarded(lease._validity):
                 yield lease
             lost = lease._validity.lost
@@ -367,7 +368,7 @@ class LeaseKeeper:
                 is_revoked = self._client.state is SessionState.CONNECTED and await self._try_revoke(lease)
         finally:
             if not is_revoked:
-                self._client.start_soon(self._revoke_later, lease)
+                self._client.session.start_soon(self._revoke_later, lease)
 
     async def _revoke_later(self, lease: Lease) -> None:
         with anyio.CancelScope(deadline=lease._confirmed_at + lease.ttl):  # after that, the lease has ended by itself
@@ -383,3 +384,46 @@ class LeaseKeeper:
         except CoordError:
             return True  # the lease has ended, or the client is closed and the lease ends after its ttl
         return True
+
+
+class Leases:
+    """The leases and sessions that exist in the cluster. `Client.leases` is this object. `Client.lease` adds a lease."""
+
+    def __init__(self, keeper: LeaseKeeper, session: Session) -> None:
+        self._keeper = keeper
+        self._session = session
+
+    def resume(self, key: LeaseKey) -> AbstractAsyncContextManager[Lease]:
+        """Take over a lease: `async with client.leases.resume(LeaseKey.parse(text)) as lease: …`.
+
+        `key` is the `Lease.key` of a lease that was detached, or whose holder has died. Raises `NoLease` if the lease
+        has ended.
+        """
+        return self._keeper.resume(key)
+
+    async def revoke(self, key: LeaseKey) -> None:
+        """End the lease with this `key` now, and delete its znodes. Without the key, see `Admin.revoke_lease`.
+
+        Raises `NoLease` if the lease has ended already. The cause may be an earlier attempt of this call whose answer
+        was lost.
+        """
+        await revoke(self._session, key)
+
+    async def get(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
+        """Return the lease or session `lease_id`. `with_znodes` is the same as in `list`. Raises `NoLease`."""
+        info = await read_lease(self._session, lease_id, with_znodes=with_znodes)
+        await add_older_znodes(self._session, info)
+        return info
+
+    async def list(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
+        """List the leases and sessions, or only those of one `kind`, with their names, znodes and remaining times.
+
+        The list is read in pages. `LeaseInfo.znodes` has paths on the server, which include the chroot, because some
+        znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`. Without `with_znodes`, the
+        znodes are only counted.
+        """
+        found: list[LeaseInfo] = []
+        await read_leases(self._session, kind, found, with_znodes=with_znodes)
+        for info in found:
+            await add_older_znodes(self._session, info)
+        return found

@@ -24,7 +24,11 @@ from coord_protocol.requests import GetChildren2Response, GetChildrenRequest, Op
 
 
 class ChildPages:
-    """An iterator over the names of a znode's children, one list for each page. See `Client.children_in_pages`."""
+    """An iterator over the names of a znode's children, one list for each page.
+
+    A page has at most 1,000 names, and the newest children come first. A child may be listed again after deletions of
+    other children. A ZooKeeper sends the whole list as one page. The iteration raises `NoNode`.
+    """
 
     def __init__(self, session: Session, full: str) -> None:
         self._session = session

@@ -1,4 +1,4 @@
-"""Set, read and clear the policies of subtrees (`coord_protocol.policies`). `Client` has the public methods.
+"""Set, read and clear the policies of subtrees (`coord_protocol.policies`). `Admin` has the public methods.
 
 A policy is a znode outside of every chroot, so the functions here take paths on the server.
 
@@ -71,7 +71,7 @@ class _Stored(NamedTuple):
 
 
 async def get_policy(session: Session, full: str, *, inherited: bool) -> Policy | None:
-    """Implement `Client.get_policy` for the subtree `full`."""
+    """Implement `Admin.get_policy` for the subtree `full`."""
     await _require_coord(session, full)
     if not inherited:
         return (await _read(session, full)).policy
@@ -115,7 +115,7 @@ async def crdt_subtrees(client: BaseClient, path: str) -> dict[str, DataType]:
 async def set_policy(
     client: BaseClient, full: str, policy: Policy | str, acl: Sequence[ACL] | None, timeout: float
 ) -> None:
-    """Implement `Client.set_policy` for the subtree `full`."""
+    """Implement `Admin.set_policy` for the subtree `full`."""
     require_type("policy", policy, str, Policy)
     new = parse_policy(str(policy))
     if full == "/":
@@ -150,7 +150,7 @@ async def _set_policy(client: BaseClient, full: str, new: Policy, acl: Sequence[
 
 
 async def clear_policy(client: BaseClient, full: str, timeout: float) -> bool:
-    """Implement `Client.clear_policy` for the subtree `full`."""
+    """Implement `Admin.clear_policy` for the subtree `full`."""
     with _changing(client, full, timeout) as deadline:
         return await _clear_policy(client, full, deadline)
 

@@ -12,7 +12,6 @@ from contextlib import asynccontextmanager, suppress
 from math import inf
 
 import anyio
-from anyio.abc import TaskGroup
 
 from coord_client._runtime.blocks import outside_of_blocks
 from coord_client._runtime.event_loop import new_event, running_trio
@@ -27,8 +26,8 @@ _asyncio_tasks: set[object] = set()  # references to the running tasks, as async
 
 
 @asynccontextmanager
-async def client_tasks(session: Session) -> AsyncIterator[TaskGroup]:
-    """Run `session` in a new task group. On exit, close the session and end all tasks, even if cancelled.
+async def client_tasks(session: Session) -> AsyncIterator[None]:
+    """Run `session` and its task group. On exit, close the session and end all tasks, even if cancelled.
 
     If a background task fails, the session is closed: its grants end, calls raise `ClientClosed`, and the exit raises
     the task's error. The caller's block is not cancelled, because only the entering task could leave a cancel scope.
@@ -38,7 +37,7 @@ async def client_tasks(session: Session) -> AsyncIterator[TaskGroup]:
         _start_top_level(top)
     try:
         await top.started.wait()
-        yield top.tasks
+        yield
     finally:
         top.left.set()
         with anyio.CancelScope(shield=True):
@@ -79,7 +78,6 @@ class _TopTask:
     """The top-level task of one client."""
 
     def __init__(self, session: Session) -> None:
-        self.tasks = anyio.create_task_group()
         self.started = new_event()
         self.left = new_event()
         self.ended = new_event()
@@ -91,8 +89,8 @@ class _TopTask:
     async def run(self) -> None:
         """Run the task group until the scope of `connect` is left, a task fails, or the event loop ends."""
         try:
-            async with self.tasks:
-                self.tasks.start_soon(self._run_session)
+            async with self._session.tasks:
+                self._session.tasks.start_soon(self._run_session)
                 self.started.set()
                 try:
                     await self.left.wait()
@@ -115,7 +113,7 @@ class _TopTask:
             await self._session.close()
         finally:
             self._session_scope.cancel()
-            self.tasks.cancel_scope.cancel()
+            self._session.tasks.cancel_scope.cancel()
 
 
 def _start_top_level(top: _TopTask) -> None:

@@ -20,9 +20,9 @@ from coord_protocol.errors import HistoryChanged, SessionExpired
 NO_CLUSTER: Final = 0
 """Cluster id of ZooKeeper, which reports none."""
 
-FIRST_TOKEN: Final = 1 << 62
-"""Lower numbers are plain zxids. A token is a zxid plus an offset that depends on the cluster, and fits into an int64.
-In another cluster, the token stands for a random number, which is almost never one of that cluster's zxids."""
+FIRST_POSITION: Final = 1 << 62
+"""Lower numbers are plain zxids. A position is a zxid plus an offset that depends on the cluster, and fits into an
+int64. In another cluster, it stands for a random number, which is almost never one of that cluster's zxids."""
 
 _pins: ContextVar[tuple[tuple[Past, str], ...]] = ContextVar("coord_client._session.past", default=())
 """The pasts on which the running code relies, each with the path for the error message."""
@@ -76,13 +76,13 @@ class Past:
         finally:
             _pins.set(before)
 
-    def token(self, zxid: int) -> int:
+    def position(self, zxid: int) -> int:
         """Return a number that stands for `zxid` only in this cluster."""
-        return FIRST_TOKEN + self.cluster % (FIRST_TOKEN // 2) + zxid if self.cluster else zxid
+        return FIRST_POSITION + self.cluster % (FIRST_POSITION // 2) + zxid if self.cluster else zxid
 
-    def zxid_of(self, token: int) -> int:
-        """Return the zxid for a token or a plain zxid. The result is out of range for a token of another cluster."""
-        return token if token < FIRST_TOKEN else token - self.token(0)
+    def zxid_of(self, position: int) -> int:
+        """Return the zxid for a position or a plain zxid. A position of another cluster is out of range."""
+        return position if position < FIRST_POSITION else position - self.position(0)
 
 
 def require_pinned_pasts() -> None:

@@ -24,14 +24,14 @@ one turn of the event loop are sent together, and all answers received together 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import anyio
 
-from coord_client._runtime.blocks import current_blocks, ended_block, refuse_write
+from coord_client._runtime.blocks import current_blocks, ended_block, outside_of_blocks, refuse_write
 from coord_client._runtime.event_loop import event_class, loop_getter
 from coord_client._runtime.logs import log
 from coord_client._session.chroot import Chroot
@@ -153,6 +153,10 @@ class Session:
         """Number of connections so far."""
         self.is_closed = False
         """True if the client is being closed, or is closed."""
+        self.tasks = anyio.create_task_group()
+        """Background tasks of the client. `coord_client._session.client_tasks` runs this group."""
+        self.may_use_operator_socket = True
+        """Whether a request that needs operator rights is repeated on the server's operator socket if it is refused."""
         self._accepts_read_only = accepts_read_only
         self._observer = observer
         self._registration = WatchRegistration(self.watches)
@@ -217,6 +221,15 @@ class Session:
     def unique_name(self) -> str:
         """Return 32 random hex digits."""
         return self.rng.randbytes(16).hex()
+
+    def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
+        """Run `function` with `args` in the background until the client is closed. Do nothing if it is closed.
+
+        The function must handle its own errors. It belongs to the client, and not to the `with` block of a lock.
+        """
+        if not self.is_closed:
+            with outside_of_blocks():
+                self.tasks.start_soon(function, *args)
 
     # For callers.
 

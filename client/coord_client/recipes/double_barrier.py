@@ -125,7 +125,7 @@ class DoubleBarrier:
             self._fence = Check(node.path, node.version)
             validity = ValidityScope(
                 f"{self.path}: the other participants may have left the barrier",
-                self._client.session_deadline,
+                self._client.session.deadline,
                 margin=least_margin(self._client.session.timeout),
             )
             with self._client.session.lifetime.guarding(validity, node.session_id):

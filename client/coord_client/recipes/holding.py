@@ -1,7 +1,7 @@
 """Hold a grant, such as a lock, and stop the work under it before another client can get the grant.
 
 Lock, read/write lock, semaphore and election return a `Held`. The grant is lost before the session can have expired on
-the server (`Client.session_deadline`), or when another client deletes or changes the holder's znode. There are three
+the server (`Held.deadline`), or when another client deletes or changes the holder's znode. There are three
 ways to hold a grant:
 
     lock = client.lock("/locks/report")
@@ -106,7 +106,7 @@ class Claim:
     def begin(self) -> None:
         """Record that the grant is won. Raises `LockLost` if it has ended already, during a pause of this process."""
         subject = f"<{self.path} held by {self.node.name!r}, token {self.node.token}>"
-        self.validity = ValidityScope(subject, self._client.session_deadline, margin=self._margin)
+        self.validity = ValidityScope(subject, self._client.session.deadline, margin=self._margin)
         self.at_end.enter_context(self._client.session.lifetime.guarding(self.validity, self.node.session_id))
         self.at_end.callback(self.validity.give_up)
         self.node.add_callback(self.validity.end)
@@ -144,7 +144,7 @@ class Claim:
         self.validity.give_up()
         if not self._has_block and not self._is_over:
             self._end()
-            self._client.start_soon(self.node.leave)
+            self._client.session.start_soon(self.node.leave)
 
     def _end(self) -> None:
         self._is_over = True

@@ -421,7 +421,7 @@ class LockingQueue:
                 search.node = None
                 continue
             validity = ValidityScope(
-                entry, self._client.session_deadline, margin=least_margin(self._client.session.timeout)
+                entry, self._client.session.deadline, margin=least_margin(self._client.session.timeout)
             )
             item = Item(self._client, entry, value, attempt, node, validity)
             if self.max_attempts is None or item.attempt <= self.max_attempts:
@@ -517,5 +517,5 @@ class LockingQueue:
             await anyio.sleep(seconds)
             await node.leave()
 
-        self._client.start_soon(leave_later)
+        self._client.session.start_soon(leave_later)
         await clean_up(self._client, partial(self._client.delete, node.fence_path))

@@ -178,7 +178,7 @@ class ClusterOptions:
                 await self._trust_if_same_cluster(client)
             elif (self.named and self.auth) or self.logins:
                 with suppress(CoordError):  # a plain ZooKeeper has no status, and names no other servers
-                    if (cluster_id := (await client.status()).cluster_id) is not None:
+                    if (cluster_id := (await client.admin.status()).cluster_id) is not None:
                         self.cluster_ids.add(cluster_id)
             yield client
 
@@ -193,9 +193,9 @@ class ClusterOptions:
         does not have the user's operator rights. So the operator socket is used only if the learned server also lists a
         named server as a member.
         """
-        status = await client.status()
+        status = await client.admin.status()
         members = {member.client for member in status.members.values()}
-        client.may_use_operator_socket = not members.isdisjoint(map(str, self.named))
+        client.session.may_use_operator_socket = not members.isdisjoint(map(str, self.named))
         if status.cluster_id in self.cluster_ids:
             for scheme, credentials in self._current_auth:
                 if scheme not in SASL_SCHEMES:
@@ -215,7 +215,7 @@ class ClusterOptions:
             if awaits_election:
                 await _await_election(client, timeout)
             with anyio.move_on_after(timeout):
-                return await read_unfiltered(client, Client.status, lambda status: status.is_filtered)
+                return await read_unfiltered(client, lambda one: one.admin.status(), lambda status: status.is_filtered)
         raise OperationTimeout(f"{address}: no status in {timeout:g} s")
 
     async def monitor(self, address: Address, timeout: float) -> dict[str, str]:
@@ -303,14 +303,14 @@ async def _await_election(client: Client, timeout: float) -> None:
     """Wait up to `timeout` seconds until the server knows a leader and its cluster, so that a start or an election is
     not reported as an outage."""
     with anyio.move_on_after(timeout):
-        while (status := await client.status()).leader is None or status.cluster_id is None:
+        while (status := await client.admin.status()).leader is None or status.cluster_id is None:
             await anyio.sleep(ELECTION_POLL)
 
 
 async def _may_read(client: Client, path: str, timeout: float) -> bool:
     """Return whether the server of a client that accepts read-only servers may answer the reads of `path`."""
     if not client.is_read_only:
-        client.require_quorum()  # plain reads must not become stale after a reconnection
+        client.session.require_quorum()  # plain reads must not become stale after a reconnection
         return True
     with anyio.move_on_after(timeout):
         return await crdt_type(client, path) is not None

@@ -1,4 +1,4 @@
-"""Find the members of a cluster through the statuses that its servers report (`Client.status`)."""
+"""Find the members of a cluster through the statuses that its servers report (`Admin.status`)."""
 
 from __future__ import annotations
 

@@ -27,6 +27,6 @@ async def similar_path(client: Client, path: str) -> str | None:
         name, slash, rest = path.removeprefix(parent).lstrip("/").partition("/")
         if len(name) > MAX_COMPARED_LENGTH:
             return None
-        if similar := get_close_matches(name, await client.list_children(parent), n=1):
+        if similar := get_close_matches(name, await client.get_children(parent, in_pages=True), n=1):
             return join(parent, similar[0]) + slash + rest
     return None

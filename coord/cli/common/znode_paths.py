@@ -73,7 +73,7 @@ async def paths_like(client: Client, incomplete: str) -> list[str]:
 
 
 async def _children(client: Client, path: str, beginning: str) -> list[str]:
-    names = await client.list_children(path)
+    names = await client.get_children(path, in_pages=True)
     return [join(path, name) for name in sorted(names) if name.startswith(beginning)]
 
 

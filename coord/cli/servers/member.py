@@ -152,10 +152,10 @@ def move(cluster: ClusterOptions, *, id: int, address: str) -> None:
     """Change the address of member ID for other members to HOST:PEERPORT. Open connections are kept."""
 
     async def readdress(client: Client) -> None:
-        known = (await client.status()).members.get(id)
+        known = (await client.admin.status()).members.get(id)
         if known is None:
             raise Failure(f"there is no member {id}: add it with `coord member add {id} {address}`", ExitCode.NO)
-        await client.change_members([JoiningMember(id, address, known.part is Part.LEARNER)])
+        await client.admin.change_members([JoiningMember(id, address, known.part is Part.LEARNER)])
         await _wait(client)
 
     cluster.run(readdress, writes=True)
@@ -187,11 +187,11 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
         addresses.append(advertised)
 
     async def hand_over(client: Client) -> int | None:
-        if (await client.status()).member != leader:
+        if (await client.admin.status()).member != leader:
             return None  # a load balancer has chosen another member this time
-        await client.transfer_leadership(to or 0)
+        await client.admin.transfer_leadership(to or 0)
         while True:
-            status = await client.status()
+            status = await client.admin.status()
             if status.leader not in (None, leader):
                 return status.leader
             if status.leader == leader and not status.is_handing_over:
@@ -228,7 +228,7 @@ def _change(
     """
 
     async def change(client: Client) -> None:
-        await client.change_members(joining, leaving, force=force)
+        await client.admin.change_members(joining, leaving, force=force)
         if not no_wait:
             await _wait(client)
 
@@ -256,7 +256,7 @@ async def _show_progress(client: Client) -> ServerStatus:
     """Show the progress of the change, and return the first status after its end."""
     reported: set[str] = set()
     with Console(stderr=True).status("") as shown:
-        while (status := await client.status()).change.doing:
+        while (status := await client.admin.status()).change.doing:
             for number, line in link_problems(status).items():
                 if status.members[number].part is Part.LEARNER and line not in reported:
                     reported.add(line)

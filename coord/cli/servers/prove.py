@@ -21,4 +21,4 @@ def prove(cluster: ClusterOptions, *, head: HistoryHead | None, zxid: int) -> No
     A head is a short text that identifies everything the cluster had committed. Store the head outside of the cluster,
     and pass it as HEAD the next time. Exits with 1 if entries of the log were changed or removed since.
     """
-    click.echo(cluster.run(lambda client: client.prove(head, zxid=zxid)))
+    click.echo(cluster.run(lambda client: client.admin.prove(head, zxid=zxid)))

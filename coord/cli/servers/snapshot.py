@@ -19,7 +19,7 @@ def snapshot(cluster: ClusterOptions, *, as_json: bool) -> None:
     Only for operators. The server's user and root are operators on the server's machine. Elsewhere, set
     COORD_AUTH=digest:super:PASSWORD.
     """
-    taken = cluster.run(lambda client: client.snapshot())
+    taken = cluster.run(lambda client: client.admin.snapshot())
     if as_json:
         click.echo(json.dumps({"zxid": taken.zxid, "bytes": taken.file_bytes}))
     else:

@@ -29,11 +29,11 @@ async def _get_linearizable(client: Client, path: str) -> int:
 
 
 async def _add(client: Client, path: str, number: int) -> None:
-    await client.counter(path).add(1)
+    await client.crdt.counter(path).add(1)
 
 
 async def _value(client: Client, path: str) -> int:
-    return await client.counter(path).value()
+    return await client.crdt.counter(path).value()
 
 
 class Choice(NamedTuple):
@@ -56,7 +56,7 @@ class Choice(NamedTuple):
 
         The initial data `+0` means 0 in both kinds of znodes: as a plain number, and as an addition to a CRDT counter.
         """
-        await client.set_policy(f"/tour-{self.name}", self.policy)
+        await client.admin.set_policy(f"/tour-{self.name}", self.policy)
         for member in members:
             await client.create(self.path(member), b"+0", make_parents=True)
 

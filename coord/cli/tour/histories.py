@@ -64,8 +64,8 @@ async def lost_update(a: Client, b: Client) -> list[str]:
     await b.set("/colour", b"blue")
     plain = (await b.get("/colour")).data
 
-    await a.set_policy("/colours", "kind=crdt type=register")
-    of_a, of_b = a.register("/colours/sky"), b.register("/colours/sky")
+    await a.admin.set_policy("/colours", "kind=crdt type=register")
+    of_a, of_b = a.crdt.register("/colours/sky"), b.crdt.register("/colours/sky")
     seen = (await of_a.write("green")).seen
     await b.sync()
     await of_a.write("red", seen)
@@ -89,11 +89,11 @@ async def concurrent_increments(a: Client, b: Client) -> list[str]:
     await b.set("/visits", b"%d" % (read_by_b + 1))
     plain = (await b.get("/visits")).data
 
-    await a.set_policy("/counters", "kind=crdt type=counter")
+    await a.admin.set_policy("/counters", "kind=crdt type=counter")
     await b.sync()
-    await a.counter("/counters/visits").add(1)
-    await b.counter("/counters/visits").add(1)
-    while (total := await b.counter("/counters/visits").value()) < 2:
+    await a.crdt.counter("/counters/visits").add(1)
+    await b.crdt.counter("/counters/visits").add(1)
+    while (total := await b.crdt.counter("/counters/visits").value()) < 2:
         await trio.sleep(PAUSE)
     return [
         "A and B read 0, add 1, and write the result",
@@ -105,10 +105,10 @@ async def concurrent_increments(a: Client, b: Client) -> list[str]:
 async def dirty_read(cluster: LocalCluster, clients: Mapping[int, Client]) -> list[str]:
     """B reads at each server while A's write is on its way through the chain."""
     a = clients[min(clients)]
-    await a.set_policy("/flags", "kind=chain")
+    await a.admin.set_policy("/flags", "kind=chain")
     await a.create("/flags/beta", b"off")
     for client in clients.values():
-        while (chain := (await client.status()).chain) is None or not chain.is_serving:
+        while (chain := (await client.admin.status()).chain) is None or not chain.is_serving:
             await trio.sleep(PAUSE)
     steps = [f"The value is off. A writes on, with {LINK_DELAY * 1000:.0f} ms between servers. B reads at each server"]
 

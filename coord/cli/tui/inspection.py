@@ -24,6 +24,7 @@ from coord.cli.tui.model import (
     ms_of,
 )
 from coord_client import Client, EventType, History, PastChange, Stat
+from coord_client._operations.pages import ChildPages
 from coord_client._runtime.concurrency import for_each
 from coord_client.recipes.log._layout import Layout, last_in
 from coord_client.recipes.queue import in_order
@@ -80,7 +81,7 @@ async def read_names(client: Client, known: Directory) -> Directory:
     if stat == known.stat:
         return known
     names: set[str] = set()
-    async for page in client.children_in_pages(known.path):
+    async for page in _pages(client, known.path):
         names.update(page)
         if len(names) >= MAX_NAMES:
             break
@@ -103,6 +104,10 @@ async def read_entries(client: Client, known: Directory, names: Sequence[str]) -
     return replace(known, entries=entries)
 
 
+def _pages(client: Client, path: str) -> ChildPages:
+    return ChildPages(client.session, client.session.chroot.to_server(path))
+
+
 async def _read_entry(client: Client, path: str, known: Entry | None) -> Entry:
     stat = await client.exists(path)
     if stat is None:
@@ -111,7 +116,7 @@ async def _read_entry(client: Client, path: str, known: Entry | None) -> Entry:
         data, names = known.data, known.newest_children
     else:
         data = (await client.get(path)).data if 0 < stat.data_length <= MAX_LISTED_BYTES else b""
-        names = await anext(client.children_in_pages(path)) if stat.num_children else []
+        names = await anext(_pages(client, path)) if stat.num_children else []
     return Entry(stat, data, names, await _summary(client, path, stat, names))
 
 
@@ -121,7 +126,7 @@ async def _summary(client: Client, path: str, stat: Stat, names: Sequence[str]) 
         return f"queue of {count(stat.num_children)}"
     if "entries" in names and {"entries", "taken", "waiting", "attempts", "dead"}.issuperset(names):
         entries = await client.exists(join(path, "entries"))
-        taken = await anext(client.children_in_pages(join(path, "taken"))) if "taken" in names else []
+        taken = await anext(_pages(client, join(path, "taken"))) if "taken" in names else []
         busy = len({name.partition(".")[0] for name in taken})  # an item in `taken` can have a fence with a suffix
         return f"queue of {count(entries.num_children if entries else 0)}, {count(busy)} taken"
     if "log" in names and {"log", "checkpoint", "snapshots", "snapshot-lock", "consumers"}.issuperset(names):

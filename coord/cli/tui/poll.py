@@ -141,7 +141,7 @@ class ServerPoller:
         """
         while not self._is_stopped:
             try:
-                status = await client.status()
+                status = await client.admin.status()
                 if may_ask_for_rights and (status.is_filtered or self.needs_operator_rights):
                     raise NotOperator
                 self.client = client

@@ -31,7 +31,7 @@ async def end(clients: Sequence[Client], lease: LeaseInfo, cluster_id: str) -> s
             if not await _is_in_cluster(client, cluster_id):
                 continue
             try:
-                await client.end_lease(lease.lease_id)
+                await client.admin.revoke_lease(lease.lease_id)
                 return f"{ended} {what}"
             except NoLease:
                 return f"{what} has already ended"
@@ -52,6 +52,6 @@ async def _is_in_cluster(client: Client, cluster_id: str) -> bool:
     there.
     """
     try:
-        return (await client.status()).cluster_id == cluster_id
+        return (await client.admin.status()).cluster_id == cluster_id
     except CoordError:
         return False

@@ -144,7 +144,7 @@ def _list(cluster: ClusterOptions, kind: Kind, *, as_json: bool) -> None:
 
     async def read(client: Client) -> list[LeaseInfo]:
         own_sessions.add(client.session_id)
-        return [info for info in await client.leases(kind, with_znodes=as_json) if info.lease_id not in own_sessions]
+        return [info for info in await client.leases.list(kind, with_znodes=as_json) if info.lease_id not in own_sessions]
 
     infos = cluster.run(lambda client: read_unfiltered(client, read, _is_any_filtered), is_list=True)
     if _is_any_filtered(infos):
@@ -193,7 +193,7 @@ def _document(info: LeaseInfo) -> dict[str, Any]:
 async def _look_up(client: Client, lease_id: int, *, with_znodes: bool) -> LeaseInfo:
     """Return a lease or session. Raises `Failure` if it does not exist."""
     try:
-        return await client.lease_info(lease_id, with_znodes=with_znodes)
+        return await client.leases.get(lease_id, with_znodes=with_znodes)
     except NoLease:
         raise Failure(f"{format_id(lease_id)}: no such lease or session", ExitCode.NO) from None
 
@@ -209,6 +209,6 @@ def _end(cluster: ClusterOptions, lease_id: int, kind: Kind) -> None:
         if found != kind:
             shown = format_id(lease_id)
             raise Failure(f"{shown} is a {found}: to end it, use {_COMMAND_TO_END[found]} {shown}", ExitCode.NO)
-        await client.end_lease(lease_id)
+        await client.admin.revoke_lease(lease_id)
 
     cluster.run(end, writes=True)

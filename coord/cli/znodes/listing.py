@@ -37,7 +37,7 @@ def ls(cluster: ClusterOptions, *, path: str, is_long: bool, at: Moment | None, 
     run = partial(cluster.run, is_list=True, reads=path if at is None else None)
     if not is_long:
         names = sorted(
-            run(lambda client: client.list_children(path) if at is None else client.history.children(path, at=at))
+            run(lambda client: client.get_children(path, in_pages=True) if at is None else client.history.children(path, at=at))
         )
         print_lines([json.dumps(names)] if as_json else names)
         return
@@ -61,7 +61,7 @@ async def _children_with_stats(client: Client, path: str) -> list[tuple[str, Sta
         except NoAuth:
             found[name] = None
 
-    await for_each(await client.list_children(path), read_stat)
+    await for_each(await client.get_children(path, in_pages=True), read_stat)
     return sorted(found.items())
 
 
@@ -154,7 +154,7 @@ async def _add_children(client: Client, branch: Branch, most: int) -> None:
     names = []
     try:
         with suppress(NoNode):
-            names = sorted(await client.list_children(branch.path))
+            names = sorted(await client.get_children(branch.path, in_pages=True))
     except NoAuth:  # older ZooKeepers return the `Stat` without checking the ACL, so the refusal comes here
         branch.hidden = NOT_PERMITTED
         return

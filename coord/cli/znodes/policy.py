@@ -54,7 +54,7 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
 
     async def write(client: Client) -> None:
         # The ACL is passed explicitly, because a session on the operator socket lacks the user's default ACL.
-        await client.set_policy(path, new, acl=cluster.default_acl, timeout=cluster.timeout)
+        await client.admin.set_policy(path, new, acl=cluster.default_acl, timeout=cluster.timeout)
 
     cluster.run(write, writes=True, endless=True, or_as_operator=True)
 
@@ -88,11 +88,11 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
     """
 
     async def remove(client: Client) -> None:
-        if await client.clear_policy(path, timeout=cluster.timeout):
+        if await client.admin.clear_policy(path, timeout=cluster.timeout):
             return
-        inherited = await client.get_policy(path, inherited=True)
+        inherited = await client.admin.get_policy(path, inherited=True)
         for subtree in reversed(["/", *subtrees_containing(path)]) if inherited else ():
-            if await client.get_policy(subtree) == inherited:
+            if await client.admin.get_policy(subtree) == inherited:
                 raise Failure(f"{path}: has no policy of its own; it is inside {subtree} ({inherited})", ExitCode.NO)
         raise Failure(f"{path}: has no policy of its own", ExitCode.NO)
 
@@ -117,7 +117,7 @@ async def _read_all(client: Client, root: str = "") -> list[tuple[str, str]]:
     while paths:
         path = paths.pop()
         try:
-            data, names = (await client.get(path)).data, await client.list_children(path)
+            data, names = (await client.get(path)).data, await client.get_children(path, in_pages=True)
         except NoNode:
             continue
         paths += [f"{path}/{name}" for name in names]

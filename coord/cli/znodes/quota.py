@@ -154,7 +154,7 @@ async def _read_all(client: Client) -> QuotaZnodes:
     while directories:
         directory = directories.pop()
         try:
-            names = {f"/{name}" for name in await client.list_children(directory)}
+            names = {f"/{name}" for name in await client.get_children(directory, in_pages=True)}
             directories += [directory + name for name in names - {LIMITS, STATS}]
             if LIMITS not in names or directory == QUOTA_PATH:
                 continue

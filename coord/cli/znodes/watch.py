@@ -190,13 +190,13 @@ async def _follow_after(
             znode = None
             with suppress(NoNode):  # without the data, a COMMAND that copies its stdin would empty its copy
                 znode = await client.get(path)
-            await report(_Event("INITIAL", path, start, znode, past.token(start)))
+            await report(_Event("INITIAL", path, start, znode, past.position(start)))
             left -= 1
         while left > 0 and (change_set := await anext(changes, None)) is not None:
             zxid, events, time_ms = change_set
             for event_type, changed, data, stat in events:
                 znode = stat and Znode(data or b"", stat)
-                await report(_Event(event_type.name, changed, zxid, znode, past.token(zxid), time_ms))
+                await report(_Event(event_type.name, changed, zxid, znode, past.position(zxid), time_ms))
             left -= len(events)
 
 

@@ -65,11 +65,11 @@ INTERNAL: Final = {
 """Members that only coord's own modules use, by the class that defines them."""
 
 CREATED_BY_COORD: Final = {
-    *("Client", "Change", "ChangeStream", "ChildPages", "Lease", "Reads", "Transaction", "WatchStream"),
-    *("CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
+    *("Client", "Change", "ChangeStream", "Lease", "Leases", "Reads", "Transaction", "WatchStream"),
+    *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
     *("CommandStream", "Held", "Item", "Leadership", "Lockable", "LogReader", "Registration", "Replicated"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
-    *("ClusterHistory", "Partition", "ServerStatus"),
+    *("Admin", "ClusterHistory", "Partition", "ServerStatus"),
 }
 """Classes whose constructors are left out, like the constructors of exceptions, enums and records."""
 

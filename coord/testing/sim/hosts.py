@@ -51,7 +51,7 @@ class Host:
         addresses = ",".join(str(client_address_of(member)) for member in members)
         options.setdefault("name", f"host {self.number}")  # the client's default has the real process id
         async with connect(addresses, dial=self.dial, rng=self.rng, **options) as client:
-            client.start_soon(self._add_background_tasks)
+            client.session.start_soon(self._add_background_tasks)
             yield client
 
     async def _add_background_tasks(self) -> None:

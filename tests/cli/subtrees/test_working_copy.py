@@ -195,24 +195,24 @@ def test_superuser_copies_odd_acls_and_the_largest_data() -> None:
 @on_coord
 def test_crdt_subtrees_continue_in_their_copy(shell: Shell, client: Client) -> None:
     for root, type_ in product(("/old", "/new"), DataType):
-        client.set_policy(f"{root}/{type_}", f"kind=crdt type={type_}")
-    client.counter("/old/counter/home").add(7)
-    client.counter("/old/counter/shop").add(-2)
-    client.counter("/new/counter/home").add(100)
-    client.max_register("/old/max/frost").write(-5)
-    client.register("/old/register/motd").write("hello")
-    client.grow_only_set("/old/set/hosts").add("web-0000000001")
+        client.admin.set_policy(f"{root}/{type_}", f"kind=crdt type={type_}")
+    client.crdt.counter("/old/counter/home").add(7)
+    client.crdt.counter("/old/counter/shop").add(-2)
+    client.crdt.counter("/new/counter/home").add(100)
+    client.crdt.max_register("/old/max/frost").write(-5)
+    client.crdt.register("/old/register/motd").write("hello")
+    client.crdt.grow_only_set("/old/set/hosts").add("web-0000000001")
 
     assert copy(shell).code == 0
 
     assert copy(shell).text == ""
     whole = shell.ask("export", "/").stdout
-    client.counter("/new/counter/home").add(5)
+    client.crdt.counter("/new/counter/home").add(5)
     assert shell.ask("load", "-", stdin=whole).text == "change /new/counter/home\n"
-    assert [client.counter(f"/new/counter/{page}").add(1) for page in ("home", "shop")] == [8, -1]
-    assert client.max_register("/new/max/frost").value() == -5
-    assert client.register("/new/register/motd").read().texts == ("hello",)
-    assert client.grow_only_set("/new/set/hosts").elements() == {"web-0000000001"}
+    assert [client.crdt.counter(f"/new/counter/{page}").add(1) for page in ("home", "shop")] == [8, -1]
+    assert client.crdt.max_register("/new/max/frost").value() == -5
+    assert client.crdt.register("/new/register/motd").read().texts == ("hello",)
+    assert client.crdt.grow_only_set("/new/set/hosts").elements() == {"web-0000000001"}
 
 
 @on_coord
@@ -230,7 +230,7 @@ def test_crdt_subtrees_continue_in_their_copy(shell: Shell, client: Client) -> N
 def test_load_that_a_crdt_subtree_cannot_take_changes_nothing(
     shell: Shell, client: Client, type_: str, data: bytes, acl: list[ACL] | None, options: tuple[str, ...]
 ) -> None:
-    client.set_policy("/new/z", f"kind=crdt type={type_}")
+    client.admin.set_policy("/new/z", f"kind=crdt type={type_}")
     client.create("/new/z/hits" if type_ == "max" else "/new/z/other", b"5" if type_ == "max" else b"")
     client.create("/old/a", make_parents=True)
     client.create("/old/z")
@@ -248,7 +248,7 @@ def test_load_that_a_crdt_subtree_cannot_take_changes_nothing(
 def test_load_gives_new_crdt_znodes_the_default_acl_or_changes_nothing(
     shell: Shell, client: Client, stored: str, in_file: list[str] | None, code: int
 ) -> None:
-    client.set_policy("/new/z", "kind=crdt type=set")
+    client.admin.set_policy("/new/z", "kind=crdt type=set")
     assert shell.ask("acl", "set", "/new/z", stored, COORD_AUTH="digest:ann:pw").code == 0
     document = json.loads(shell.ask("export", "/new", "--no-acls", COORD_AUTH="digest:ann:pw").stdout)
     document["znodes"] |= {path: {"data": ""} for path in ("/a", "/z/b", "/z/b/c")}
@@ -259,7 +259,7 @@ def test_load_gives_new_crdt_znodes_the_default_acl_or_changes_nothing(
     )
 
     assert ended.code == code, ended.stderr
-    assert sorted(client.list_children("/new")) == (["z"] if code else ["a", "z"])
+    assert sorted(client.get_children("/new", in_pages=True)) == (["z"] if code else ["a", "z"])
     if not code:
         with pytest.raises(NoAuth):
             client.get("/new/z/b/c")

@@ -120,7 +120,7 @@ async def test_signal_ends_program_cleanly(tmp_path: Path, which: signal.Signals
             os.kill(await window.program(), which)
             await assert_quits(window, before)
         async with connect(servers.servers, name="looks on") as client:
-            names = [session.name for session in await client.leases("session")]
+            names = [session.name for session in await client.leases.list("session")]
             assert "looks on" in names
             assert OWN_NAME not in names, "its session was ended"
 

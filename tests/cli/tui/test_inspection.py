@@ -68,7 +68,7 @@ async def test_timeline_is_limited_and_shows_its_gap(client: Client, monkeypatch
 
 async def test_timeline_has_a_holder_from_before_the_history(client: Client) -> None:
     async with client.lock("/lock", name="a"):
-        await client.history.erase()
+        await client.admin.erase_history()
         timeline = await read_timeline(client, Timeline("/lock"), is_group=False)
 
     assert [each.name for each in timeline.tenures] == ["a"]
@@ -107,7 +107,7 @@ async def test_wide_directory_is_read_in_part(client: Client, monkeypatch: pytes
 
 async def test_versions_have_authors_diffs_and_a_gap(client: Client) -> None:
     await client.create("/config", b"host: db1\npool: 10")
-    await client.history.erase()
+    await client.admin.erase_history()
     first = await read_versions(client, Versions("/config"), with_state=False)
     await client.set("/config", b"host: db1\npool: 20")
 

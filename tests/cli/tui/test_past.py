@@ -24,7 +24,7 @@ async def client(coord_address: str) -> AsyncIterator[Client]:
 
 
 async def updated(follower: HistoryFollower, client: Client, seconds: float = TEST_TIMEOUT) -> ClusterView:
-    holdings = holdings_of(await client.leases(), {})
+    holdings = holdings_of(await client.leases.list(), {})
     await follower.update([client], holdings, seconds)
     return follower.added_to(ClusterView(0.0, 0, holdings=holdings))
 
@@ -62,7 +62,7 @@ async def test_loss_names_the_lock_and_the_reason_but_no_waiting_client(client: 
     async with client.lease(60.0) as lease:
         holder = await lease.create(f"{LOCK}/lock-", b"holder", sequence=True)
         await client.delete(await client.create(f"{LOCK}/lock-", b"waiter", ephemeral=True, sequence=True))
-        await client.end_lease(lease.id)
+        await client.admin.revoke_lease(lease.id)
         lease.detach()
 
     model = await updated(HistoryFollower(), client)
@@ -98,7 +98,7 @@ async def test_holder_holds_since_the_hand_over_and_not_since_it_has_queued(
 
 async def test_erased_history_is_a_gap(client: Client) -> None:
     await hold_briefly(client, "forgotten")
-    await client.history.erase()
+    await client.admin.erase_history()
 
     assert stories(await updated(HistoryFollower(), client)) == ["GAP gap"]
 

@@ -55,7 +55,7 @@ def answer_of(sample: Sample, address: str) -> ServerAnswer:
 
 async def sessions_of(server: LocalCluster) -> list[str]:
     async with connect(server.servers, name="looks on") as client:
-        return [lease.name for lease in await client.leases("session") if lease.name != "looks on"]
+        return [lease.name for lease in await client.leases.list("session") if lease.name != "looks on"]
 
 
 async def test_members_are_found_through_one_member(tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ def kazoo(coord_address: str) -> Iterator[KazooClient]:
 
 async def observed(client: Client, reader: DetailReader | None = None) -> ClusterView:
     reader = reader or DetailReader()
-    leases = await client.leases()
+    leases = await client.leases.list()
     await reader.update(client, leases, ())
     return SampleHistory().observe(Sample(0.0, [], leases, reader.details))
 
@@ -47,7 +47,7 @@ def summary(model: ClusterView) -> dict[str, str]:
 async def until_znodes(client: Client, number: int) -> Holding:
     """Wait for this number of ephemeral znodes, and return the only holding that has any."""
     with trio.fail_after(TEST_TIMEOUT):
-        while sum(len(lease.znodes) for lease in await client.leases()) != number:
+        while sum(len(lease.znodes) for lease in await client.leases.list()) != number:
             await trio.sleep(0.02)
     (holding,) = [holding for holding in (await observed(client)).holdings if holding.path]
     return holding

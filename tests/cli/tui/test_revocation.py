@@ -31,8 +31,8 @@ async def granted(client: Client) -> tuple[LeaseInfo, str]:
     """Grant the only lease. Return it and the id of the cluster."""
     async with client.lease(600.0, name="maintenance") as lease:
         lease.detach()
-    (info,) = await client.leases("lease")
-    return info, (await client.status()).cluster_id or ""
+    (info,) = await client.leases.list("lease")
+    return info, (await client.admin.status()).cluster_id or ""
 
 
 async def test_lease_is_revoked_once(coord_address: str) -> None:
@@ -40,7 +40,7 @@ async def test_lease_is_revoked_once(coord_address: str) -> None:
         lease, cluster_id = await granted(client)
 
         assert await end([client], lease, cluster_id) == f"revoked lease {lease.lease_id:#x}"
-        assert await client.leases("lease") == []
+        assert await client.leases.list("lease") == []
         assert await end([client], lease, cluster_id) == f"lease {lease.lease_id:#x} has already ended"
 
 
@@ -49,8 +49,8 @@ async def test_own_session_and_id_of_another_cluster_are_refused(coord_address: 
         lease, cluster_id = await granted(client)
 
         assert "was not revoked: no server of its cluster" in await end([client], lease, "another")
-        assert "quit to close it" in await end([client], await client.lease_info(client.session_id), cluster_id)
-        assert len(await client.leases()) == 2
+        assert "quit to close it" in await end([client], await client.leases.get(client.session_id), cluster_id)
+        assert len(await client.leases.list()) == 2
 
 
 async def test_missing_rights_give_the_remedy_unless_another_client_has_them(remote_address: str) -> None:
@@ -88,7 +88,7 @@ async def test_confirmed_session_is_closed_although_the_lock_has_moved(remote_ad
 
             await window.until_shown(f"closed session {session:#x}", "worker-2")
         async with connect(remote_address) as client:
-            assert session not in [lease.lease_id for lease in await client.leases()]
+            assert session not in [lease.lease_id for lease in await client.leases.list()]
         assert second.Lock("/report").contenders() == ["worker-2"]
     finally:
         for kazoo in (first, second):

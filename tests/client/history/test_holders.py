@@ -95,7 +95,7 @@ async def test_tenure_keeps_its_beginning_before_the_period_and_loses_it_before_
         assert await at.holders(until=during_a) == [first]
         assert await at.holders(since=during_b, until=second.since) == [second]
 
-        await at.observer.history.erase()
+        await at.observer.admin.erase_history()
         history = await at.observer.history.holders(PATH)
         assert history.items == [third._replace(since=None)]
         assert history.gap is not None
@@ -137,7 +137,7 @@ async def test_waiter_that_ends_with_the_holder_has_not_held() -> None:
         client = at.clients["a"]
         for name in b"holder", b"waiter":
             await client.create(f"{PATH}/lock-", name, ephemeral=True, sequence=True, make_parents=True)
-        await at.observer.end_lease(client.session_id)
+        await at.observer.admin.revoke_lease(client.session_id)
 
         [tenure] = await at.holders()
 
@@ -215,7 +215,7 @@ async def test_hidden_contender_is_reported() -> None:
         await client.create(PATH)
         await client.create(f"{PATH}/lock-", ephemeral=True, sequence=True, acl=UNREADABLE)
 
-        history = await client.history.holders(PATH, since=client.token())
+        history = await client.history.holders(PATH, since=client.position())
 
         assert (history.items, history.is_filtered) == ([], True)
 
@@ -256,7 +256,7 @@ async def test_holders_of_curator_follow_each_other(world: ClientWorld) -> None:
             ("latch", "election", ""),
             ("semaphore", "semaphore", "/leases"),
         ):
-            since = client.token()
+            since = client.position()
             async with curators(world, recipe) as first, curators(world, recipe) as second:
                 await first.acquire()
                 async with anyio.create_task_group() as tasks:

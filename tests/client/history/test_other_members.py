@@ -69,24 +69,24 @@ async def scene() -> AsyncIterator[Scene]:
         zxids = [(await writer.put("/document", document)).mzxid for document in documents]
         await trio.sleep(1)
         zxids.append((await writer.put("/document", b"last")).mzxid)
-        assert (await (await world.connect(servers=[3])).status()).history.zxid > zxids[1]
+        assert (await (await world.connect(servers=[3])).admin.status()).history.zxid > zxids[1]
         yield Scene(world, writer, zxids, await world.connect(), [])
 
 
 async def test_watch_and_queries_use_another_member_and_leave_the_session_alone() -> None:
     async with scene() as at, at.connect() as client:
-        sessions = len(await client.leases())
+        sessions = len(await client.leases.list())
 
         async with client.watch("/document", after=at.zxids[0]) as changes:
             assert [(await anext(changes)).zxid for _ in at.zxids[1:]] == at.zxids[1:]
             later = await at.writer.set("/document", b"later")
             assert (await anext(changes)).zxid == later.mzxid
-            assert (len(at.dialled), len(await client.leases())) == (2, sessions)
+            assert (len(at.dialled), len(await client.leases.list())) == (2, sessions)
         history = await client.history.changes("/document", since=0, max_data_bytes=0)
         assert ([each.zxid for each in history.items], history.gap) == ([*at.zxids, later.mzxid], None)
         assert (await client.history.read("/document", at=at.zxids[0]))["/document"].stat.version == 0
 
-        assert (client.session.connections, len(await client.leases())) == (1, sessions)
+        assert (client.session.connections, len(await client.leases.list())) == (1, sessions)
 
 
 async def test_silent_member_is_skipped_while_a_short_session_keeps_its_lock() -> None:
@@ -134,7 +134,7 @@ async def test_search_gives_up_and_is_repeated_when_the_members_are_back() -> No
 
 async def test_leaving_a_watch_ends_its_search() -> None:
     async with scene() as at, at.connect() as client:
-        sessions = len(await client.leases())
+        sessions = len(await client.leases.list())
 
         async def read_all(changes: ChangeStream) -> None:
             async for _ in changes:
@@ -147,7 +147,7 @@ async def test_leaving_a_watch_ends_its_search() -> None:
         at.world.heal()
         await trio.sleep(client.session.timeout + 1)
 
-        assert (len(at.dialled), len(await client.leases())) == (2, sessions)
+        assert (len(at.dialled), len(await client.leases.list())) == (2, sessions)
 
 
 async def test_reader_of_a_log_asks_no_other_member() -> None:

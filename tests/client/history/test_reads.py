@@ -119,9 +119,9 @@ async def test_null_data_and_the_root_are_read_without_the_znodes_of_the_servers
     async with client_of(server) as client:
         server.create("/null", None)
         server.create("/empty", b"")
-        await client.set_policy("/empty", "reads=linearizable")
+        await client.admin.set_policy("/empty", "reads=linearizable")
         zxid = server.zxid
-        await client.clear_policy("/empty")
+        await client.admin.clear_policy("/empty")
         await client.transaction().set("/null", b"1").delete("/empty").commit()
 
         found = await client.history.read("/", at=zxid, recursive=True)
@@ -185,7 +185,7 @@ async def test_gap_is_reported_and_gives_no_past_state() -> None:
     async with client_of(server) as client:
         secret = await client.put("/password", b"hunter2")
         await client.set("/password", b"")
-        await client.history.erase()
+        await client.admin.erase_history()
         erased = server.zxid
 
         history = await client.history.changes("/password")
@@ -202,7 +202,7 @@ async def test_gap_is_reported_and_gives_no_past_state() -> None:
 async def test_only_an_operator_erases_the_history() -> None:
     async with client_of(InlineServer()) as client:
         with pytest.raises(NotOperator):
-            await client.history.erase()
+            await client.admin.erase_history()
 
 
 async def test_hidden_change_is_reported_and_gives_no_past_subtree() -> None:
@@ -224,6 +224,6 @@ async def test_hidden_change_is_reported_and_gives_no_past_subtree() -> None:
 async def test_zookeeper_has_no_history() -> None:
     async with client_of(InlineServer(extensions=False)) as client:
         history = client.history
-        for call in history.changes("/"), history.holders("/"), history.read("/", at=1), history.erase():
+        for call in history.changes("/"), history.holders("/"), history.read("/", at=1), client.admin.erase_history():
             with pytest.raises(ExtensionUnavailable):
                 await call

@@ -9,6 +9,7 @@ import pytest
 import coord
 from coord.core.frontend.handlers import changes as handler
 from coord_client import ChangeSet, ChangeStream, Client, EventType
+from coord_client._operations.pages import ChildPages
 from coord_protocol.errors import (
     ExtensionUnavailable,
     HistoryCompacted,
@@ -180,10 +181,10 @@ async def test_position_of_a_quiet_watch_follows_the_writes_elsewhere() -> None:
 async def test_old_position_is_accepted_if_the_tree_proves_that_nothing_has_changed() -> None:
     async with scene(history_bytes=SHORT_HISTORY) as (server, client, writer):
         await writer.create("/app/a/b", make_parents=True)
-        before = writer.token()
+        before = writer.position()
         await writer.set("/app/a/b", b"1")
         await writer.delete(await writer.create("/app/a/b/gone"))
-        after = writer.token()
+        after = writer.position()
         await write_elsewhere(writer)
 
         for path, recursive, zxid in ("/app", True, after), ("/app", False, before), ("/app/missing", True, before):
@@ -283,4 +284,4 @@ async def test_children_are_listed_in_pages() -> None:
             transaction.create(f"/app/{name}")
         await transaction.commit()
 
-        assert [page async for page in client.children_in_pages("/app")] == [names[:0:-1], ["0"]]
+        assert [page async for page in ChildPages(client.session, "/app")] == [names[:0:-1], ["0"]]

@@ -43,14 +43,14 @@ async def test_lease_lasts_as_long_as_its_scope() -> None:
             await anyio.sleep(100.0)
 
             await client.sync()  # the server logs a heartbeat for it, so `remaining_ms` is the same in both reads
-            (info,) = await client.leases("lease")
-            assert info == await client.lease_info(lease.id)
+            (info,) = await client.leases.list("lease")
+            assert info == await client.leases.get(lease.id)
             assert (info.name, info.ttl_ms, info.znodes, info.meta) == ("worker 7", 9000, ["/owner"], b"db7")
             assert (lease.name, lease.ttl, lease.id) == ("worker 7", 9.0, info.lease_id)
 
         assert await client.exists("/owner") is None, "leaving revokes it, and its znodes are gone at once"
         with pytest.raises(NoLease):
-            await client.lease_info(lease.id)
+            await client.leases.get(lease.id)
 
 
 @on_both_backends
@@ -107,7 +107,7 @@ async def test_lease_requests_are_not_sent_to_zookeeper() -> None:
         with pytest.raises(ExtensionUnavailable, match="CREATE_WITH_LEASE"):
             await client.create("/a", lease=LeaseKey(7, bytes(16)))
         with pytest.raises(ExtensionUnavailable, match="END_LEASE"):
-            await client.end_lease(7)
+            await client.admin.revoke_lease(7)
 
         assert server.count(OpCode.LEASE_GRANT) == 0
 
@@ -223,7 +223,7 @@ def test_lease_requests_are_repeated_after_lost_replies(action: Action, opcode: 
                 await anyio.sleep(20.0)
             await anyio.sleep(5.0)
             with pytest.raises(NoLease):
-                await client.lease_info(lease.id)
+                await client.leases.get(lease.id)
 
     for backend in ("trio", "asyncio"):
         story(backend)
@@ -275,7 +275,7 @@ async def test_another_client_can_attach_to_detached_lease() -> None:
         await anyio.sleep(5.0)
 
         async with client_of(server) as client:
-            async with client.resume_lease(LeaseKey.parse(stored)) as resumed:
+            async with client.leases.resume(LeaseKey.parse(stored)) as resumed:
                 assert (resumed.id, resumed.name, resumed.ttl) == (lease.id, "nightly", 9.0)
                 assert resumed.remaining() == pytest.approx(9.0 * 0.95)
                 await anyio.sleep(60.0)
@@ -291,11 +291,11 @@ async def test_detached_lease_expires() -> None:
         async with client.lease(9.0) as lease:
             key = lease.detach()
         await anyio.sleep(8.9)
-        assert await client.lease_info(lease.id)
+        assert await client.leases.get(lease.id)
         await anyio.sleep(0.2 + grace_ms(9000) / 1000)
 
         with pytest.raises(NoLease, match="ended"):
-            await client.resume_lease(key).__aenter__()
+            await client.leases.resume(key).__aenter__()
 
 
 @on_both_backends
@@ -304,7 +304,7 @@ async def test_attach_with_wrong_secret_is_refused() -> None:
     async with client_of(server) as client, client.lease() as lease:
         wrong = bytes(range(16))
         with pytest.raises(NoLease, match=f"{lease.id:#x} has ended, or") as refused:
-            await client.resume_lease(LeaseKey(lease.id, wrong)).__aenter__()
+            await client.leases.resume(LeaseKey(lease.id, wrong)).__aenter__()
 
         assert wrong.hex() not in str(refused.value)
 

@@ -51,15 +51,15 @@ async def test_lease_and_its_znodes_are_visible_to_all_clients(world: ClientWorl
             assert (numbered, stat.ephemeral_owner) == ("/jobs/n-0000000001", lease.id)
             assert 0 < lease.remaining() <= 20.0
 
-            assert lease.id in [info.lease_id for info in await other.leases("lease")]
-            info = await other.lease_info(lease.id)
+            assert lease.id in [info.lease_id for info in await other.leases.list("lease")]
+            info = await other.leases.get(lease.id)
             assert (info.name, info.kind, info.ttl_ms, info.meta) == ("nightly", "lease", 20_000, b"db7")
             assert info.znodes == [f"{world.root}/jobs/owner", f"{world.root}/jobs/n-0000000001"]
             await client.transaction(lease.fence(numbered)).set("/jobs", b"done").commit()
 
         assert await client.get_children("/jobs") == []
         with pytest.raises(NoLease):
-            await other.lease_info(lease.id)
+            await other.leases.get(lease.id)
 
 
 @in_every_way(extensions=True)
@@ -71,7 +71,7 @@ async def test_lease_survives_its_session(world: ClientWorld) -> None:
             await lease.create("/owner")
             await client.create("/session", ephemeral=True)
             with client.states() as states:
-                await operator.end_lease(session_id)
+                await operator.admin.revoke_lease(session_id)
                 seen = [(await anext(states)).value for _ in range(4)]
             assert seen == ["connected", "suspended", "lost", "connected"]
             await anyio.sleep(2.5)  # longer than the lease lasts without keep-alives
@@ -90,9 +90,9 @@ async def test_detached_lease_is_attached_with_its_key(world: ClientWorld) -> No
     key = LeaseKey.parse(stored)
     async with world.connect() as client:
         with pytest.raises(NoLease):
-            await client.resume_lease(LeaseKey(key.id, bytes(16))).__aenter__()
+            await client.leases.resume(LeaseKey(key.id, bytes(16))).__aenter__()
         assert await client.exists("/owner")
-        async with client.resume_lease(key) as resumed:
+        async with client.leases.resume(key) as resumed:
             assert (resumed.id, resumed.name, resumed.ttl) == (key.id, "nightly", 5.0)
             await client.create("/more", lease=key)
         assert await client.get_children("/") == []
@@ -103,19 +103,19 @@ async def test_operator_revokes_lease_and_its_body_is_cancelled(world: ClientWor
     async with world.connect() as client, world.connect() as operator:
 
         async def lose(lease: Lease) -> None:
-            await operator.end_lease(lease.id)
+            await operator.admin.revoke_lease(lease.id)
 
         started_at = time.monotonic()
         assert await hold_until_lost(client, 6.0, lose) < started_at + 6.0, "with the next keep-alive"
         with pytest.raises(NoLease):
-            await operator.end_lease(4711)
+            await operator.admin.revoke_lease(4711)
 
 
 @in_every_way(extensions=True)
 async def test_client_notices_that_operator_ended_its_session(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as operator:
         _, change = await client.exists_and_watch("/a")
-        await operator.end_lease(client.session_id)
+        await operator.admin.revoke_lease(client.session_id)
 
         with anyio.fail_after(10), pytest.raises(SessionExpired):
             await change.wait()

@@ -207,7 +207,7 @@ async def test_holder_notices_revocation_at_next_keep_alive() -> None:
     async with client_of(server) as client, client_of(server) as other:
 
         async def lose(lease: Lease) -> None:
-            await other.revoke_lease(lease.key)
+            await other.leases.revoke(lease.key)
             with pytest.raises(NoLease):
                 await lease.create("/late")
 
@@ -262,15 +262,15 @@ async def test_operator_ends_leases_and_sessions_of_other_clients() -> None:
         session_id = client.session_id
 
         async def lose(lease: Lease) -> None:
-            await operator.end_lease(lease.id)
+            await operator.admin.revoke_lease(lease.id)
 
         await hold_until_lost(client, lose)
-        await operator.end_lease(session_id)
+        await operator.admin.revoke_lease(session_id)
         await anyio.sleep(1.0)
 
         assert client.session_id != session_id
         with pytest.raises(NoLease):
-            await operator.end_lease(session_id)
+            await operator.admin.revoke_lease(session_id)
 
 
 @on_both_backends
@@ -278,7 +278,7 @@ async def test_client_without_operator_rights_is_refused() -> None:
     server = InlineServer()
     async with client_of(server) as stranger, client_of(server) as client:
         with pytest.raises(NotOperator):
-            await stranger.end_lease(client.session_id)
+            await stranger.admin.revoke_lease(client.session_id)
 
 
 async def test_socket_of_another_server_grants_no_operator_rights(tmp_path: Path) -> None:
@@ -290,4 +290,4 @@ async def test_socket_of_another_server_grants_no_operator_rights(tmp_path: Path
     server.on_request = lambda opcode, _: Reply(Code.OK, status) if opcode == OpCode.STATUS else Action.SERVE
     async with await anyio.create_unix_listener(path), client_of(server) as client:
         with pytest.raises(NotOperator):
-            await client.end_lease(client.session_id)
+            await client.admin.revoke_lease(client.session_id)

@@ -142,7 +142,7 @@ async def test_next_candidate_leads_when_successor_has_left() -> None:
             await leadership.hand_over("b")
         finally:
             with anyio.CancelScope(shield=True):
-                client.start_soon(reigns.remove, client, "b")  # the block itself may not write any more
+                client.session.start_soon(reigns.remove, client, "b")  # the block itself may not write any more
                 await anyio.sleep(0.1)
 
     assert reigns.led == ["a", "c", "b"]

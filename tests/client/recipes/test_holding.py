@@ -131,7 +131,7 @@ async def test_late_ping_reply_does_not_revive_cancelled_body() -> None:
             server.heal()
             with anyio.CancelScope(shield=True):
                 await anyio.sleep(2.0)
-            assert client.session_deadline > held.deadline
+            assert client.session.deadline > held.deadline
 
 
 @on_both_backends

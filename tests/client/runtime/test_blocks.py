@@ -55,7 +55,7 @@ async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
             lambda: total.submit(1),
             lambda: Log(client, "/log").append(b""),
             lambda: Counter(client, "/counter").add(1),
-            lambda: client.counter("/crdt").add(1),
+            lambda: client.crdt.counter("/crdt").add(1),
             LockingQueue(client, "/queue").take().__aenter__,
             client.lock("/other").acquire,
         ]
@@ -86,7 +86,7 @@ async def test_task_of_a_lost_block_cannot_write_after_the_block() -> None:
         with suppress(LockLost):
             async with client.lock("/lock") as held:
                 tasks.start_soon(write, "/of-lost")
-                client.start_soon(write, "/of-client")
+                client.session.start_soon(write, "/of-client")
                 await client.delete(held.znode)
         tasks.start_soon(write, "/later")
         await anyio.sleep(2.0)

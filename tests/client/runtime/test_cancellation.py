@@ -48,7 +48,7 @@ async def test_clean_up_of_any_grant_runs_until_the_deadline(caplog: pytest.LogC
         server = InlineServer()
         async with client_of(server) as client:
             await LockingQueue(client, "/queue").put(b"")
-            deadline, cancelled_at = client.session_deadline, []
+            deadline, cancelled_at = client.session.deadline, []
             with pytest.raises(LOST):  # noqa: PT012
                 async with grant(client):
                     server.is_silent = True

@@ -54,8 +54,8 @@ CALLS: dict[str, Callable[[Given, float], Awaitable[object]]] = {
     "Log.append": lambda it, timeout: Log(it.client, "/log").append(b"", timeout=timeout),
     "Replicated.submit": lambda it, timeout: it.replica.submit(1, timeout=timeout),
     "Replicated.sync": lambda it, timeout: it.replica.sync(timeout=timeout),
-    "set_policy": lambda it, timeout: it.client.set_policy("/new", "reads=linearizable", timeout=timeout),
-    "clear_policy": lambda it, timeout: it.client.clear_policy("/old", timeout=timeout),
+    "set_policy": lambda it, timeout: it.client.admin.set_policy("/new", "reads=linearizable", timeout=timeout),
+    "clear_policy": lambda it, timeout: it.client.admin.clear_policy("/old", timeout=timeout),
 }
 WITHOUT_RESULT = ("Replicated.sync", "set_policy")
 
@@ -67,7 +67,7 @@ async def given() -> AsyncIterator[Given]:
         await Queue(client, "/queue").put(b"item")
         await LockingQueue(client, "/jobs").put(b"item")
         await client.create("/old")
-        await client.set_policy("/old", "reads=linearizable")
+        await client.admin.set_policy("/old", "reads=linearizable")
         yield Given(server, client, replica)
 
 

@@ -106,7 +106,7 @@ async def test_caches_return_to_the_saved_values(change: str, autojump_clock: Mo
 @at_coord
 async def test_each_kind_of_watch_raises_and_delivers_no_lost_change(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
-        before = client.token()
+        before = client.position()
         await client.set("/app", b"lost")
         _, one_shot = await client.get_and_watch("/app")
         async with client.watch("/app") as persistent, client.watch("/app", after=before) as resuming:
@@ -120,7 +120,7 @@ async def test_each_kind_of_watch_raises_and_delivers_no_lost_change(change: str
 @at_coord
 async def test_stored_positions_and_tokens_are_refused(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client), client.watch("/app", after="now") as changes:
-        stored = changes.position, client.token()
+        stored = changes.position, client.position()
 
     async with client_of(site.new) as restarted:
         for number in stored:
@@ -168,7 +168,7 @@ async def test_transaction_with_a_receipt_is_not_repeated(change: str, autojump_
 @at_coord
 async def test_write_of_a_crdt_is_not_repeated(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
-        (error,) = await site.interrupt(OpCode.CRDT, partial(client.counter("/hits").add, 1))
+        (error,) = await site.interrupt(OpCode.CRDT, partial(client.crdt.counter("/hits").add, 1))
 
         assert (type(error), error.definite, site.new.count(OpCode.CRDT)) == (HistoryChanged, False, 0)
 
@@ -221,7 +221,7 @@ async def test_unfinished_checkpoint_stores_nothing_of_the_lost_state(
 @everywhere
 async def test_expiry_alone_keeps_the_past(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
-        log, token = Log(client, "/log"), client.token()
+        log, token = Log(client, "/log"), client.position()
         reader = log.follow(2)
 
         site.old.expire(client.session_id)

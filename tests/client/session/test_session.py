@@ -226,7 +226,7 @@ async def expect_expiry(operation, *arguments) -> None:  # type: ignore[no-untyp
 async def test_validity_scope_of_older_session_ends_at_once() -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        validity = ValidityScope("/lock", client.session_deadline)
+        validity = ValidityScope("/lock", client.session.deadline)
         with client.session.lifetime.guarding(validity, client.session_id):
             assert validity.lost is None
         with client.session.lifetime.guarding(validity, client.session_id - 1):
@@ -317,7 +317,7 @@ async def test_pings_keep_idle_session_alive() -> None:
 
         assert client.session_id == session_id
         assert 190 < server.count(OpCode.PING) < 210
-        assert client.session_deadline - anyio.current_time() > 9.0 * (1 - 0.05) - 3.1
+        assert client.session.deadline - anyio.current_time() > 9.0 * (1 - 0.05) - 3.1
 
 
 @on_both_backends
@@ -334,7 +334,7 @@ async def test_session_deadline_is_before_session_expiry() -> None:
             await anyio.sleep(10)
 
             assert client.state is SessionState.SUSPENDED
-            assert client.session_deadline < alive_at - grace_ms(9000) / 1000, "the client must not need the grace"
+            assert client.session.deadline < alive_at - grace_ms(9000) / 1000, "the client must not need the grace"
             server.heal()
 
 
@@ -343,12 +343,12 @@ async def test_read_replies_do_not_extend_session_deadline() -> None:
     """A follower that lost its leader may still reply to reads, while the leader expires the session."""
     server = InlineServer()
     async with client_of(server, timeout=9.0) as client:
-        deadline = client.session_deadline
+        deadline = client.session.deadline
         for _ in range(20):
             await anyio.sleep(0.1)
             await client.get("/")
 
-        assert client.session_deadline == deadline
+        assert client.session.deadline == deadline
 
 
 @on_both_backends

@@ -73,7 +73,7 @@ async def lose_quorum() -> Seen:
             async with connect(addresses[leader]) as client:
                 await client.add_auth("digest", "super:test")
                 await client.create("/mine", ephemeral=True)
-                await client.snapshot()
+                await client.admin.snapshot()
                 seen.healthy = await scrape_until(port, "ephemerals_count 1")
                 ready = (await get(port, "/health/ready"))[0]
             stops[3 - leader].set()

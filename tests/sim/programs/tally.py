@@ -132,7 +132,7 @@ async def _add(program: Program, path: str, additions: Tally) -> bool:
     program.disturb()
     additions.unanswered += 1
     try:
-        value = await program.client.counter(path).add(1)
+        value = await program.client.crdt.counter(path).add(1)
     except REFUSALS as error:
         additions.unanswered -= error.definite
         return False
@@ -187,7 +187,7 @@ async def _begin_round(program: Program) -> None:
 
 
 async def texts(program: Program) -> None:
-    world, session, register = program.world, program.client.session, program.client.register(REGISTER)
+    world, session, register = program.world, program.client.session, program.client.crdt.register(REGISTER)
     await create_subtree(program, REGISTER, Policy(type=DataType.REGISTER))
     seen, shown, connection = b"{}", set[str](), 0
     while not world.is_stopping:

@@ -31,7 +31,7 @@ async def running(client: BaseClient, work: Callable[[], Awaitable[None]]) -> As
         finally:
             ended.set()
 
-    client.start_soon(run)
+    client.session.start_soon(run)
     try:
         yield
     finally:

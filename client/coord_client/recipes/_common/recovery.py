@@ -55,7 +55,7 @@ async def clean_up(client: BaseClient, delete: Callable[[], Awaitable[None]]) ->
         is_over = True
     finally:
         if not is_over:
-            client.start_soon(later)
+            client.session.start_soon(later)
 
 
 async def children_and_watch(client: BaseClient, path: str) -> tuple[list[str], Change]:

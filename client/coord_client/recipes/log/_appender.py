@@ -158,7 +158,7 @@ class Appender:
 
         async def read() -> tuple[list[str], int]:
             try:
-                names = await self._client.list_children(parent)
+                names = await self._client.get_children(parent, in_pages=True)
             except NoNode:
                 return [], 0
             return [f"{parent}/{name}" for name in names], int((await self._client.get(parent)).data or b"0")
@@ -211,7 +211,7 @@ class Appender:
         stat = (await self._client.get(parent)).stat
         if stat.num_children < KEPT_MARKERS + DELETED_MARKERS:
             return
-        names = sorted(await self._client.list_children(parent), key=sequence_of)
+        names = sorted(await self._client.get_children(parent, in_pages=True), key=sequence_of)
         if oldest := names[:-KEPT_MARKERS][:DELETED_MARKERS]:
             record = Set(parent, b"%d" % (sequence_of(oldest[-1]) + 1), stat.version)
             await self._client.multi([record, *(Delete(f"{parent}/{name}") for name in oldest)])

@@ -126,5 +126,5 @@ async def plan_skip(client: BaseClient, path: str, position: int, offset: int, *
 
 async def _children(client: BaseClient, path: str) -> list[str]:
     with suppress(NoNode):
-        return sorted(await client.list_children(path))
+        return sorted(await client.get_children(path, in_pages=True))
     return []

@@ -180,7 +180,7 @@ class Snapshots:
             if any(name == head.name for head in heads):
                 continue
             parent = f"{self._path}/{name}"
-            paths = [*(f"{parent}/{chunk}" for chunk in await self._client.list_children(parent)), parent]
+            paths = [*(f"{parent}/{chunk}" for chunk in await self._client.get_children(parent, in_pages=True)), parent]
             for start in range(0, len(paths), DELETED_CHUNKS):
                 await self._client.multi([fence, *map(Delete, paths[start : start + DELETED_CHUNKS])])
 

@@ -74,7 +74,7 @@ async def _survey(client: Client) -> Survey:
     async def add_children(found: list[str], path: str) -> None:
         try:
             with suppress(NoNode):
-                found.extend([join(path, name) for name in await client.list_children(path)])
+                found.extend([join(path, name) for name in await client.get_children(path, in_pages=True)])
         except NoAuth:
             survey.refused.add(path)
 

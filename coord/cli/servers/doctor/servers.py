@@ -136,7 +136,7 @@ async def _measure(cluster: ClusterOptions, probe: Probe) -> None:
             probe.round_trip = await _round_trip(client)
             if probe.status is not None:  # the new session has made even an idle server sync its log
                 with trio.fail_after(PROBE_TIMEOUT):
-                    if (status := await client.status()).member == probe.status.member:
+                    if (status := await client.admin.status()).member == probe.status.member:
                         probe.status = replace(probe.status, disk=status.disk)
     except (CoordError, trio.TooSlowError):
         probe.failure = bad(
@@ -152,12 +152,12 @@ async def _measure_clock_and_links(server: ClusterOptions, probe: Probe) -> None
     async with server.connect(status_only=True, connect_timeout=PROBE_TIMEOUT) as client:
         with trio.move_on_after(PROBE_TIMEOUT):
             before = time.time()
-            wall_ms = (await client.status()).wall_ms
+            wall_ms = (await client.admin.status()).wall_ms
             probe.skew = wall_ms / 1000 - (before + time.time()) / 2
             while any(known.is_linked and len(known.pings_ms) < PINGS_KEPT for known in probe.status.members.values()):
                 await trio.sleep(PING_PAUSE)
                 # Only the members are updated, so that the indexes of all servers are of about the same time.
-                probe.status = replace(probe.status, members=(await client.status()).members)
+                probe.status = replace(probe.status, members=(await client.admin.status()).members)
 
 
 async def _round_trip(client: Client) -> float:

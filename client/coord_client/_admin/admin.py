@@ -1,0 +1,164 @@
+"""The operations of `Client.admin`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from coord_client._admin.history import prove
+from coord_client._admin.operators import as_operator
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.policies import DEFAULT_POLICY_TIMEOUT, clear_policy, get_policy, set_policy
+from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.server_status import read_status
+from coord_protocol.extensions import (
+    ChangeMembersRequest,
+    EndLeaseRequest,
+    EraseHistoryRequest,
+    JoiningMember,
+    SnapshotRequest,
+    SnapshotResponse,
+    TransferLeadershipRequest,
+)
+from coord_protocol.policies import Policy
+from coord_protocol.records import ACL
+from coord_protocol.requests import ANY_VERSION, OpCode
+
+if TYPE_CHECKING:
+    from coord_protocol.history import HistoryHead
+    from coord_protocol.status import ServerStatus
+
+
+class Admin:
+    """Calls that inspect and operate the cluster. `Client.admin` is this object.
+
+    Some calls require operator rights. Operators are clients with the credentials of `super`, and processes on the
+    server's machine that run as the server's user or as root. Other clients get `NotOperator`.
+
+    All methods raise `ExtensionUnavailable` on ZooKeeper.
+    """
+
+    def __init__(self, client: BaseClient) -> None:
+        self._client = client
+        self._session = client.session
+
+    async def status(self) -> ServerStatus:
+        """Return the server's status: its own state and its cluster's state."""
+        return await read_status(self._session)
+
+    async def set_policy(
+        self,
+        path: str,
+        policy: Policy | str,
+        *,
+        acl: Sequence[ACL] | None = None,
+        timeout: float = DEFAULT_POLICY_TIMEOUT,
+    ) -> None:
+        """Set the policy of a subtree for all clients. Requires ADMIN permission on `path`.
+
+        `policy` is a `Policy` or its text, such as "kind=crdt type=counter". For `kind=crdt` and `kind=chain`, a
+        missing `path` is created with `acl`, as in `Client.ensure_path`. A new CRDT subtree must be empty, or
+        `NotEmpty` is raised. A policy that conflicts with a policy above or below `path` raises `BadArguments`.
+
+        The call waits for all members in a new cluster, and also when it replaces a CRDT policy (see `clear_policy`).
+        After `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy. If the server is
+        silent, the call raises `OperationTimeout`.
+        """
+        await set_policy(self._client, self._session.chroot.to_server(path), policy, acl, timeout)
+
+    async def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
+        """Return the policy that was set for `path`, or None. `str(policy)` is its text.
+
+        With `inherited`, return the policy that applies to `path`, which may be the policy of an ancestor.
+        """
+        return await get_policy(self._session, self._session.chroot.to_server(path), inherited=inherited)
+
+    async def clear_policy(self, path: str, *, timeout: float = DEFAULT_POLICY_TIMEOUT) -> bool:
+        """Remove the policy that was set for `path`, and return whether there was one. The znodes remain.
+
+        A CRDT subtree refuses writes while the call waits for the last deltas of all members. After `timeout` seconds
+        the call raises `ExtensionError`, and the subtree keeps its policy and accepts writes again. If the server is
+        silent, the call raises `OperationTimeout`.
+        """
+        return await clear_policy(self._client, self._session.chroot.to_server(path), timeout)
+
+    async def revoke_lease(self, lease_id: int) -> None:
+        """End the lease or session `lease_id`, and delete its znodes. Requires operator rights. Raises `NoLease`.
+
+        The client of an ended session gets `SessionExpired` at once. The holder of an ended lease learns of the end
+        with its next keep-alive. Until then, the old holder and a new holder may both rely on the same path.
+        """
+        body = EndLeaseRequest(lease_id).encode()
+        await self._call_as_operator(Request(OpCode.END_LEASE, body, is_repeatable=True))
+
+    async def snapshot(self) -> SnapshotResponse:
+        """Tell the server to write a snapshot to its disk, and wait for it. Requires operator rights.
+
+        Without the credentials of `super`, a server on this machine writes the snapshot: the connected server, if
+        possible. The snapshot has everything applied before the request. Servers also write snapshots by themselves as
+        their logs grow.
+        """
+        request = Request(OpCode.SNAPSHOT, SnapshotRequest().encode(), is_repeatable=True)
+        answer = await self._call_as_operator(request)
+        return SnapshotResponse.decode(answer.frame, ANSWER_OFFSET)
+
+    async def change_members(
+        self,
+        joining: Sequence[JoiningMember] = (),
+        leaving: Sequence[int] = (),
+        *,
+        version: int = ANY_VERSION,
+        force: bool = False,
+    ) -> None:
+        """Begin a change of the cluster's members; `status().change` reports its progress. Requires operator rights.
+
+        A joining member becomes a voter when it has caught up, unless it is to be a learner; at that moment, the
+        members in `leaving` lose their votes. If `joining` names an existing member, that member gets the new address
+        or role.
+
+        `version`: index of the configuration to change, or -1 for any.
+
+        Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
+
+        The change is given up if no majority of the new voters is running, even with `force`.
+
+        With CRDT subtrees, the change is given up if a leaving member is down. `force` removes that member anyway,
+        which loses the writes that no other member has.
+        """
+        body = ChangeMembersRequest(list(joining), list(leaving), version, not force).encode()
+        await self._call_as_operator(Request(OpCode.CHANGE_MEMBERS, body, is_repeatable=False))
+
+    async def transfer_leadership(self, to: int = 0) -> None:
+        """Tell the leader to transfer leadership to member `to`, or with 0 to any voter. Requires operator rights.
+
+        The client must be connected to the leader. Returns when the transfer has begun; `status()` names the leader.
+        Raises `NotLeader` or `NotOperator`, and `ChangeRefused` if a transfer is impossible.
+        """
+        body = TransferLeadershipRequest(to).encode()
+        await self._call_as_operator(Request(OpCode.TRANSFER_LEADERSHIP, body, is_repeatable=True))
+
+    async def head(self) -> HistoryHead:
+        """Return the head of the cluster's history: a hash of everything committed before this call.
+
+        Store the head outside of the cluster, and verify later with `prove` that this history was not changed.
+        """
+        return await prove(self._client, None, 0)
+
+    async def prove(self._client, head: HistoryHead | None = None, *, zxid: int = 0) -> HistoryHead:
+        """Verify that the cluster's history still begins with everything before `head`, and return the current head.
+
+        `zxid`: a write (`Stat.mzxid`) that the history must contain. Raises `HistoryChanged` if the proof fails, and
+        `ProofUnavailable` if the log after `head` or that write is deleted. Servers keep at least the newest 64 MiB of
+        the log, so store the returned head for the next call.
+        """
+        return await prove(self._client, head, zxid)
+
+    async def erase_history(self) -> None:
+        """Erase `Client.history` on all members, for example after a secret was stored by mistake.
+
+        Requires operator rights. Watches can no longer resume from earlier positions.
+        """
+        await self._call_as_operator(Request(OpCode.ERASE_HISTORY, EraseHistoryRequest().encode(), is_repeatable=True))
+
+    async def _call_as_operator(self, request: Request) -> Request:
+        return await as_operator(self._client, lambda client: client.session.call_extension(request))
