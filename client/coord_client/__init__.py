@@ -36,6 +36,7 @@ from coord_client._operations.changes import ChangeSet, ChangeStream, ZnodeEvent
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.leases import Lease, Leases
 from coord_client._operations.transaction import Check, Create, Delete, Op, Set, Transaction
+from coord_client._runtime.streams import Stream
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Change, WatchEvent, WatchStream
 from coord_client._znode import Znode
@@ -51,6 +52,7 @@ from coord_protocol.errors import (
     ClientClosed,
     CommandAborted,
     ConnectionLost,
+    ConnectTimeout,
     CoordError,
     DataInconsistency,
     EphemeralOnLocalSession,
@@ -107,6 +109,7 @@ from coord_protocol.errors import (
     UnknownSession,
     UnknownState,
     UnsupportedState,
+    WaitTimeout,
     WatchOverflow,
 )
 from coord_protocol.extensions import Actor, DeletionReason, LeaseInfo
@@ -143,6 +146,7 @@ __all__ = [
     "ClientClosed",
     "ClusterHistory",
     "CommandAborted",
+    "ConnectTimeout",
     "ConnectionLost",
     "CoordError",
     "Crdts",
@@ -212,6 +216,7 @@ __all__ = [
     "StaleToken",
     "Stat",
     "StateDiverged",
+    "Stream",
     "SystemFault",
     "Tenure",
     "ThrottledOp",
@@ -222,6 +227,7 @@ __all__ = [
     "UnknownSession",
     "UnknownState",
     "UnsupportedState",
+    "WaitTimeout",
     "WatchEvent",
     "WatchOverflow",
     "WatchStream",

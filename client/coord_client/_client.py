@@ -99,13 +99,16 @@ class Client(BaseClient):
         """
         return Election(self, path, name=name, timeout=timeout, margin=margin, layout=layout)
 
-    def once_per(self, path: str, interval: float, *, wait: bool = False) -> AbstractAsyncContextManager[Held | None]:
+    def once_per(self, path: str, interval: float, *, wait: bool = False, timeout: float | None = None) -> AbstractAsyncContextManager[Held | None]:
         """Run a job on one worker per `interval` seconds: `async with client.once_per(path, 60) as run: if run: …`.
 
         All workers pass the same `path`, where the recipe keeps its znodes. The chosen worker gets a `Held`. The other
         workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
+
+        Raises `WaitTimeout` if the scope has not begun after `timeout` seconds. A period is skipped if this worker was
+        just claiming it.
         """
-        return once_per(self, path, interval, wait=wait)
+        return once_per(self, path, interval, wait=wait, timeout=timeout)
 
     def replicated(
         self,

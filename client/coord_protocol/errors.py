@@ -17,14 +17,16 @@
     │       ├── StaleState              the server's state is older than the read allows
     │       └── HistoryCompacted        a position or moment is older than the history
     ├── ConnectionLost(not definite)    it may have been applied: read before you retry
+    │   └── ConnectTimeout              no connection within `retry_timeout`
     ├── OperationTimeout(not definite)  no answer within the caller's timeout
+    ├── WaitTimeout                     the awaited event has not happened within the caller's timeout
     ├── SessionExpired                  the ephemeral znodes and locks are deleted
     ├── ClientClosed                    the client was closed before or during the call
     ├── ExtensionUnavailable            the server is a plain ZooKeeper, without this request
     ├── WatchOverflow                   events came faster than they were read; some are lost
     ├── HistoryChanged                  entries of the cluster's log were changed or removed
     ├── LockError
-    │   ├── LockTimeout                 not acquired within the timeout; the queue entry is deleted
+    │   ├── LockTimeout                 a WaitTimeout: not acquired in time; the queue entry is deleted
     │   ├── NoCandidate                 no candidate of the election has this name
     │   ├── PermitsDiffer               the semaphore exists with another number of permits
     │   └── LockLost                    the lock was lost, and the body was cancelled
@@ -43,6 +45,8 @@
         ├── LocalProtocolError          on this side: the call was invalid
         └── RemoteProtocolError         on the other side: invalid bytes
             └── FrameTooLarge           a length that is negative or above the limit
+
+Each error whose name ends with `Timeout` is also a built-in `TimeoutError`, and therefore an `OSError`.
 
 Which errors to catch: around an operation, catch the `ApiError`s that you expect (`NoNode` after a read), and let the
 others propagate. Before a retry, check `error.definite`: True means that the request had no effect, False that it may
@@ -327,7 +331,7 @@ class NoWatcher(ApiError):
     summary = "no such watch"
 
 
-class RequestTimeout(ApiError):
+class RequestTimeout(ApiError, TimeoutError):
     """The server had no quorum within its timeout. This is the only `ApiError` after which the request may have been
     applied."""
 
@@ -449,7 +453,11 @@ class ConnectionLost(CoordError):
         self.definite = definite
 
 
-class OperationTimeout(CoordError):
+class ConnectTimeout(ConnectionLost, TimeoutError):
+    """A request has waited for a connection for the `retry_timeout` of `connect`."""
+
+
+class OperationTimeout(CoordError, TimeoutError):
     """No server could be reached, or none answered, within the caller's timeout."""
 
     code = Code.OPERATION_TIMEOUT
@@ -457,6 +465,12 @@ class OperationTimeout(CoordError):
     def __init__(self, detail: str = "no answer in time", *, definite: bool = False) -> None:
         super().__init__(detail)
         self.definite = definite
+
+
+class WaitTimeout(CoordError, TimeoutError):
+    """The event that a call waits for has not happened within the caller's timeout, such as the arrival of an item."""
+
+    definite = True
 
 
 class SessionExpired(CoordError):
@@ -502,7 +516,7 @@ class LockError(CoordError):
     definite = True
 
 
-class LockTimeout(LockError):
+class LockTimeout(LockError, WaitTimeout):
     """The lock was not acquired within the timeout. The contender leaves the queue.
 
     For locks, semaphores and elections, the message names the holder if the server replies in time.

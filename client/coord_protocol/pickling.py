@@ -9,4 +9,6 @@ class PicklableError(Exception):
 
 
 def _restored(kind: type[PicklableError], args: tuple[object, ...]) -> PicklableError:
-    return kind.__new__(kind, *args)
+    error = kind.__new__(kind)
+    error.args = args
+    return error

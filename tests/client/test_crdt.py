@@ -16,6 +16,7 @@ from coord_client import (
     OPEN_ACL_UNSAFE,
     Client,
     ExtensionError,
+    WaitTimeout,
     ExtensionUnavailable,
     LocalProtocolError,
     NotEmpty,
@@ -134,7 +135,7 @@ async def test_invalid_writes_are_explained(client: Client) -> None:
     with pytest.raises(NoNode, match=r"^/counter/a: no such znode: create it first, as the parent of /counter/a/b"):
         await client.crdt.counter("/counter/a/b").add()
     for path in ("/counter", "/counter/a"):
-        with pytest.raises(ExtensionError, match=rf"^{path}: .* use `client\.counter`"):
+        with pytest.raises(ExtensionError, match=rf"^{path}: .* use `client\.crdt\.counter`"):
             await Counter(client, path).add(1)
     assert await client.get_children("/counter") == []
 
@@ -257,7 +258,7 @@ async def test_crdt_policy_stays_open_until_each_member_has_merged(coord_world: 
     await trio.sleep(5)
     await (await coord_world.connect(servers=[3], read_only=True)).crdt.counter("/totals").add(5)
 
-    with pytest.raises(ExtensionError, match="/totals: refused: the subtree keeps its CRDT policy"):
+    with pytest.raises(WaitTimeout, match="/totals: the subtree keeps its CRDT policy"):
         await client.admin.clear_policy("/totals", timeout=0.5)
     assert await client.crdt.counter("/totals").add(1) == 1
     with trio.move_on_after(0.5):

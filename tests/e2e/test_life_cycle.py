@@ -24,6 +24,7 @@ from coord_protocol.errors import (
     HistoryChanged,
     LockLost,
     LockTimeout,
+    WaitTimeout,
     QuotaExceeded,
     SessionExpired,
 )
@@ -187,12 +188,20 @@ async def counter(client: Client, path: str) -> AsyncIterator[Store]:
     yield Store(lambda digit: total.add(digit * 10**digit), read)
 
 
+async def is_open(barrier: recipes.Barrier) -> bool:
+    try:
+        await barrier.wait(timeout=0)
+    except WaitTimeout:
+        return False
+    return True
+
+
 @asynccontextmanager
 async def barriers(client: Client, path: str) -> AsyncIterator[Store]:
     gates = [recipes.Barrier(client, f"{path}/{digit}") for digit in range(10)]
 
     async def read() -> list[int]:
-        return [digit for digit, gate in enumerate(gates) if not await gate.wait(timeout=0)]
+        return [digit for digit, gate in enumerate(gates) if not await is_open(gate)]
 
     yield Store(lambda digit: gates[digit].create(), read)
 

@@ -61,7 +61,7 @@ class Admin:
         `NotEmpty` is raised. A policy that conflicts with a policy above or below `path` raises `BadArguments`.
 
         The call waits for all members in a new cluster, and also when it replaces a CRDT policy (see `clear_policy`).
-        After `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy. If the server is
+        After `timeout` seconds it raises `WaitTimeout`, and the subtree keeps its old policy. If the server is
         silent, the call raises `OperationTimeout`.
         """
         await set_policy(self._client, self._session.chroot.to_server(path), policy, acl, timeout)
@@ -77,7 +77,7 @@ class Admin:
         """Remove the policy that was set for `path`, and return whether there was one. The znodes remain.
 
         A CRDT subtree refuses writes while the call waits for the last deltas of all members. After `timeout` seconds
-        the call raises `ExtensionError`, and the subtree keeps its policy and accepts writes again. If the server is
+        the call raises `WaitTimeout`, and the subtree keeps its policy and accepts writes again. If the server is
         silent, the call raises `OperationTimeout`.
         """
         return await clear_policy(self._client, self._session.chroot.to_server(path), timeout)

@@ -31,6 +31,7 @@ from coord_client._operations.transaction import (
 )
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.misuse import checked_scope
+from coord_client._runtime.streams import Stream
 from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_client._session.other_members import OtherMembers
 from coord_client._session.past import FIRST_POSITION
@@ -109,7 +110,7 @@ class BaseClient:
         """CONNECTED, SUSPENDED or LOST; see `coord_client._session.session`."""
         return self.session.states.current
 
-    def states(self) -> AbstractContextManager[Mailbox[SessionState]]:
+    def states(self) -> AbstractContextManager[Stream[SessionState]]:
         """Iterate over the current and later states: `with client.states() as s: async for state in s: …`."""
         return self.session.states.observe()
 

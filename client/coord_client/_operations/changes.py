@@ -24,8 +24,8 @@ from typing import NamedTuple, Self
 
 import anyio
 
-from coord_client._runtime.misuse import stream_left
 from coord_client._runtime.retry import retry_forever
+from coord_client._runtime.streams import Stream, stream_left
 from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_client._session.other_members import OtherMembers
 from coord_client._session.session import Session
@@ -114,7 +114,7 @@ class HistoryCursor:
         return page
 
 
-class ChangeStream:
+class ChangeStream(Stream[ChangeSet]):
     """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
 
     The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It

@@ -123,13 +123,13 @@ class Lease:
         """Raise `LeaseLost` if work under the lease must stop."""
         self._validity.check()
 
-    async def wait_lost(self) -> str:
+    async def wait_lost(self, timeout: float | None = None) -> str:
         """Wait until work under the lease must stop, and return the reason.
 
         Use this in tasks outside of the body, which are not cancelled with the body. Also returns when the body ends
-        normally.
+        normally. Raises `WaitTimeout` if the lease is still held after `timeout` seconds.
         """
-        return await self._validity.wait_ended()
+        return await self._validity.wait_ended(timeout)
 
     def detach(self) -> LeaseKey:
         """Keep the lease at the end of the scope, and return its key.
@@ -331,17 +331,17 @@ class LeaseKeeper:
             with anyio.fail_after(timeout):
                 answer = await self._session.call_extension(request)
             remaining_ms = LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET).remaining_ms
+        except (ConnectionLost, SessionExpired, ClientClosed):
+            return  # the leases are still due, and are sent on the next connection, also in a new session
+        except CoordError:
+            await anyio.sleep(REFUSED_PAUSE)
+            return
         except TimeoutError:
             # If a new connection would come too late, only a late answer on this connection can save the leases.
             left = min(lease.remaining() - least_margin(lease.ttl) for lease in due)
             if left <= 0 or self._session.connector.may_connect_within(left):
                 reason = f"no answer to a keep-alive of leases for {timeout:g} s"
                 await self._session.leave_if_unanswered(request, reason)
-            return
-        except (ConnectionLost, SessionExpired, ClientClosed):
-            return  # the leases are still due, and are sent on the next connection, also in a new session
-        except CoordError:
-            await anyio.sleep(REFUSED_PAUSE)
             return
         for lease, each_remaining_ms in zip(due, remaining_ms, strict=True):
             lease._on_keep_alive(sent_at, each_remaining_ms)

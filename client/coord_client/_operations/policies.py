@@ -32,7 +32,6 @@ from coord_protocol.errors import (
     BadArguments,
     BadVersion,
     CoordError,
-    ExtensionError,
     ExtensionUnavailable,
     LocalProtocolError,
     NoAuth,
@@ -40,6 +39,7 @@ from coord_protocol.errors import (
     NoNode,
     NotEmpty,
     OperationTimeout,
+    WaitTimeout,
 )
 from coord_protocol.jute import Record
 from coord_protocol.paths import join, parent_of
@@ -231,7 +231,7 @@ async def _replace(client: BaseClient, full: str, new: Policy | None, deadline: 
                 return await _put(session, full, new)
             await _require_empty(client, full, old, new)  # the last deltas may have created znodes
             if anyio.current_time() >= deadline:
-                raise ExtensionError(session.chroot.to_client(full), await _why_unmerged(client))
+                raise WaitTimeout(f"{session.chroot.to_client(full)}: {await _why_unmerged(client)}")
             await anyio.sleep(PAUSE)
     except BaseException:
         if closed_version is not None:

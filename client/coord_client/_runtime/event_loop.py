@@ -7,12 +7,12 @@ import sys
 from collections import deque
 from collections.abc import Callable
 from types import ModuleType
-from typing import Final, Generic, Protocol, Self, TypeVar
+from typing import Final, Protocol, Self, TypeVar
 
 import anyio
 
-from coord_client._runtime.misuse import stream_left
-from coord_protocol.errors import LocalProtocolError
+from coord_client._runtime.streams import NO_ITEM, Stream, stream_left
+from coord_protocol.errors import LocalProtocolError, WaitTimeout
 
 T = TypeVar("T")
 
@@ -103,7 +103,7 @@ def new_event() -> Event:
     return event_class()()
 
 
-class Mailbox(Generic[T]):
+class Mailbox(Stream[T]):
     """Queue of at most `size` items for one reader. After `close`, the iteration ends or raises the given error."""
 
     def __init__(self, size: int) -> None:
@@ -142,6 +142,12 @@ class Mailbox(Generic[T]):
         """Close the mailbox at the end of its scope. A loop that begins later raises `LocalProtocolError`."""
         self._is_left = True
         self.close()
+
+    async def next(self, timeout: float | None = None) -> T:
+        """Like `Stream.next`. A `timeout` of 0 does not wait, because a mailbox sends no request."""
+        if timeout == 0 and not self._items and not self._is_closed:
+            raise WaitTimeout(f"{NO_ITEM} in 0 s")
+        return await super().next(timeout)
 
     def __aiter__(self) -> Self:
         if self._is_left:

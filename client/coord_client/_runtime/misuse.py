@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import functools
 import warnings
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
-from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from types import TracebackType
-from typing import Any, Generic, NoReturn, ParamSpec, Self, TypeVar
+from typing import Any, Generic, NoReturn, ParamSpec, TypeVar
 
 from coord_protocol.errors import LocalProtocolError
 
@@ -111,35 +111,3 @@ class _Scope(MustBeUsed, Generic[T]):
         if self._is_entered:
             return None
         return f"{self._name} had no effect, because it was never entered: use `async with` (in threads: `with`)"
-
-
-def stream_left() -> LocalProtocolError:
-    """Return the error for a loop over a stream that begins after the stream's scope. It would end without an item."""
-    return LocalProtocolError("this stream has ended with its `with` block; iterate over it inside of the block")
-
-
-@asynccontextmanager
-async def streaming(items: AsyncGenerator[T, None]) -> AsyncIterator[AsyncIterator[T]]:
-    """Like `aclosing`, but a loop that begins after the scope raises `LocalProtocolError`."""
-    stream = _Stream(items)
-    async with aclosing(items):
-        try:
-            yield stream
-        finally:
-            stream.is_left = True
-
-
-class _Stream(Generic[T]):
-    """The items of a generator, during a scope."""
-
-    def __init__(self, items: AsyncGenerator[T, None]) -> None:
-        self._items = items
-        self.is_left = False
-
-    def __aiter__(self) -> Self:
-        if self.is_left:
-            raise stream_left()
-        return self
-
-    async def __anext__(self) -> T:
-        return await anext(self._items)

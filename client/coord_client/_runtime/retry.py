@@ -68,7 +68,8 @@ async def until_answered(operation: Callable[[], Awaitable[T]]) -> T:
             return await operation()
         except (ConnectionLost, RequestTimeout) as error:
             if error.definite:
-                raise ConnectionLost(str(error), definite=is_definite) from None
+                error.definite = is_definite
+                raise
             is_definite = False
         except (SessionExpired, ClientClosed) as error:
             raise type(error)(str(error), definite=is_definite and error.definite) from None

@@ -4,17 +4,19 @@
     above 0   the call ends after that many seconds, also if the server is silent
     0         the call does not wait for other clients. It makes one attempt, and waits `REPLY_TIMEOUT` for the replies
 
-A call that has reached its timeout may take a little longer to finish or undo its own writes. Each such step has a
-limit of one or two seconds.
+A call that has reached its timeout raises a `TimeoutError`. It may first take a little longer to finish or undo its own
+writes. Each such step has a limit of one or two seconds.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from math import inf
 from typing import Final
 
 import anyio
 
 from coord_protocol.arguments import require_optional_seconds
-from coord_protocol.errors import LocalProtocolError
+from coord_protocol.errors import LocalProtocolError, WaitTimeout
 
 REPLY_TIMEOUT: Final = 1.0
 """Seconds for the replies to one attempt. This is far more than a few round trips, and usually enough for the
@@ -40,3 +42,19 @@ def seconds_of(timeout: float | None, name: str = "timeout") -> float:
 def within(timeout: float | None) -> anyio.CancelScope:
     """Return a scope that ends its block silently when a call with this timeout must end."""
     return anyio.move_on_after(seconds_of(timeout))
+
+
+@contextmanager
+def waiting(timeout: float | None, problem: str, *, is_local: bool = False) -> Iterator[None]:
+    """End the block with `WaitTimeout` when a call with this timeout must end. `problem` begins the error's message.
+
+    `is_local`: the block sends no request, so a timeout of 0 needs no time for replies.
+    """
+    if timeout is None:
+        yield
+        return
+    seconds = seconds_of(timeout)
+    with anyio.move_on_after(timeout if is_local else seconds) as scope:
+        yield
+    if scope.cancelled_caught:
+        raise WaitTimeout(f"{problem} in {timeout:g} s")

@@ -12,6 +12,7 @@ import anyio
 from coord_client._runtime.cancellation import OVERDUE_AFTER, AsyncioScope, IsInside
 from coord_client._runtime.event_loop import current_clock, new_event, running_trio
 from coord_client._runtime.logs import log
+from coord_client._runtime.timeouts import waiting
 from coord_protocol.errors import LeaseLost, LockLost
 
 GIVEN_UP: Final = "it was given up"
@@ -68,7 +69,7 @@ class ValidityScope:
             trio.lowlevel.spawn_system_task(self._watch, watching, context=copy_context())
         try:
             with scope:
-                scope.deadline = self._stop_at
+                scope.deadline = self.stop_at
                 if self.ended is not None:
                     scope.cancel()
                 yield
@@ -105,7 +106,8 @@ class ValidityScope:
             )
 
     @property
-    def _stop_at(self) -> float:
+    def stop_at(self) -> float:
+        """Time at which the work is cancelled, unless the grant is extended."""
         return self.deadline - self._margin
 
     def on_deadline(self) -> None:
@@ -119,7 +121,7 @@ class ValidityScope:
         elif deadline != self.deadline:
             self.deadline = deadline
             if self._scope is not None:
-                self._scope.deadline = self._stop_at
+                self._scope.deadline = self.stop_at
 
     def end(self, reason: str) -> None:
         """Report that the grant has ended, and cancel the work.
@@ -147,7 +149,7 @@ class ValidityScope:
 
         A deadline that has passed counts as a loss, even if the work did not notice it.
         """
-        if self._lost is None and self._now() >= self._stop_at:
+        if self._lost is None and self._now() >= self.stop_at:
             return self._unconfirmed
         return self._lost
 
@@ -171,11 +173,10 @@ class ValidityScope:
         """Return the seconds until the deadline; 0 if the work must stop."""
         return self.deadline - self._now() if self.ended is None else 0.0
 
-    async def wait_ended(self) -> str:
-        """Wait until the work must stop, and return the reason."""
-        while True:
-            reason = self.ended
-            if reason is not None:
-                return reason
-            with anyio.CancelScope(deadline=self._stop_at):
-                await self._over.wait()
+    async def wait_ended(self, timeout: float | None = None) -> str:
+        """Wait until the work must stop, and return the reason. Raises `WaitTimeout`."""
+        with waiting(timeout, f"{self.subject}: not lost", is_local=True):
+            while (reason := self.ended) is None:
+                with anyio.CancelScope(deadline=self.stop_at):
+                    await self._over.wait()
+        return reason

@@ -68,6 +68,7 @@ from coord_protocol.errors import (
     ClientClosed,
     Code,
     ConnectionLost,
+    ConnectTimeout,
     CoordError,
     ExtensionUnavailable,
     LocalProtocolError,
@@ -304,7 +305,7 @@ class Session:
     async def wait_connected(self, timeout: float | None = None) -> None:
         """Wait for a connection, by default for `retry_timeout` seconds.
 
-        Raises `ConnectionLost` after that time, `SessionExpired` and `ClientClosed`.
+        Raises `ConnectTimeout` after that time, `SessionExpired` and `ClientClosed`.
         """
         if self.transport is None:
             seconds = self.options.retry_timeout if timeout is None else timeout
@@ -385,7 +386,7 @@ class Session:
                 if self.transport is not None:
                     return self.transport
                 await self.states.wait_changed()
-        raise ConnectionLost(f"no server could be reached: {self.last_error}", definite=True)
+        raise ConnectTimeout(f"no server could be reached: {self.last_error}", definite=True)
 
     @property
     def max_request_bytes(self) -> int:

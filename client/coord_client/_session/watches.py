@@ -19,6 +19,8 @@ from typing import NamedTuple, Self
 
 from coord_client._runtime.callbacks import call_listener
 from coord_client._runtime.event_loop import Mailbox, new_event
+from coord_client._runtime.streams import Stream
+from coord_client._runtime.timeouts import waiting
 from coord_client._session.chroot import Chroot
 from coord_protocol.errors import LocalProtocolError, RequestTooLarge, WatchOverflow
 from coord_protocol.frames import LENGTH
@@ -75,12 +77,15 @@ class Change:
         self._forget: Callable[[Change], None] | None = None
         self.is_cancelled = False
 
-    async def wait(self) -> WatchEvent:
+    async def wait(self, timeout: float | None = None) -> WatchEvent:
         """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
 
-        Raises `LocalProtocolError` if `cancel` is called before the event.
+        Raises `WaitTimeout` after `timeout` seconds; the watch then stays set. Raises `LocalProtocolError` if `cancel`
+        is called before the event.
         """
-        await self._fired.wait()
+        is_over = self._event is not None or self._failure is not None or self.is_cancelled
+        with waiting(None if is_over else timeout, "the watch has not fired", is_local=True):
+            await self._fired.wait()
         if self._failure is not None:
             raise self._failure
         if self._event is None:
@@ -126,7 +131,7 @@ class Change:
         self._fired.set()
 
 
-class WatchStream:
+class WatchStream(Stream[WatchEvent]):
     """Events of a persistent watch, for one reader: `async for event in stream`.
 
     The stream keeps `size` events for a slow reader. If more events arrive, the reader gets the kept events and then
@@ -155,6 +160,10 @@ class WatchStream:
     def leave(self) -> None:
         """End the stream at the end of its scope. A loop that begins later raises `LocalProtocolError`."""
         self._box.leave()
+
+    async def next(self, timeout: float | None = None) -> WatchEvent:
+        """Wait for the next event; see `Stream.next`. A `timeout` of 0 does not wait."""
+        return await self._box.next(timeout)
 
     def __aiter__(self) -> Self:
         aiter(self._box)  # raises an error if the scope was left

@@ -5,7 +5,7 @@
     ...
     await barrier.remove()
 
-    await barrier.wait(timeout=60)         # the other clients; False if the barrier still exists after 60 s
+    await barrier.wait(timeout=60)         # the other clients; raises WaitTimeout after 60 s
 
 The barrier exists while its znode exists, as with kazoo's `Barrier` and Curator's `DistributedBarrier`.
 
@@ -19,9 +19,9 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import create_in_containers
 from coord_client._operations.transaction import Check, Create, Delete, fencing
 from coord_client._runtime.retry import retry_forever, until_answered
-from coord_client._runtime.timeouts import within
+from coord_client._runtime.timeouts import waiting
 from coord_client.recipes._common import fenced
-from coord_protocol.errors import NoAuth, NodeExists, NoNode
+from coord_protocol.errors import NoAuth, NodeExists, NoNode, WaitTimeout
 
 
 class Barrier:
@@ -64,14 +64,14 @@ class Barrier:
 
         return await until_answered(delete)
 
-    async def wait(self, timeout: float | None = None) -> bool:
-        """Wait until the barrier is removed. Return False after `timeout` seconds; with 0, after one read."""
-        with within(timeout):
-            if timeout == 0:
-                return await retry_forever(lambda: self._client.exists(self.path)) is None
-            await retry_forever(self._wait_until_removed)
-            return True
-        return False
+    async def wait(self, timeout: float | None = None) -> None:
+        """Wait until the barrier is removed. Raises `WaitTimeout` after `timeout` seconds; with 0, after one read."""
+        problem = f"{self.path}: the barrier was not removed"
+        with waiting(timeout, problem):
+            if timeout != 0:
+                await retry_forever(self._wait_until_removed)
+            elif await retry_forever(lambda: self._client.exists(self.path)) is not None:
+                raise WaitTimeout(f"{problem} in 0 s")
 
     async def _wait_until_removed(self) -> None:
         while True:

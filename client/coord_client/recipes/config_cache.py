@@ -32,6 +32,7 @@ from coord_client._runtime.callbacks import call_application
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import async_only, scope_function
+from coord_client._runtime.streams import Stream
 from coord_client.recipes._common.feed import Feed
 from coord_client.recipes.subtree import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import TreeCache
@@ -139,7 +140,7 @@ class ConfigCache(Generic[T]):
         return self._cache.since
 
     @scope_function
-    async def changes(self) -> AsyncIterator[Mailbox[ConfigState[T]]]:
+    async def changes(self) -> AsyncIterator[Stream[ConfigState[T]]]:
         """`async with config.changes() as changes: async for state in changes: …`
 
         Yields the current state, then each newer one. A slow reader skips states that were replaced in the meantime,

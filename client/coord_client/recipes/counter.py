@@ -135,7 +135,7 @@ class Counter(Generic[Number]):
 
     async def _refuse_crdt_subtree(self) -> None:
         if await crdt_type(self._client, self.path) is not None:
-            remedy = "use `client.counter` in a subtree with type=counter, or choose another path"
+            remedy = "use `client.crdt.counter` in a subtree with type=counter, or choose another path"
             raise ExtensionError(self.path, f"the recipe `Counter` does not work in a CRDT subtree; {remedy}") from None
 
     async def _create(self) -> None:

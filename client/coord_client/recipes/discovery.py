@@ -43,7 +43,8 @@ from coord_client._operations.parents import create_in_containers
 from coord_client._operations.transaction import Check, Create, Delete, Set, fencing
 from coord_client._runtime.blocks import current_blocks, on_behalf_of
 from coord_client._runtime.event_loop import Mailbox
-from coord_client._runtime.misuse import scope_function, streaming
+from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.streams import Stream, changes_of
 from coord_client._runtime.retry import repeat_until_closed
 from coord_client._session.watches import Change
 from coord_client._znode import Znode
@@ -366,7 +367,7 @@ class ServiceRegistry:
         return found
 
     @scope_function
-    async def watch(self, name: str) -> AsyncIterator[AsyncIterator[list[Service]]]:
+    async def watch(self, name: str) -> AsyncIterator[Stream[list[Service]]]:
         """`async with registry.watch(name) as changes: async for instances in changes: …`
 
         Yields the current instances of the service `name`, as `instances` returns them, and again after each change.
@@ -378,13 +379,12 @@ class ServiceRegistry:
             TreeCache(
                 self._client, path, depth=1, on_change=lambda _: changes.put_over_oldest(None), on_close=changes.close
             ) as cache,
-            streaming(self._lists(cache, changes)) as lists,
+            changes_of(lambda _: self._lists(cache, changes)) as lists,
         ):
             yield lists
 
     async def _lists(self, cache: TreeCache, changes: Mailbox[None]) -> AsyncGenerator[list[Service], None]:
         known: dict[str, tuple[Znode, Service | None]] = {}
-        reported: list[Service] | None = None
         async for _ in changes:
             if cache.unreadable:
                 raise NoAuth(cache.unreadable[0])
@@ -395,7 +395,4 @@ class ServiceRegistry:
                 # Parse a znode only if it was read again: thousands of instances may change one by one.
                 is_as_before = each in before and before[each][0] is znode
                 known[each] = before[each] if is_as_before else (znode, service_of(znode.data))
-            instances = [service for _, service in known.values() if service is not None]
-            if instances != reported:
-                reported = instances
-                yield instances
+            yield [service for _, service in known.values() if service is not None]

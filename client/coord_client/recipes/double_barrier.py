@@ -43,7 +43,7 @@ from coord_client._operations.transaction import Check, Create, Delete, Op
 from coord_client._runtime.blocks import guarded
 from coord_client._runtime.misuse import async_only
 from coord_client._runtime.retry import retry_forever
-from coord_client._runtime.timeouts import within
+from coord_client._runtime.timeouts import seconds_of, waiting, within
 from coord_client._runtime.validity import ValidityScope, least_margin
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes._common.recovery import clean_up
@@ -51,7 +51,7 @@ from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import (
     ConnectionLost,
     LocalProtocolError,
-    LockTimeout,
+    WaitTimeout,
     NodeExists,
     NoNode,
     RequestTimeout,
@@ -72,17 +72,22 @@ class DoubleBarrier:
     - `count`: number of participants.
     - `name`: shown to other clients; by default the client's name.
     - `timeout`: seconds to wait for the start; 0: start only if all other participants wait already; None: no limit.
+    - `end_timeout`: seconds to wait for the other participants after the body; None: no limit.
+
+    After either timeout, this participant leaves the barrier, and raises `WaitTimeout`.
     """
 
     def __init__(
-        self, client: BaseClient, path: str, count: int, *, name: str | None = None, timeout: float | None = None
+        self, client: BaseClient, path: str, count: int, *, name: str | None = None, timeout: float | None = None, end_timeout: float | None = None,
     ) -> None:
         require_type("count", count, int)
         require_optional_seconds(timeout=timeout)
+        seconds_of(end_timeout, "end_timeout")  # an invalid value must not fail only after the body
         self.path = path
         self.count = count
         self.name = name if name is not None else client.name
         self.timeout = timeout
+        self.end_timeout = end_timeout
         self._client = client
         self._ready = join(path, READY)
         self._scope: AbstractAsyncContextManager[None] | None = None
@@ -97,7 +102,7 @@ class DoubleBarrier:
     async def __aenter__(self) -> None:
         """Return when `count` participants have entered.
 
-        Raises `LockTimeout`. After any error, this client is not a participant.
+        Raises `WaitTimeout`. After any error, this client is not a participant.
         """
         if self._scope is not None:
             raise LocalProtocolError(f"{self.path}: this DoubleBarrier is in use; make one for each participant")
@@ -119,7 +124,7 @@ class DoubleBarrier:
                 members = await self._enter(node)
             if limit.cancelled_caught or members is None:
                 clean_up_by = limit.deadline
-                raise LockTimeout(
+                raise WaitTimeout(
                     f"{self.path}: fewer than {self.count} participants arrived within {self.timeout:g} s"
                 )
             self._fence = Check(node.path, node.version)
@@ -133,7 +138,8 @@ class DoubleBarrier:
                 with guarded(validity):
                     yield
             validity.check()
-            await retry_forever(partial(self._leave, node, members))
+            with waiting(self.end_timeout, f"{self.path}: the other participants have not finished"):
+                await retry_forever(partial(self._leave, node, members))
         finally:
             self._scope = None
             node.unwatch()

@@ -29,7 +29,8 @@ from typing import Final
 import anyio
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._runtime.misuse import scope_function, streaming
+from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.streams import Stream, changes_of
 from coord_client._runtime.retry import retry_forever
 from coord_client.recipes._common.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
 from coord_client.recipes._common.recovery import children_and_watch
@@ -104,23 +105,19 @@ class Election(Lockable[Leadership]):
         return await self._queue.contenders()
 
     @scope_function
-    async def watch_leader(self) -> AsyncIterator[AsyncIterator[Contender | None]]:
+    async def watch_leader(self) -> AsyncIterator[Stream[Contender | None]]:
         """`async with election.watch_leader() as leaders: async for leader in leaders: …`
 
         Yields the current leader and then each new leader; None while there is no leader. A leader that leads only for
         a short time may be skipped. Continues through connection loss and session expiry.
         """
-        async with streaming(self._leaders()) as leaders:
+        async with changes_of(lambda _: self._leaders()) as leaders:
             yield leaders
 
     async def _leaders(self) -> AsyncGenerator[Contender | None, None]:
-        reported: Contender | None = None
-        is_first = True
         while True:
             leader = await retry_forever(self.leader)
-            if is_first or leader != reported:
-                yield leader
-                reported, is_first = leader, False
+            yield leader
             await retry_forever(partial(self._wait_for_change, leader))
 
     async def _wait_for_change(self, leader: Contender | None) -> None:

@@ -211,12 +211,13 @@ class Held:
         """Raise `LockLost` if work under the lock must stop."""
         self._validity.check()
 
-    async def wait_lost(self) -> str:
+    async def wait_lost(self, timeout: float | None = None) -> str:
         """Wait until work under the lock must stop, and return the reason. Also returns when the lock is released.
 
-        Use this after `acquire`, and in tasks that are not cancelled with the lock's block.
+        Use this after `acquire`, and in tasks that are not cancelled with the lock's block. Raises `WaitTimeout` if
+        the lock is still held after `timeout` seconds.
         """
-        return await self._validity.wait_ended()
+        return await self._validity.wait_ended(timeout)
 
     async def sleep(self, seconds: float) -> None:
         """Sleep for `seconds`, but raise `LockLost` as soon as work under the lock must stop.

@@ -42,6 +42,7 @@ from coord_client._operations.transaction import Check, Create, Delete, Op, Set,
 from coord_client._runtime.callbacks import call_application
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.misuse import async_only, scope_function
+from coord_client._runtime.streams import Stream
 from coord_client._session.watches import DEFAULT_STREAM_SIZE
 from coord_client._znode import Znode
 from coord_client.recipes._common import fenced
@@ -221,7 +222,7 @@ class KeyValueMap(Generic[V]):
         return self._cache.since
 
     @scope_function
-    async def changes(self, *, size: int = DEFAULT_STREAM_SIZE) -> AsyncIterator[Mailbox[MapChange[V]]]:
+    async def changes(self, *, size: int = DEFAULT_STREAM_SIZE) -> AsyncIterator[Stream[MapChange[V]]]:
         """`async with map.changes() as changes: async for change in changes: …`
 
         Yields one ADDED for each key, in order, then LIVE or STALE, then the changes. A reader that is more than `size`

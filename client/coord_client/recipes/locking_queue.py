@@ -69,7 +69,7 @@ from coord_protocol.errors import (
     CoordError,
     LocalProtocolError,
     LockLost,
-    LockTimeout,
+    WaitTimeout,
     NodeExists,
     NoNode,
     RequestTimeout,
@@ -313,7 +313,7 @@ class LockingQueue:
     async def take(self, *, timeout: float | None = None) -> AsyncIterator[Item]:
         """`async with queue.take() as item: …`: take the first free item.
 
-        Raises `LockTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
+        Raises `WaitTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
         call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
         `LockLost` if we no longer hold the item.
         """
@@ -361,7 +361,7 @@ class LockingQueue:
             if node is not None:
                 with anyio.CancelScope(deadline=limit.deadline):  # the timeout also applies to the clean-up
                     await node.leave()
-            raise LockTimeout(f"{self.path}: no item in {timeout:g} s")
+            raise WaitTimeout(f"{self.path}: no item in {timeout:g} s")
         return search.item
 
     async def _search(self, search: _Search) -> None:

@@ -48,6 +48,7 @@ from coord_client._runtime.blocks import contending_for
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever, until_answered
+from coord_client._runtime.timeouts import waiting
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes.holding import Claim, Held
 from coord_protocol.arguments import require_seconds
@@ -61,7 +62,7 @@ LONGEST_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time aga
 
 
 @scope_function
-async def once_per(client: BaseClient, path: str, interval: float, *, wait: bool) -> AsyncIterator[Held | None]:
+async def once_per(client: BaseClient, path: str, interval: float, *, wait: bool, timeout: float | None) -> AsyncIterator[Held | None]:
     """Yield a `Held` if this worker gets the run of the current period, and otherwise None; see the module docstring.
 
     Raises `LockLost`. Without `wait`, also raises `ConnectionLost` and `SessionExpired`. A call from the block of a run
@@ -76,7 +77,7 @@ async def once_per(client: BaseClient, path: str, interval: float, *, wait: bool
     worker = _Worker(client, path, round(interval * 1000), waits=wait)
     claim = Claim(client, path, worker.contender)
     try:
-        with contending_for(claim.lock):
+        with contending_for(claim.lock), waiting(timeout, f"{path}: no run"):
             is_won = await worker.win()
         if is_won:
             claim.begin()

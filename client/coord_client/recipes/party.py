@@ -29,7 +29,8 @@ from typing import Final, NamedTuple
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check
 from coord_client._runtime.blocks import current_blocks, on_behalf_of
-from coord_client._runtime.misuse import scope_function, streaming
+from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.streams import Stream, changes_of
 from coord_client._runtime.retry import repeat_until_closed, retry_forever
 from coord_client.recipes._common.background import running
 from coord_client.recipes._common.contenders import ContenderNode
@@ -98,24 +99,21 @@ class Party:
         return await self._read_members(children, frozenset())
 
     @scope_function
-    async def watch_members(self) -> AsyncIterator[AsyncIterator[frozenset[Member]]]:
+    async def watch_members(self) -> AsyncIterator[Stream[frozenset[Member]]]:
         """`async with party.watch_members() as views: async for members in views: …`
 
         Yields the current members, and again after each change. Changes in quick succession may be combined. Continues
         through connection loss and session expiry.
         """
-        async with streaming(self._views()) as views:
+        async with changes_of(self._views) as views:
             yield views
 
-    async def _views(self) -> AsyncGenerator[frozenset[Member], None]:
-        reported: frozenset[Member] | None = None
+    async def _views(self, members: frozenset[Member] | None) -> AsyncGenerator[frozenset[Member], None]:
         while True:
             children, change = await retry_forever(partial(children_and_watch, self._client, self.path))
             try:
-                members = await retry_forever(partial(self._read_members, children, reported or frozenset()))
-                if members != reported:
-                    yield members
-                    reported = members
+                members = await retry_forever(partial(self._read_members, children, members or frozenset()))
+                yield members
                 with suppress(SessionExpired):
                     await change.wait()
             finally:

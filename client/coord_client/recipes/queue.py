@@ -3,7 +3,7 @@
     queue = Queue(client, "/mails")
     await queue.put(b"to: alice", priority=50)      # 0 is taken first, 999 last
 
-    mail = await queue.get(timeout=10)              # None if there was no item for 10 s
+    mail = await queue.get(timeout=10)              # raises WaitTimeout if there was no item for 10 s
 
 An item is deleted from the queue before its consumer receives it. If the consumer then dies, the item is lost. Use
 `LockingQueue` if this is not acceptable.
@@ -20,10 +20,11 @@ Lost replies: a put or get happens once, because its transaction also writes a r
 (`coord_client._operations.receipts`). If the session expires, or no server is reached, before the outcome is known, the
 error (`SessionExpired`, `ConnectionLost`) has `definite` False: the operation may have happened. The item may then be
 in the queue (put) or be lost (get). An item may also be lost if `get` is cancelled from outside while it takes the
-item, or raises `OperationTimeout`. If `get` returns None, it has taken no item. Session expiry: has no other effect,
-because the items are persistent znodes. Waiting consumers continue in the next session. Fairness: consumers that find
-no item take turns, and a put notifies only the first consumer (`coord_client.recipes._common.turns`). On ZooKeeper, a
-put notifies all waiting consumers.
+item, or raises `OperationTimeout`. If `get` raises `WaitTimeout`, it has taken no item.
+Session expiry: has no other effect, because the items are persistent znodes. Waiting consumers continue in the next
+session.
+Fairness: consumers that find no item take turns, and a put notifies only the first consumer
+(`coord_client.recipes._common.turns`). On ZooKeeper, a put notifies all waiting consumers.
 """
 
 import re
@@ -40,7 +41,7 @@ from coord_client.recipes._common.overflow import require_numbers_left
 from coord_client.recipes._common.ranges import Range, read_range, read_range_and_watch
 from coord_client.recipes._common.turns import Turn
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import BadArguments, NoNode, OperationTimeout
+from coord_protocol.errors import BadArguments, NoNode, OperationTimeout, WaitTimeout
 from coord_protocol.extensions import ChildOrder
 from coord_protocol.paths import OVERFLOW_SEQUENCE, SEQUENCE_DIGITS, join, parent_of, validate_path
 
@@ -116,8 +117,8 @@ class Queue:
             except NoNode:
                 await until_answered(lambda: self._client.ensure_path(self.path))
 
-    async def get(self, timeout: float | None = None, *, fence: Check | None = None) -> bytes | None:
-        """Take the first item; wait if the queue is empty. Return None after `timeout` seconds, which may be 0.
+    async def get(self, timeout: float | None = None, *, fence: Check | None = None) -> bytes:
+        """Take the first item; wait if the queue is empty. Raises `WaitTimeout` after `timeout` seconds, which may be 0.
 
         If the item's deletion was sent by then, the call waits one more second for the reply. Without a reply it raises
         `OperationTimeout`, and the item may be lost. `fence`: see `Held.fence`.
@@ -131,16 +132,17 @@ class Queue:
                     wait = partial(self._wait_for_entries, turn, has_collided=has_collided)
                     names = names or await retry_forever(self._first_entries if timeout == 0 else wait)
                     if not names:
-                        return None
+                        break
                     path, has_collided = join(self.path, names.pop(0)), True
                     try:
                         value, _ = await retry_forever(partial(self._client.get, path))
                     except NoNode:
                         continue
                 if search.cancelled_caught:
-                    return None
+                    break
                 if await self._delete(turn, path, deadline + REPLY_TIMEOUT, fence):
                     return value
+        raise WaitTimeout(f"{self.path}: no item in {timeout:g} s")
 
     async def size(self) -> int:
         """Number of items in the queue."""

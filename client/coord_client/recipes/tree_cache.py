@@ -53,6 +53,7 @@ from coord_client._runtime.callbacks import call_listener
 from coord_client._runtime.event_loop import Event, Mailbox, new_event
 from coord_client._runtime.misuse import async_only, scope_function
 from coord_client._runtime.retry import RETRY_PAUSE
+from coord_client._runtime.streams import Stream
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import DEFAULT_STREAM_SIZE, WatchStream
 from coord_client._znode import Znode
@@ -183,7 +184,7 @@ class TreeCache:
         return self._since
 
     @scope_function
-    async def changes(self, *, size: int = DEFAULT_STREAM_SIZE) -> AsyncIterator[Mailbox[TreeChange]]:
+    async def changes(self, *, size: int = DEFAULT_STREAM_SIZE) -> AsyncIterator[Stream[TreeChange]]:
         """`async with cache.changes() as changes: async for change in changes: …`
 
         Yields one ADDED for each cached znode, in order, then LIVE or STALE, then the changes. A reader that is more

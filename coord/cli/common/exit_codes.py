@@ -112,7 +112,8 @@ def errors_as_exit_codes(*others: type[Exception], writes: bool = False) -> Iter
         cause = first_leaf(error)
         if isinstance(cause, KeyboardInterrupt):
             raise SystemExit(ExitCode.INTERRUPTED) from None
-        if isinstance(cause, others):
+        is_client_timeout = isinstance(cause, CoordError) and isinstance(cause, TimeoutError)  # also an OSError
+        if isinstance(cause, others) and not is_client_timeout:
             text = f"{cause.filename or 'the disk'}: {cause.strerror}" if isinstance(cause, OSError) else str(cause)
             raise Failure(text, ExitCode.NO) from None
         if isinstance(cause, CoordError):

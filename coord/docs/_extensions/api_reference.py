@@ -65,7 +65,7 @@ INTERNAL: Final = {
 """Members that only coord's own modules use, by the class that defines them."""
 
 CREATED_BY_COORD: Final = {
-    *("Client", "Change", "ChangeStream", "Lease", "Leases", "Reads", "Transaction", "WatchStream"),
+    *("Client", "Change", "ChangeStream", "Lease", "Leases", "Reads", "Stream", "Transaction", "WatchStream"),
     *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
     *("CommandStream", "Held", "Item", "Leadership", "Lockable", "LogReader", "Registration", "Replicated"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),

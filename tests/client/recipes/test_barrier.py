@@ -6,6 +6,7 @@ import pytest
 from coord_client.recipes import Barrier
 from coord_protocol.errors import ConnectionLost
 from coord_protocol.requests import OpCode
+from coord_protocol.errors import WaitTimeout
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import at_every_write
@@ -23,7 +24,7 @@ async def test_all_waiting_clients_continue_when_barrier_is_removed(world: Clien
     async with world.connect() as client, world.connect() as other:
 
         async def wait(name: str) -> None:
-            assert await world.recipes.Barrier(other, PATH).wait(timeout=10)
+            await world.recipes.Barrier(other, PATH).wait(timeout=10)
             passed.append(name)
 
         barrier = world.recipes.Barrier(client, PATH)
@@ -32,12 +33,13 @@ async def test_all_waiting_clients_continue_when_barrier_is_removed(world: Clien
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(wait, "one")
             tasks.start_soon(wait, "two")
-            assert not await barrier.wait(timeout=0.2)
+            with pytest.raises(WaitTimeout):
+                await barrier.wait(timeout=0.2)
             assert passed == []
             assert await barrier.remove()
 
         assert sorted(passed) == ["one", "two"]
-        assert await barrier.wait(timeout=0)
+        await barrier.wait(timeout=0)
         assert not await barrier.remove()
 
 
@@ -52,9 +54,10 @@ async def test_barrier_works_with_kazoo(world: ClientWorld) -> None:
         assert await in_thread(theirs.wait, 10)
 
         await in_thread(theirs.create)
-        assert not await ours.wait(timeout=0)
+        with pytest.raises(WaitTimeout):
+            await ours.wait(timeout=0)
         assert await in_thread(theirs.remove)
-        assert await ours.wait(timeout=10)
+        await ours.wait(timeout=10)
 
 
 @at_every_write
@@ -80,7 +83,8 @@ async def test_write_to_znode_does_not_open_barrier() -> None:
                 await client.set(PATH, b"touched")
                 await anyio.sleep_forever()
 
-        assert not await barrier.wait(timeout=1.0)
+        with pytest.raises(WaitTimeout):
+            await barrier.wait(timeout=1.0)
 
 
 @on_both_backends

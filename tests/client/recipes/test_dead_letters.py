@@ -5,7 +5,7 @@ from contextlib import suppress
 import anyio
 import pytest
 
-from coord_client import ACL, LockLost, LockTimeout, NoNode
+from coord_client import ACL, LockLost, WaitTimeout, NoNode
 from coord_client.recipes import Item, LockingQueue
 from coord_protocol.records import READ_ACL_UNSAFE
 from tests.client.inline_server import InlineServer
@@ -92,7 +92,7 @@ async def test_fence_ends_with_the_block_although_the_item_is_kept(autojump_cloc
 
         with pytest.raises(NoNode):
             await client.transaction(item.fence()).commit()
-        with pytest.raises(LockTimeout):
+        with pytest.raises(WaitTimeout):
             await queue.take(timeout=0).__aenter__()
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from coord_client import Client
 from coord_client.recipes import DoubleBarrier
-from coord_protocol.errors import LocalProtocolError, LockLost, LockTimeout
+from coord_protocol.errors import LocalProtocolError, LockLost, WaitTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer
@@ -199,7 +199,7 @@ async def test_participant_that_dies_before_start_does_not_count() -> None:
             await anyio.sleep(1.0)
             server.cut_off.add("b")
             server.expire(b.session_id)
-            with pytest.raises(LockTimeout, match="fewer than 2 participants arrived within 5 s"):
+            with pytest.raises(WaitTimeout, match="fewer than 2 participants arrived within 5 s"):
                 await DoubleBarrier(a, PATH, 2, timeout=5.0).__aenter__()
             tasks.cancel_scope.cancel()
 

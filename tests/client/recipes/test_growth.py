@@ -12,6 +12,7 @@ from coord_client import Client
 from coord_client.recipes import Counter, Lock, LockingQueue, Queue, ReadWriteLock, Semaphore
 from coord_protocol.errors import Code
 from coord_protocol.requests import OpCode
+from coord_protocol.errors import WaitTimeout
 from tests.client.inline_server import Action, InlineServer, Link, Reply
 from tests.client.opening import client_of
 
@@ -154,7 +155,8 @@ async def test_consumer_that_cannot_join_the_queue_pauses(autojump_clock: object
     async with client_of(server) as client:
         server.on_request = lambda opcode, _: Reply(Code.NOT_READ_ONLY) if opcode == OpCode.CREATE2 else Action.SERVE
 
-        assert await Queue(client, PATH).get(timeout=5) is None
+        with pytest.raises(WaitTimeout):
+            await Queue(client, PATH).get(timeout=5)
 
         assert server.count(OpCode.CREATE2) <= 11
 

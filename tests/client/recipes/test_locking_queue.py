@@ -16,7 +16,7 @@ from coord_protocol.errors import (
     ConnectionLost,
     LocalProtocolError,
     LockLost,
-    LockTimeout,
+    WaitTimeout,
     SessionExpired,
 )
 from coord_protocol.requests import OpCode
@@ -55,7 +55,7 @@ async def test_items_are_taken_by_priority_and_then_in_order(world: ClientWorld)
 
         assert values == [b"urgent", b"1", b"2"]
         assert await queue.size() == 0
-        with pytest.raises(LockTimeout, match="no item in 0 s"):
+        with pytest.raises(WaitTimeout, match="no item in 0 s"):
             await queue.take(timeout=0).__aenter__()
 
 
@@ -95,7 +95,7 @@ async def test_held_item_is_not_given_to_other_consumers(world: ClientWorld) -> 
         async with queue.take() as one, theirs.take() as two:
             assert [one.value, two.value] == [b"1", b"2"]
             assert one.token < two.token
-            with pytest.raises(LockTimeout):
+            with pytest.raises(WaitTimeout):
                 await theirs.take(timeout=0.1).__aenter__()
 
 
@@ -268,7 +268,7 @@ async def test_timeout_leaves_no_znode() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         started = anyio.current_time()
-        with pytest.raises(LockTimeout, match="no item in 5 s"):
+        with pytest.raises(WaitTimeout, match="no item in 5 s"):
             await LockingQueue(client, PATH).take(timeout=5.0).__aenter__()
 
         assert anyio.current_time() - started == pytest.approx(5.0)
@@ -530,7 +530,7 @@ def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
                             finally:
                                 held.remove(item.value)
                             done[item.value] += 1
-                    except (LockLost, LockTimeout, SessionExpired, ConnectionLost):
+                    except (LockLost, WaitTimeout, SessionExpired, ConnectionLost):
                         await anyio.sleep(rng.random())
 
         async def trouble() -> None:

@@ -1,11 +1,14 @@
 """Tests of the queue: each item goes to one consumer, once, in order."""
 
+from contextlib import suppress
+
 import anyio
 import pytest
 
 from coord_client.recipes import Queue
 from coord_protocol.errors import BadArguments, SessionExpired
 from coord_protocol.requests import OpCode
+from coord_protocol.errors import WaitTimeout
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import at_every_write
@@ -20,12 +23,13 @@ PATH = "/a/queue"
 async def test_items_are_taken_by_priority_and_then_in_order(world: ClientWorld) -> None:
     async with world.connect() as client:
         queue = world.recipes.Queue(client, PATH)
-        assert await queue.get(timeout=0) is None
+        with pytest.raises(WaitTimeout):
+            await queue.get(timeout=0)
         for value, priority in ((b"1", 100), (b"2", 100), (b"urgent", 7), (b"late", 999)):
             await queue.put(value, priority)
         assert await queue.size() == 4
 
-        assert [await queue.get(timeout=0) for _ in range(5)] == [b"urgent", b"1", b"2", b"late", None]
+        assert [await queue.get(timeout=0) for _ in range(4)] == [b"urgent", b"1", b"2", b"late"]
         with pytest.raises(BadArguments, match="0 to 999"):
             await queue.put(b"", 1000)
 
@@ -39,7 +43,8 @@ async def test_consumer_waits_for_an_item(world: ClientWorld) -> None:
         async def get() -> None:
             got.append(await world.recipes.Queue(other, PATH).get(timeout=10))
 
-        assert await world.recipes.Queue(other, PATH).get(timeout=0.1) is None
+        with pytest.raises(WaitTimeout):
+            await world.recipes.Queue(other, PATH).get(timeout=0.1)
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(get)
             await world.recipes.Queue(client, PATH).put(b"")
@@ -56,9 +61,8 @@ async def test_item_goes_to_one_of_many_consumers(world: ClientWorld) -> None:
 
         async def consume(queue: Queue) -> None:
             while len(got) < len(values):
-                value = await queue.get(timeout=0.1)
-                if value is not None:
-                    got.append(value)
+                with suppress(WaitTimeout):
+                    got.append(await queue.get(timeout=0.1))
 
         for each in (client, client, other):
             tasks.start_soon(consume, world.recipes.Queue(each, PATH))
@@ -145,7 +149,8 @@ async def test_timeout_loses_no_item() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         started = anyio.current_time()
-        assert await Queue(client, PATH).get(timeout=5.0) is None
+        with pytest.raises(WaitTimeout):
+            await Queue(client, PATH).get(timeout=5.0)
         assert anyio.current_time() - started == pytest.approx(5.0)
 
         await Queue(client, PATH).put(b"1")

@@ -5,7 +5,7 @@ from contextlib import suppress
 import anyio
 
 from coord_client import recipes
-from coord_protocol.errors import LockTimeout
+from coord_protocol.errors import WaitTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.every_recipe import USES
@@ -119,8 +119,9 @@ async def test_only_data_and_chroot_remain_after_the_session(server: InlineServe
         await recipes.Barrier(client, "/a/barrier").create()
         await recipes.Barrier(client, "/a/barrier").remove()
         await recipes.Counter(client, "/count").add(1)
-        await recipes.Queue(client, "/queue").get(timeout=1)
-        with suppress(LockTimeout):
+        with suppress(WaitTimeout):
+            await recipes.Queue(client, "/queue").get(timeout=1)
+        with suppress(WaitTimeout):
             await recipes.LockingQueue(client, "/jobs").take(timeout=1).__aenter__()
         await anyio.sleep(1)
     await server.prune()

@@ -59,7 +59,7 @@ async def test_submit_returns_the_result_or_raises_the_exception(world: ClientWo
         await theirs.sync()
         assert assert_type(theirs.state, Bank) == ours.query(lambda bank: Bank(dict(bank.balances))) == Bank({"ann": 3})
         assert theirs.position == 3
-        with pytest.raises(OperationTimeout):
+        with pytest.raises(TimeoutError):
             await theirs.wait(4, timeout=0.01)
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client import ClientClosed, LockLost, LockTimeout
+from coord_client import ClientClosed, LockLost, WaitTimeout
 from coord_client.recipes import Counter, DoubleBarrier, LockingQueue, Log
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
@@ -182,7 +182,7 @@ async def test_queue_and_barrier_keep_their_timeouts_when_the_server_falls_silen
             for scope in (queue.take(timeout=timeout), DoubleBarrier(client, "/round", 2, timeout=timeout)):
                 server.on_request = fall_silent
                 started = anyio.current_time()
-                with pytest.raises(LockTimeout):
+                with pytest.raises(WaitTimeout):
                     await scope.__aenter__()
 
                 assert anyio.current_time() - started < (timeout or 1) + 0.5

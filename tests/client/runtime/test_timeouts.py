@@ -1,7 +1,7 @@
 """Each timeout is kept, also 0, and also if the server is silent. A pause of the client is not the server's silence."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from itertools import count
 from typing import Any, NamedTuple
@@ -11,14 +11,16 @@ import anyio.lowlevel
 import pytest
 import trio.testing
 
-from coord_client import Client, LocalProtocolError, LockTimeout, OperationTimeout, connect
+from coord_client import Client, ConnectionLost, LocalProtocolError, OperationTimeout, Stream, WaitTimeout, connect
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
 from coord_client.recipes import Barrier, DoubleBarrier, LockingQueue, Log, Queue
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
-from tests.client.opening import client_of
+from tests.client.opening import client_of, cut
+from tests.client.ways import ClientWorld, in_every_way
 
+SHORT = 0.05  # seconds
 CLEAN_UP = 1.0  # seconds by which a call may exceed its timeout, to finish or undo its writes
 
 
@@ -57,7 +59,7 @@ CALLS: dict[str, Callable[[Given, float], Awaitable[object]]] = {
     "set_policy": lambda it, timeout: it.client.admin.set_policy("/new", "reads=linearizable", timeout=timeout),
     "clear_policy": lambda it, timeout: it.client.admin.clear_policy("/old", timeout=timeout),
 }
-WITHOUT_RESULT = ("Replicated.sync", "set_policy")
+WITHOUT_RESULT = ("Barrier.wait", "Replicated.sync", "set_policy")
 
 
 @asynccontextmanager
@@ -85,12 +87,110 @@ async def test_timeout_of_zero_makes_one_attempt_and_a_negative_timeout_is_refus
 async def test_timeout_of_zero_does_not_wait_for_other_clients() -> None:
     async with client_of(InlineServer()) as client:
         await client.create("/closed")
-        assert not await Barrier(client, "/closed").wait(0)
-        assert await Queue(client, "/queue").get(0) is None
-        for scope in DoubleBarrier(client, "/round", 2, timeout=0), LockingQueue(client, "/jobs").take(timeout=0):
-            with pytest.raises(LockTimeout):
-                await scope.__aenter__()
+        async with client.watch("/closed") as events, client.lock("/lock") as held:
+            for call in (
+                Barrier(client, "/closed").wait(0),
+                Queue(client, "/queue").get(0),
+                DoubleBarrier(client, "/round", 2, timeout=0).__aenter__(),
+                LockingQueue(client, "/jobs").take(timeout=0).__aenter__(),
+                (await client.get_and_watch("/closed"))[1].wait(0),
+                events.next(0),
+                held.wait_lost(0),
+            ):
+                with pytest.raises(WaitTimeout):
+                    await call
         assert anyio.current_time() < 0.01
+
+
+@on_both_backends
+async def test_timeout_of_zero_returns_what_has_happened_already() -> None:
+    async with client_of(InlineServer()) as client, client.watch("/a") as events:
+        _, change = await client.exists_and_watch("/a")
+        async with client.lock("/lock") as held:
+            await client.create("/a")
+
+        assert (await change.wait(0)).path == (await events.next(0)).path == "/a"
+        assert await held.wait_lost(0)
+
+
+@in_every_way
+async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
+    recipes = world.recipes
+    async with world.connect() as client, world.connect() as other, other.lock("/lock") as held:
+        await client.create("/closed")
+        _, change = await client.get_and_watch("/closed")
+        async with client.once_per("/job", 60):
+            pass
+        waits: list[Callable[[], Awaitable[object]]] = [
+            lambda: change.wait(SHORT),
+            lambda: held.wait_lost(SHORT),
+            lambda: client.lock("/lock").acquire(timeout=SHORT),
+            lambda: client.once_per("/job", 60, wait=True, timeout=SHORT).__aenter__(),
+            lambda: recipes.Barrier(client, "/closed").wait(SHORT),
+            lambda: recipes.DoubleBarrier(client, "/round", 2, timeout=SHORT).__aenter__(),
+            lambda: recipes.Queue(client, "/queue").get(SHORT),
+            lambda: recipes.LockingQueue(client, "/jobs").take(timeout=SHORT).__aenter__(),
+        ]
+        for wait in waits:
+            with pytest.raises(TimeoutError, match=f" {SHORT} s"):
+                await wait()
+
+
+@in_every_way
+async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None:
+    recipes = world.recipes
+    async with world.connect() as client, AsyncExitStack() as stack:
+        enter, log = stack.enter_async_context, recipes.Log(client, "/log")
+        party, registry = recipes.Party(client, "/party"), recipes.ServiceRegistry(client, "/services")
+        with_state = [
+            await enter(client.election("/election").watch_leader()),
+            await enter(party.watch_members()),
+            await enter(registry.watch("mail")),
+        ]
+        assert [await stream.next(10) for stream in with_state] == [None, frozenset(), []]
+        streams: list[Stream[Any]] = [*with_state, await enter(client.watch("/a")), log.follow()]
+        if world.is_coord:
+            streams.append(await enter(client.watch("/a", after="now")))
+
+        for stream in streams:
+            with pytest.raises(TimeoutError):
+                await stream.next(SHORT)
+        await enter(party.join())
+        await enter(registry.register(recipes.Service("mail")))
+        await client.create("/a")
+        await log.append(b"entry")
+
+        async with client.election("/election"):
+            for stream in streams:
+                assert await stream.next(10)
+
+
+@on_both_backends
+async def test_participant_leaves_the_barrier_after_its_end_timeout() -> None:
+    server = InlineServer()
+
+    async def work_for_ever(client: Client) -> None:
+        async with DoubleBarrier(client, "/round", 2):
+            await anyio.sleep_forever()
+
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
+        tasks.start_soon(work_for_ever, client)
+        with pytest.raises(WaitTimeout, match="have not finished in 5 s"):
+            async with DoubleBarrier(client, "/round", 2, end_timeout=5):
+                pass
+        assert len(server.children("/round")) == 2  # `ready`, and the other participant
+        tasks.cancel_scope.cancel()
+
+
+@on_both_backends
+async def test_request_without_a_connection_raises_a_timeout_error() -> None:
+    server = InlineServer()
+    async with client_of(server, retry_timeout=1) as client:
+        server.is_silent = True
+        cut(server, client)
+        with pytest.raises(TimeoutError) as raised:
+            await client.get("/")
+        assert isinstance(raised.value, ConnectionLost)
 
 
 @pytest.mark.ci
@@ -111,7 +211,7 @@ async def call_with_late_silence(name: str, timeout: float) -> None:
 
             it.server.on_request = hold_late
             began = anyio.current_time()
-            with suppress(OperationTimeout, LockTimeout):
+            with suppress(OperationTimeout, WaitTimeout):
                 await CALLS[name](it, timeout)
             took = anyio.current_time() - began
 

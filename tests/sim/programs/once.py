@@ -73,7 +73,7 @@ async def mail(program: Program) -> None:
 
     async def get() -> None:
         try:
-            effects.delivered.append((await queue.get() or b"").decode())
+            effects.delivered.append((await queue.get()).decode())
         except CoordError as error:
             effects.lost_deliveries += not error.definite
             raise

@@ -14,6 +14,7 @@ import anyio
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.changes import ChangeStream
 from coord_client._runtime.retry import retry_forever
+from coord_client._runtime.streams import Stream
 from coord_client._znode import Znode
 from coord_client.recipes._common.recovery import read_current
 from coord_client.recipes.log._layout import Layout, last_in, split_position
@@ -40,7 +41,7 @@ class LogEntry(NamedTuple):
     data: bytes
 
 
-class LogReader:
+class LogReader(Stream[LogEntry]):
     """An endless iterator over the entries of a log, for one task. `Log.follow` returns it.
 
     The iteration continues through lost connections and expired sessions. It raises `LogTruncated` if the next entry
@@ -71,9 +72,6 @@ class LogReader:
         self._position = max(self._position, position)
         while self._fetched and self._fetched[0].position < self._position:
             self._fetched.popleft()
-
-    def __aiter__(self) -> Self:
-        return self
 
     async def __anext__(self) -> LogEntry:
         await anyio.lowlevel.checkpoint()

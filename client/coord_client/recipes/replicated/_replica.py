@@ -8,7 +8,7 @@ from typing import Any, Generic, Protocol, TypeVar
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check
 from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.timeouts import within
+from coord_client._runtime.timeouts import waiting, within
 from coord_client.recipes.codec import Codec
 from coord_client.recipes.replicated._machine import Program, Raised
 from coord_client.recipes.replicated._stream import CommandStream
@@ -102,15 +102,14 @@ class Replicated(Generic[S_co]):
         """Wait until this replica has applied the entry at `position`.
 
         `await bank.wait(bank.position + 1)` waits for the next commands of any process. After `timeout` seconds the
-        call raises `OperationTimeout`.
+        call raises `WaitTimeout`.
 
         Raises `HistoryChanged` if the cluster's past changes, because positions are then used again. The replica has
         reloaded its state by then.
         """
         require_type("position", position, int)
-        with within(timeout):
-            return await self._tasks.wait_for(position, self._tasks.past)
-        raise OperationTimeout(f"{self.path}: the replica has not reached {position} in {timeout:g} s", definite=True)
+        with waiting(timeout, f"{self.path}: the replica has not reached {position}"):
+            await self._tasks.wait_for(position, self._tasks.past)
 
     def follow(
         self: Replicated[StateMachine[C, R]],

@@ -11,6 +11,7 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from coord_client._operations.transaction import Check, Set
 from coord_client._runtime.retry import retry_forever
+from coord_client._runtime.streams import Stream
 from coord_client.recipes._common import fenced
 from coord_client.recipes._common.recovery import read_current
 from coord_client.recipes.replicated._batches import decode_batch
@@ -38,7 +39,7 @@ class Applied(NamedTuple, Generic[C, R]):
     """The exception that `apply` has raised, or None."""
 
 
-class CommandStream(Generic[C, R]):
+class CommandStream(Stream[Applied[C, R]]):
     """An endless iterator over the applied commands, for one task. `Replicated.follow` returns it.
 
     A cancelled step loses no command.
@@ -59,9 +60,6 @@ class CommandStream(Generic[C, R]):
         self._machine: Machine | None = None
         self._reader = tasks.log.follow()
         self._ready: deque[Applied[Any, Any]] = deque()
-
-    def __aiter__(self) -> Self:
-        return self
 
     async def __anext__(self) -> Applied[C, R]:
         self._tasks.raise_if_stopped()

@@ -1,0 +1,86 @@
+"""The base class of all iterators whose steps wait, and a stream of the successive values of something that changes."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Generic, Self, TypeVar
+
+from coord_client._runtime.timeouts import waiting
+from coord_protocol.errors import LocalProtocolError
+
+T = TypeVar("T")
+
+NO_ITEM = "the stream has delivered no item"
+
+
+def stream_left() -> LocalProtocolError:
+    """Return the error for a loop over a stream that begins after the stream's scope. It would end without an item."""
+    return LocalProtocolError("this stream has ended with its `with` block; iterate over it inside of the block")
+
+
+class Stream(Generic[T]):
+    """Items that arrive over time, for one reader: `async for item in stream: …`. A cancelled step loses no item."""
+
+    async def next(self, timeout: float | None = None) -> T:
+        """Wait for the next item, and return it.
+
+        Raises `WaitTimeout` after `timeout` seconds. The stream stays usable, and loses no item. A stream that reads
+        its items from the server needs a timeout that is longer than these reads; with 0, they get one second.
+
+        Raises `LocalProtocolError` if the stream has ended.
+        """
+        try:
+            with waiting(timeout, NO_ITEM):
+                return await self.__anext__()
+        except StopAsyncIteration:
+            raise LocalProtocolError("this stream has ended with its `with` block or its client; open it again") from None
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> T:
+        raise NotImplementedError
+
+
+Values = Callable[[T | None], AsyncGenerator[T, None]]
+"""Function that yields a value, and yields it again after each possible change. It gets the latest value, if any."""
+
+
+@asynccontextmanager
+async def changes_of(values: Values[T]) -> AsyncIterator[Stream[T]]:
+    """Yield a stream with the first of the `values`, and then with each value that differs from the previous value."""
+    stream = _Changes(values)
+    try:
+        yield stream
+    finally:
+        await stream.leave()
+
+
+class _Changes(Stream[T]):
+    def __init__(self, values: Values[T]) -> None:
+        self._values = values
+        self._generator = values(None)
+        self._latest: T | None = None
+        self._has_begun = self._is_left = False
+
+    async def leave(self) -> None:
+        self._is_left = True
+        await self._generator.aclose()
+
+    def __aiter__(self) -> Self:
+        if self._is_left:
+            raise stream_left()
+        return self
+
+    async def __anext__(self) -> T:
+        while True:
+            try:
+                value = await anext(self._generator)
+            except BaseException as error:
+                if not isinstance(error, Exception) and not self._is_left:  # a cancellation has ended the generator
+                    self._generator = self._values(self._latest)
+                raise
+            if value != self._latest or not self._has_begun:
+                self._latest, self._has_begun = value, True
+                return value
