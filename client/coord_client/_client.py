@@ -99,7 +99,9 @@ class Client(BaseClient):
         """
         return Election(self, path, name=name, timeout=timeout, margin=margin, layout=layout)
 
-    def once_per(self, path: str, interval: float, *, wait: bool = False, timeout: float | None = None) -> AbstractAsyncContextManager[Held | None]:
+    def once_per(
+        self, path: str, interval: float, *, wait: bool = False, timeout: float | None = None
+    ) -> AbstractAsyncContextManager[Held | None]:
         """Run a job on one worker per `interval` seconds: `async with client.once_per(path, 60) as run: if run: …`.
 
         All workers pass the same `path`, where the recipe keeps its znodes. The chosen worker gets a `Held`. The other

@@ -21,6 +21,7 @@ from coord_client._session.client_tasks import client_tasks, wait_for_first_conn
 from coord_client._session.dialing import Dial, dial_tcp
 from coord_client._session.host_provider import HostProvider, parse_hosts
 from coord_client._session.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, SessionOptions
+from coord_client._session.placement import Placement
 from coord_client._session.sasl import SASL_SCHEMES, check_login, credentials_of
 from coord_client._session.session import Session
 from coord_client.renewal import Renewable, Tls
@@ -48,6 +49,7 @@ async def connect(
     retry_timeout: float | None = None,
     drift: float = DEFAULT_DRIFT,
     tls: SSLContext | Renewable[SSLContext] | bool | None = None,
+    prefer_near: bool = True,
     read_only: bool = False,
     status_only: bool = False,
     max_request_bytes: int = MAX_FRAME_BYTES,
@@ -81,6 +83,8 @@ async def connect(
       the timeout that the server has granted.
     - `tls`: True for TLS with the system's CAs, or with the TLS files of the variables or the profile.
       Otherwise `coord_client.renewal.tls_files(…)`, or an `ssl.SSLContext`. New connections use renewed files.
+    - `prefer_near`: move the session to the nearest of `hosts`, and back to it after an outage. A move loses no request
+      and no lock, but counts as a reconnect. With False, the client stays at a server until that server fails.
     - `read_only`: also use a server that has no quorum. That server's data may be stale, and it accepts only writes
       to CRDT subtrees. Other writes raise `NotReadOnly`.
     - `status_only`: open no session. Only `Admin.status` then works, but it needs no quorum. ZooKeeper ignores this.
@@ -113,6 +117,8 @@ async def connect(
         accepts_read_only=read_only,
     )
     async with client_tasks(session):
+        if prefer_near and not status_only and len(session.connector.host_provider.addresses) > 1:
+            session.start_soon(Placement(session).run)
         if wait:
             await wait_for_first_connection(session, target.hosts)
         yield Client(session, target.acl)

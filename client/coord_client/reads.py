@@ -85,6 +85,7 @@ class Reads:
         if max_age is not None and not max_age >= 0:
             raise LocalProtocolError(f"max_age must be a number of seconds, not {max_age!r}")
         self._session = session
+        session.needs_leader |= consistency == "leader"
         self._check = FreshnessRequest(
             _CHECKS.get(consistency, ConsistencyCheck.ANY), _ANY_AGE if max_age is None else round(max_age * 1000)
         ).encode()

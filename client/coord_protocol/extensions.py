@@ -232,11 +232,13 @@ class ConnectExtension(Record):
 
     `max_request_bytes`: the server's `limits.max_frame_bytes`. `cluster`: id of the cluster; 0 if it has none yet.
     `zxid`: last zxid that the server has applied. Unless the server is read-only, it covers all earlier commits.
+    `is_ready`: whether the server knows a leader, so that it can attach a session.
     """
 
     max_request_bytes: int32
     cluster: int64
     zxid: int64
+    is_ready: boolean
 
 
 class ReadChangesRequest(Record):

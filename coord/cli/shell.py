@@ -21,7 +21,7 @@ from coord.cli.common.cluster import ClusterOptions, SharedSession, cluster_opti
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.completion import answer
 from coord.platform.process import load_readline
-from coord.platform.unix_tool import is_ending
+from coord.platform.unix_tool import checking_for_signals, is_ending
 
 PROMPT: Final = "coord> "
 HISTORY_LINES: Final = 1000
@@ -104,7 +104,8 @@ def _run_prompt(commands: click.Group) -> None:
         _set_up_editing(readline, commands, history)
     while not is_ending():
         try:
-            line = input(PROMPT)
+            with checking_for_signals():
+                line = input(PROMPT)
             if line.strip() in ENDINGS:
                 return
             if readline is not None and line[:1].strip():

@@ -13,12 +13,14 @@ import os
 import select
 import signal
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from types import FrameType
 from typing import Any, Final, NoReturn
 
 IO_ERROR: Final = 74  # EX_IOERR of sysexits.h
 INTERRUPTED: Final = 128 + signal.SIGINT
+SIGNAL_CHECK_INTERVAL: Final = 0.25  # seconds
 
 _ending_signals: Final[list[int]] = []
 """Signals other than SIGINT that have told this process to end. The first one decides the exit status."""
@@ -154,6 +156,22 @@ def interrupt(number: int) -> NoReturn:
 def is_ending() -> bool:
     """Return whether SIGTERM or SIGHUP has arrived. A prompt that survives Ctrl-C must then end."""
     return bool(_ending_signals)
+
+
+@contextmanager
+def checking_for_signals() -> Iterator[None]:
+    """Interrupt the waits of the main thread regularly, so that Python runs the handlers of signals that have arrived.
+
+    A signal does not end a wait if it arrives just before that wait, or in another thread. An event loop notices such a
+    signal through its wake-up descriptor. A prompt has no such descriptor, and would wait for the next key.
+    """
+    previous = signal.signal(signal.SIGALRM, lambda number, frame: None)
+    signal.setitimer(signal.ITIMER_REAL, SIGNAL_CHECK_INTERVAL, SIGNAL_CHECK_INTERVAL)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, previous)
 
 
 def is_interruption(error: BaseException | None) -> bool:

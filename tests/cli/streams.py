@@ -9,7 +9,7 @@ import sys
 import termios
 import time
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
@@ -53,10 +53,12 @@ def run(
     *,
     stop_at: str = "",
     stop_with: int = signal.SIGTERM,
+    send: Callable[[int, int], None] = os.kill,
 ) -> Ended:
     """Run `coord`, and check that it prints no traceback and leaves no process behind.
 
     Its stdin has the line "secret". If `stop_at` is not empty, it gets the signal `stop_with` when it prints that text.
+    `send` gets the process id and the signal.
     """
     mark = uuid.uuid4().hex
     closings = " ".join(f"{number}>&-" for number, kind in enumerate(streams) if kind == "closed")
@@ -87,7 +89,7 @@ def run(
             if streams.stdin == "terminal" and data.rstrip().endswith((b"Password:", b"confirmation:")):
                 os.write(ours[0], b"secret\n")
             if stop_at and stop_at.encode() in printed[ready[0]]:
-                process.send_signal(stop_with)
+                send(process.pid, stop_with)
                 stop_at = ""
         ended = Ended(process.wait(TEST_TIMEOUT), printed.get(ours[1], b""), printed.get(ours[2], b"").decode())
         wait_until(lambda: not marked_processes(mark))

@@ -320,6 +320,22 @@ def test_sigterm_ends_the_shell_at_its_prompt(shell: Shell, tmp_path: Path) -> N
 
 
 @pytest.mark.slow
+@pytest.mark.needs_linux("/proc")
+def test_sigterm_ends_the_shell_if_it_does_not_interrupt_the_prompt(shell: Shell, tmp_path: Path) -> None:
+    """The same happens if the signal arrives between the output of the prompt and the wait for a key."""
+    environment = shell.environment | {"XDG_STATE_HOME": str(tmp_path)}
+
+    def to_other_thread(pid: int, number: int) -> None:
+        wait_until(lambda: Path(f"/proc/{pid}/task/{pid}/stat").read_text().split()[2] == "S")
+        os.kill(next(int(each) for each in os.listdir(f"/proc/{pid}/task") if int(each) != pid), number)
+
+    terminal = Streams("terminal", "terminal")
+    ended = run(["shell"], terminal, tmp_path, environment, stop_at="coord> ", send=to_other_thread)
+
+    assert ended.code == -signal.SIGTERM
+
+
+@pytest.mark.slow
 def test_watch_kills_a_descendant_that_ignores_sigterm(shell: Shell, tmp_path: Path) -> None:
     script = "(trap '' TERM; echo started >&2; exec sleep 1000 >/dev/null 2>&1) & wait"
     arguments = ["watch", "/", "--initial", "--", "sh", "-c", script]

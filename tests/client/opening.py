@@ -27,6 +27,7 @@ def client_of(
         session_timeout=timeout,
         name=name,
         retry_timeout=retry_timeout,
+        prefer_near=False,
         rng=server.rng,
         dial=server.dialler(name or ""),
         host_provider=calm(Address("a", 1), Address("b", 2)),

@@ -16,11 +16,11 @@ from coord_client import (
     OPEN_ACL_UNSAFE,
     Client,
     ExtensionError,
-    WaitTimeout,
     ExtensionUnavailable,
     LocalProtocolError,
     NotEmpty,
     Policy,
+    WaitTimeout,
     connect,
 )
 from coord_client.recipes import Counter, TreeCache
@@ -32,8 +32,14 @@ COUNTER = "kind=crdt type=counter"
 
 CALLS: dict[DataType, list[Callable[[Client, str], Awaitable[object]]]] = {
     DataType.COUNTER: [lambda c, path: c.crdt.counter(path).add(), lambda c, path: c.crdt.counter(path).value()],
-    DataType.MAXIMUM: [lambda c, path: c.crdt.max_register(path).write(1), lambda c, path: c.crdt.max_register(path).value()],
-    DataType.REGISTER: [lambda c, path: c.crdt.register(path).write("+1"), lambda c, path: c.crdt.register(path).read()],
+    DataType.MAXIMUM: [
+        lambda c, path: c.crdt.max_register(path).write(1),
+        lambda c, path: c.crdt.max_register(path).value(),
+    ],
+    DataType.REGISTER: [
+        lambda c, path: c.crdt.register(path).write("+1"),
+        lambda c, path: c.crdt.register(path).read(),
+    ],
     DataType.SET: [
         lambda c, path: c.crdt.grow_only_set(path).add("a"),
         lambda c, path: c.crdt.grow_only_set(path).contains("a"),

@@ -24,9 +24,9 @@ from coord_protocol.errors import (
     HistoryChanged,
     LockLost,
     LockTimeout,
-    WaitTimeout,
     QuotaExceeded,
     SessionExpired,
+    WaitTimeout,
 )
 from examples.replicated_bank import Bank, Deposit
 from tests.cli.commands import Shell
@@ -272,7 +272,7 @@ async def queueing(kind: type[recipes.Queue | recipes.LockingQueue], life: Life)
 
     async def take() -> int:
         if isinstance(queue, recipes.Queue):
-            return int(await queue.get() or b"")
+            return int(await queue.get())
         async with queue.take() as item:
             await item.consume()
         return int(item.value)

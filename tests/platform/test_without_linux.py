@@ -86,7 +86,7 @@ async def test_server_works_without(hidden: Collection[str], tmp_path: Path, mon
         async with connect(address) as first, connect(address) as second:
             await first.create("/large", bytes(500_000))
             assert len((await second.get("/large")).data) == 500_000
-            assert (await first.snapshot()).zxid
+            assert (await first.admin.snapshot()).zxid
         numbers = await trio.to_thread.run_sync(monitor, address)
         assert 3 < int(numbers["zk_open_file_descriptor_count"]) < 100
         lock = [sys.executable, "-m", "coord", "lock", "--servers", address, "/lock", "--", "echo", "locked"]

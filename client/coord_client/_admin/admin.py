@@ -144,7 +144,7 @@ class Admin:
         """
         return await prove(self._client, None, 0)
 
-    async def prove(self._client, head: HistoryHead | None = None, *, zxid: int = 0) -> HistoryHead:
+    async def prove(self, head: HistoryHead | None = None, *, zxid: int = 0) -> HistoryHead:
         """Verify that the cluster's history still begins with everything before `head`, and return the current head.
 
         `zxid`: a write (`Stat.mzxid`) that the history must contain. Raises `HistoryChanged` if the proof fails, and

@@ -29,7 +29,6 @@ from coord_client._operations.transaction import (
     missing_parent,
     result_of,
 )
-from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.misuse import checked_scope
 from coord_client._runtime.streams import Stream
 from coord_client._session.connection import ANSWER_OFFSET, Request

@@ -387,7 +387,7 @@ class LeaseKeeper:
 
 
 class Leases:
-    """The leases and sessions that exist in the cluster. `Client.leases` is this object. `Client.lease` adds a lease."""
+    """The leases and sessions of the cluster. `Client.leases` is this object. `Client.lease` adds a lease."""
 
     def __init__(self, keeper: LeaseKeeper, session: Session) -> None:
         self._keeper = keeper

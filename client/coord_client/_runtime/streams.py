@@ -34,7 +34,9 @@ class Stream(Generic[T]):
             with waiting(timeout, NO_ITEM):
                 return await self.__anext__()
         except StopAsyncIteration:
-            raise LocalProtocolError("this stream has ended with its `with` block or its client; open it again") from None
+            raise LocalProtocolError(
+                "this stream has ended with its `with` block or its client; open it again"
+            ) from None
 
     def __aiter__(self) -> Self:
         return self

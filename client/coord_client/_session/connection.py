@@ -209,6 +209,8 @@ class Connection:
         """Reason why the connection was closed, for messages; "" before that."""
         self.fault: ServerFault | None = None
         """Fault of the server for which the client has closed the connection; otherwise None."""
+        self.is_draining = False
+        """Whether new requests stay in the queue. Pings are still sent."""
         self._heard_at = now
         self._advanced_at = now
         self._resumed_at = -inf
@@ -229,6 +231,11 @@ class Connection:
         )
         self._output = [frame(request.encode())]
 
+    @property
+    def has_pending(self) -> bool:
+        """Whether a request was sent and is not answered yet."""
+        return bool(self._pending)
+
     def submit(self, request: Request) -> None:
         """Queue a request; the next `take_bytes` returns it."""
         self._unsent.append(request)
@@ -246,7 +253,7 @@ class Connection:
     def take_bytes(self) -> bytes:
         """Return all bytes to send. The requests in these bytes count as sent from now on."""
         output = self._output
-        if self.phase is Phase.OPEN:
+        if self.phase is Phase.OPEN and not self.is_draining:
             requests = self._unsent
             self._unsent = []
             self._pending += requests

@@ -233,12 +233,15 @@ class Connector:
         await anyio.sleep(pause)
         return address
 
-    async def _ips_of(self, address: Address) -> list[str]:
+    async def resolve(self, address: Address) -> Answer:
         """Return the known IP addresses of a server, without waiting for a slow name server."""
         if self._options.dial is dial_tcp:
-            ips, problem = await look_up(address.host).resolve(anyio.sleep)
-        else:
-            ips, problem = Answer((address.host,))  # a custom `dial` gets the unresolved name
+            return await look_up(address.host).resolve(anyio.sleep)
+        return Answer((address.host,))  # a custom `dial` gets the unresolved name
+
+    async def _ips_of(self, address: Address) -> list[str]:
+        """Return the IP addresses to try for a server, and record a failure of its look-up."""
+        ips, problem = await self.resolve(address)
         current = (*ips, _LOOK_UP) if problem else ips
         self._failures[address] = {ip: old for ip, old in self._failures.get(address, {}).items() if ip in current}
         if problem:

@@ -72,6 +72,10 @@ class HostProvider:
         """Return this server from the next call of `next_attempt`. It need not be one of `addresses`."""
         self._preferred = address
 
+    def reorder(self, addresses: list[Address]) -> None:
+        """Try the servers in this order from now on. The attribute `addresses` keeps the shuffled order."""
+        self._round = cycle(addresses)
+
     def next_attempt(self, longest_pause: float = LONGEST_PAUSE) -> tuple[float, Address]:
         """Return the seconds to wait, at most `longest_pause`, and the server to try after that."""
         if self._preferred is not None:

@@ -44,6 +44,10 @@ class SessionLifetime:
         deadlines = (self.deadline, *(lease.deadline for lease in self.leases))
         return min((deadline for deadline in deadlines if deadline > now), default=inf)
 
+    def next_loss(self) -> float:
+        """Return the time at which the session or the first grant must be given up, unless a server confirms them."""
+        return min([self.deadline, *(grant.stop_at for grant in (*self._guarded, *self.leases))])
+
     def on_connected(self, handshake: Connected) -> None:
         """Record the session that a server has created or resumed."""
         self.session_id = handshake.session_id

@@ -158,7 +158,10 @@ class Session:
         """Background tasks of the client. `coord_client._session.client_tasks` runs this group."""
         self.may_use_operator_socket = True
         """Whether a request that needs operator rights is repeated on the server's operator socket if it is refused."""
+        self.needs_leader = False
+        """Whether the client uses reads that only the leader answers. It then does not move to a nearer server."""
         self._accepts_read_only = accepts_read_only
+        self._is_moving = False
         self._observer = observer
         self._registration = WatchRegistration(self.watches)
         self._poison_requests = PoisonRequests(rng)
@@ -344,7 +347,8 @@ class Session:
     async def move_to(self, address: Address) -> None:
         """Close the connection, and try the server at `address` first for the next connection."""
         self.connector.host_provider.prefer(address)
-        await self.leave_server(f"another server is needed: {address}")
+        self._is_moving = self.transport is not None
+        await self.leave_server(f"the client moves to {address}")
 
     async def close(self) -> None:
         """End the session. If there is a connection, the server deletes the session's ephemeral znodes at once.
@@ -421,7 +425,10 @@ class Session:
             connection, connected_at = transport.connection, anyio.current_time()
             try:
                 await transport.serve()
-                if not self.is_closed:
+                if self._is_moving:
+                    self._is_moving = False
+                    log.info("left %s: %s", transport.address, connection.closed_because)
+                elif not self.is_closed:
                     log.warning("lost connection of session %#x: %s", self.session_id, connection.closed_because)
             finally:
                 self._on_disconnected(connection)

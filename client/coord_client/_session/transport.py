@@ -16,6 +16,7 @@ from coord_protocol.address import Address
 RECEIVE_BYTES: Final = 1 << 16
 READ_TURNS: Final = 20  # turns of the event loop for the reader to get bytes from the socket; it needs only a few
 MAX_ARRIVED_READS: Final = 1000  # limit for a server that never stops sending; 16 MB with TLS, more than a socket holds
+DRAIN_POLL: Final = 0.002  # seconds between two checks for the last reply; an event would cost time for each reply
 _STREAM_ERRORS: Final = (OSError, anyio.BrokenResourceError, anyio.ClosedResourceError)
 
 OnAnswer = Callable[[], Awaitable[None]]
@@ -54,6 +55,21 @@ class Transport:
         """Close the connection, and make `serve` return."""
         self.connection.close(reason)
         self._serving.cancel()
+
+    async def drain(self, timeout: float) -> bool:
+        """Hold back new requests until all sent requests are answered. Return False after `timeout` seconds.
+
+        The requests are sent again when the caller next waits. So to lose none, call `abort` directly after this call.
+        """
+        self.connection.is_draining = True
+        try:
+            with anyio.move_on_after(timeout):
+                while self.connection.has_pending:
+                    await anyio.sleep(DRAIN_POLL)
+            return not self.connection.has_pending
+        finally:
+            self.connection.is_draining = False
+            self._has_output.set()
 
     async def do_handshake(self, on_answer: OnAnswer) -> None:
         """Send the handshake, and wait until it is answered or the connection is closed. Raises the stream's errors."""

@@ -29,7 +29,6 @@ from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar, overload
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.callbacks import call_application
-from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import async_only, scope_function
 from coord_client._runtime.streams import Stream

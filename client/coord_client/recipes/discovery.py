@@ -44,8 +44,8 @@ from coord_client._operations.transaction import Check, Create, Delete, Set, fen
 from coord_client._runtime.blocks import current_blocks, on_behalf_of
 from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.streams import Stream, changes_of
 from coord_client._runtime.retry import repeat_until_closed
+from coord_client._runtime.streams import Stream, changes_of
 from coord_client._session.watches import Change
 from coord_client._znode import Znode
 from coord_client.recipes._common.background import running

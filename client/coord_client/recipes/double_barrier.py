@@ -51,11 +51,11 @@ from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import (
     ConnectionLost,
     LocalProtocolError,
-    WaitTimeout,
     NodeExists,
     NoNode,
     RequestTimeout,
     SessionExpired,
+    WaitTimeout,
 )
 from coord_protocol.paths import join, split
 from coord_protocol.records import Stat
@@ -78,7 +78,14 @@ class DoubleBarrier:
     """
 
     def __init__(
-        self, client: BaseClient, path: str, count: int, *, name: str | None = None, timeout: float | None = None, end_timeout: float | None = None,
+        self,
+        client: BaseClient,
+        path: str,
+        count: int,
+        *,
+        name: str | None = None,
+        timeout: float | None = None,
+        end_timeout: float | None = None,
     ) -> None:
         require_type("count", count, int)
         require_optional_seconds(timeout=timeout)

@@ -30,8 +30,8 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.streams import Stream, changes_of
 from coord_client._runtime.retry import retry_forever
+from coord_client._runtime.streams import Stream, changes_of
 from coord_client.recipes._common.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_client.recipes.holding import Claim, Held, Lockable

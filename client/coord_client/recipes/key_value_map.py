@@ -40,7 +40,6 @@ from urllib.parse import unquote_to_bytes
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, Create, Delete, Op, Set, fencing
 from coord_client._runtime.callbacks import call_application
-from coord_client._runtime.event_loop import Mailbox
 from coord_client._runtime.misuse import async_only, scope_function
 from coord_client._runtime.streams import Stream
 from coord_client._session.watches import DEFAULT_STREAM_SIZE

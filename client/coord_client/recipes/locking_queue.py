@@ -69,11 +69,11 @@ from coord_protocol.errors import (
     CoordError,
     LocalProtocolError,
     LockLost,
-    WaitTimeout,
     NodeExists,
     NoNode,
     RequestTimeout,
     SessionExpired,
+    WaitTimeout,
 )
 from coord_protocol.extensions import ChildOrder
 from coord_protocol.paths import join, parent_of, split

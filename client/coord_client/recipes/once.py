@@ -62,7 +62,9 @@ LONGEST_SLEEP: Final = 60.0  # seconds until a waiting worker reads the time aga
 
 
 @scope_function
-async def once_per(client: BaseClient, path: str, interval: float, *, wait: bool, timeout: float | None) -> AsyncIterator[Held | None]:
+async def once_per(
+    client: BaseClient, path: str, interval: float, *, wait: bool, timeout: float | None
+) -> AsyncIterator[Held | None]:
     """Yield a `Held` if this worker gets the run of the current period, and otherwise None; see the module docstring.
 
     Raises `LockLost`. Without `wait`, also raises `ConnectionLost` and `SessionExpired`. A call from the block of a run

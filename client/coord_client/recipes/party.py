@@ -30,8 +30,8 @@ from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check
 from coord_client._runtime.blocks import current_blocks, on_behalf_of
 from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.streams import Stream, changes_of
 from coord_client._runtime.retry import repeat_until_closed, retry_forever
+from coord_client._runtime.streams import Stream, changes_of
 from coord_client.recipes._common.background import running
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes._common.recovery import children_and_watch

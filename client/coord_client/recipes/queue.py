@@ -118,7 +118,7 @@ class Queue:
                 await until_answered(lambda: self._client.ensure_path(self.path))
 
     async def get(self, timeout: float | None = None, *, fence: Check | None = None) -> bytes:
-        """Take the first item; wait if the queue is empty. Raises `WaitTimeout` after `timeout` seconds, which may be 0.
+        """Take the first item, or wait for one. Raises `WaitTimeout` after `timeout` seconds, which may be 0.
 
         If the item's deletion was sent by then, the call waits one more second for the reply. Without a reply it raises
         `OperationTimeout`, and the item may be lost. `fence`: see `Held.fence`.

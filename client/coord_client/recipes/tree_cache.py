@@ -40,7 +40,7 @@ cache stores no data on the servers.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, suppress
 from types import TracebackType
 from typing import Final
@@ -267,7 +267,7 @@ class TreeCache:
             if on_close := self._on_close:
                 call_listener(lambda _: on_close(), None, self.path)
 
-    async def _notice_interruptions(self, states: Mailbox[SessionState]) -> None:
+    async def _notice_interruptions(self, states: AsyncIterable[SessionState]) -> None:
         async for state in states:
             if state is not SessionState.CONNECTED:
                 self._is_interrupted = True

@@ -2,7 +2,7 @@
 
 Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not edit."""
 
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from random import Random
 from ssl import SSLContext
@@ -27,6 +27,7 @@ from coord_client import (
     ClientClosed,
     CommandAborted,
     ConnectionLost,
+    ConnectTimeout,
     CoordError,
     Create,
     DataInconsistency,
@@ -101,6 +102,7 @@ from coord_client import (
     UnknownSession,
     UnknownState,
     UnsupportedState,
+    WaitTimeout,
     WatchEvent,
     WatchOverflow,
     Znode,
@@ -108,7 +110,7 @@ from coord_client import (
 )
 from coord_client._client import S
 from coord_client._operations.transaction import OpResult
-from coord_client._runtime.event_loop import T
+from coord_client._runtime.streams import T
 from coord_client._session.dialing import Dial
 from coord_client._session.host_provider import HostProvider
 from coord_client.crdt import Texts
@@ -130,6 +132,7 @@ __all__ = [
     "OPEN_ACL_UNSAFE",
     "READ_ACL_UNSAFE",
     "Actor",
+    "Admin",
     "ApiError",
     "AppendConflict",
     "AuthFailed",
@@ -140,13 +143,14 @@ __all__ = [
     "ChangeSet",
     "ChangeStream",
     "Check",
-    "ChildPages",
     "Client",
     "ClientClosed",
     "ClusterHistory",
     "CommandAborted",
+    "ConnectTimeout",
     "ConnectionLost",
     "CoordError",
+    "Crdts",
     "Create",
     "DataInconsistency",
     "Delete",
@@ -167,6 +171,7 @@ __all__ = [
     "LeaseInfo",
     "LeaseKey",
     "LeaseLost",
+    "Leases",
     "LocalProtocolError",
     "LockError",
     "LockLost",
@@ -213,6 +218,7 @@ __all__ = [
     "StaleToken",
     "Stat",
     "StateDiverged",
+    "Stream",
     "SystemFault",
     "Tenure",
     "ThrottledOp",
@@ -223,6 +229,7 @@ __all__ = [
     "UnknownSession",
     "UnknownState",
     "UnsupportedState",
+    "WaitTimeout",
     "WatchEvent",
     "WatchOverflow",
     "WatchStream",
@@ -245,6 +252,7 @@ def connect(
     retry_timeout: float | None = None,
     drift: float = ...,
     tls: SSLContext | Renewable[SSLContext] | bool | None = None,
+    prefer_near: bool = True,
     read_only: bool = False,
     status_only: bool = False,
     max_request_bytes: int = ...,
@@ -257,136 +265,50 @@ def connect(
     The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
     """
 
-class Change:
-    """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
+class Admin:
+    """Calls that inspect and operate the cluster. `Client.admin` is this object.
 
-    is_cancelled: bool
+    Some calls require operator rights. Operators are clients with the credentials of `super`, and processes on the
+    server's machine that run as the server's user or as root. Other clients get `NotOperator`.
 
-    def __init__(self) -> None: ...
-    def wait(self) -> WatchEvent:
-        """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
-
-        Raises `LocalProtocolError` if `cancel` is called before the event."""
-
-    @property
-    def has_fired(self) -> bool:
-        """True if the change has happened."""
-
-    def add_callback(self, callback: Callable[[WatchEvent], None]) -> None:
-        """Have `callback` called with the event, in the task that reads the connection. It must not wait.
-
-        `callback` is called at once if the event has arrived already, for example with the answer to the read.
-        Otherwise its exceptions are logged."""
-
-    def cancel(self) -> None:
-        """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
-
-    def armed(self, forget: Callable[[Change], None]) -> None:
-        """Report that the server has set the watch. `cancel` calls `forget` to remove this object from `Watches`."""
-
-    def fire(self, event: WatchEvent) -> None:
-        """Report the event to the waiting task and to the callbacks."""
-
-    def fail(self, failure: Exception) -> None:
-        """Report that the watch has ended without an event."""
-
-class ChangeStream:
-    """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
-
-    The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
-    raises `HistoryCompacted` if no reachable member has the next change, and `NoAuth` if the client may no longer read
-    the watched znode. It raises `HistoryChanged` if the cluster's past has changed, for example by a restore."""
-
-    path: str
-
-    @property
-    def position(self) -> int:
-        """A 64-bit number for `zxid` in this cluster. A new watch with `after=position` continues the iteration."""
-
-    @property
-    def zxid(self) -> int:
-        """Zxid up to which the iteration has returned all changes. Store `position`, which names the cluster too."""
-
-    def close(self) -> None:
-        """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
-
-    def __iter__(self) -> Self: ...
-    def __next__(self) -> ChangeSet: ...
-    def fetch(self) -> None:
-        """Fetch the next page, without retries. The iteration does this by itself."""
-
-class ChildPages:
-    """An iterator over the names of a znode's children, one list for each page. See `Client.children_in_pages`."""
-
-    def __iter__(self) -> Self: ...
-    def __next__(self) -> list[str]: ...
-    def read_all(self) -> list[str]:
-        """Return the names of all remaining pages, each once."""
-
-class Client(_BaseClient):
-    """All operations of one session. `connect` creates a client, which is unusable after the end of that scope."""
+    All methods raise `ExtensionUnavailable` on ZooKeeper."""
 
     def status(self) -> ServerStatus:
-        """Return the server's status: its own state and its cluster's state.
+        """Return the server's status: its own state and its cluster's state."""
 
-        Raises `ExtensionUnavailable` on ZooKeeper."""
+    def set_policy(
+        self, path: str, policy: Policy | str, *, acl: Sequence[ACL] | None = None, timeout: float = ...
+    ) -> None:
+        """Set the policy of a subtree for all clients. Requires ADMIN permission on `path`.
 
-    @property
-    def history(self) -> ClusterHistory:
-        """Past changes, holders and values of znodes: `client.history.holders("/locks/report")`."""
+        `policy` is a `Policy` or its text, such as "kind=crdt type=counter". For `kind=crdt` and `kind=chain`, a
+        missing `path` is created with `acl`, as in `Client.ensure_path`. A new CRDT subtree must be empty, or
+        `NotEmpty` is raised. A policy that conflicts with a policy above or below `path` raises `BadArguments`.
 
-    def head(self) -> HistoryHead:
-        """Return the head of the cluster's history: a hash of everything committed before this call.
+        The call waits for all members in a new cluster, and also when it replaces a CRDT policy (see `clear_policy`).
+        After `timeout` seconds it raises `WaitTimeout`, and the subtree keeps its old policy. If the server is
+        silent, the call raises `OperationTimeout`."""
 
-        Store the head outside of the cluster, and verify later with `prove` that this history was not changed."""
+    def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
+        """Return the policy that was set for `path`, or None. `str(policy)` is its text.
 
-    def prove(self, head: HistoryHead | None = None, *, zxid: int = 0) -> HistoryHead:
-        """Verify that the cluster's history still begins with everything before `head`, and return the current head.
+        With `inherited`, return the policy that applies to `path`, which may be the policy of an ancestor."""
 
-        `zxid`: a write (`Stat.mzxid`) that the history must contain. Raises `HistoryChanged` if the proof fails, and
-        `ProofUnavailable` if the log after `head` or that write is deleted. Servers keep at least the newest 64 MiB of
-        the log, so store the returned head for the next call."""
+    def clear_policy(self, path: str, *, timeout: float = ...) -> bool:
+        """Remove the policy that was set for `path`, and return whether there was one. The znodes remain.
 
-    def lease(self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"") -> AbstractContextManager[Lease]:
-        """Grant a lease: `with client.lease(ttl=10, name="nightly") as lease: …`; see
-        `coord_client._operations.leases`.
+        A CRDT subtree refuses writes while the call waits for the last deltas of all members. After `timeout` seconds
+        the call raises `WaitTimeout`, and the subtree keeps its policy and accepts writes again. If the server is
+        silent, the call raises `OperationTimeout`."""
 
-        `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
-        list of leases."""
-
-    def resume_lease(self, key: LeaseKey) -> AbstractContextManager[Lease]:
-        """Take over a lease: `with client.resume_lease(LeaseKey.parse(text)) as lease: …`.
-
-        `key` is the `Lease.key` of a lease that was detached, or whose holder has died. Raises `NoLease` if the lease
-        has ended."""
-
-    def leases(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
-        """List the leases and sessions, or only those of one `kind`, with their names, znodes and remaining times.
-
-        The list is read in pages. `LeaseInfo.znodes` has paths on the server, which include the chroot, because some
-        znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`. Without `with_znodes`, the
-        znodes are only counted."""
-
-    def lease_info(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
-        """Return the lease or session `lease_id`. `with_znodes` is the same as in `leases`. Raises `NoLease`."""
-
-    def revoke_lease(self, key: LeaseKey) -> None:
-        """End the lease with this `key` now, and delete its znodes.
-
-        Raises `NoLease` if the lease has ended already. The cause may be an earlier attempt of this call whose answer
-        was lost."""
-
-    def end_lease(self, lease_id: int) -> None:
+    def revoke_lease(self, lease_id: int) -> None:
         """End the lease or session `lease_id`, and delete its znodes. Requires operator rights. Raises `NoLease`.
-
-        Operators are clients with the credentials of `super`, and processes on the server's machine that run as the
-        server's user or as root. Other clients get `NotOperator`.
 
         The client of an ended session gets `SessionExpired` at once. The holder of an ended lease learns of the end
         with its next keep-alive. Until then, the old holder and a new holder may both rely on the same path."""
 
     def snapshot(self) -> SnapshotResponse:
-        """Tell the server to write a snapshot to its disk, and wait for it. Requires operator rights, see `end_lease`.
+        """Tell the server to write a snapshot to its disk, and wait for it. Requires operator rights.
 
         Without the credentials of `super`, a server on this machine writes the snapshot: the connected server, if
         possible. The snapshot has everything applied before the request. Servers also write snapshots by themselves as
@@ -421,44 +343,99 @@ class Client(_BaseClient):
         The client must be connected to the leader. Returns when the transfer has begun; `status()` names the leader.
         Raises `NotLeader` or `NotOperator`, and `ChangeRefused` if a transfer is impossible."""
 
-    def set_policy(
-        self, path: str, policy: Policy | str, *, acl: Sequence[ACL] | None = None, timeout: float = ...
-    ) -> None:
-        """Set the policy of a subtree for all clients: `client.set_policy("/totals", "kind=crdt type=counter")`.
+    def head(self) -> HistoryHead:
+        """Return the head of the cluster's history: a hash of everything committed before this call.
 
-        `policy` is a `Policy` or its text. Requires ADMIN permission on `path`. For `kind=crdt` and `kind=chain`, a
-        missing `path` is created with `acl`, as in `ensure_path`. A new CRDT subtree must be empty, or `NotEmpty` is
-        raised. A policy that conflicts with a policy above or below `path` raises `BadArguments`.
+        Store the head outside of the cluster, and verify later with `prove` that this history was not changed."""
 
-        The call waits for all members in a new cluster, and also when it replaces a CRDT policy (see `clear_policy`).
-        After `timeout` seconds it raises `ExtensionError`, and the subtree keeps its old policy. If the server is
-        silent, the call raises `OperationTimeout`."""
+    def prove(self, head: HistoryHead | None = None, *, zxid: int = 0) -> HistoryHead:
+        """Verify that the cluster's history still begins with everything before `head`, and return the current head.
 
-    def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
-        """Return the policy that was set for `path`, or None. `str(policy)` is its text.
+        `zxid`: a write (`Stat.mzxid`) that the history must contain. Raises `HistoryChanged` if the proof fails, and
+        `ProofUnavailable` if the log after `head` or that write is deleted. Servers keep at least the newest 64 MiB of
+        the log, so store the returned head for the next call."""
 
-        With `inherited`, return the policy that applies to `path`, which may be the policy of an ancestor."""
+    def erase_history(self) -> None:
+        """Erase `Client.history` on all members, for example after a secret was stored by mistake.
 
-    def clear_policy(self, path: str, *, timeout: float = ...) -> bool:
-        """Remove the policy that was set for `path`, and return whether there was one. The znodes remain.
+        Requires operator rights. Watches can no longer resume from earlier positions."""
 
-        A CRDT subtree refuses writes while the call waits for the last deltas of all members. After `timeout` seconds
-        the call raises `ExtensionError`, and the subtree keeps its policy and accepts writes again. If the server is
-        silent, the call raises `OperationTimeout`."""
+class Change:
+    """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
 
-    def counter(self, path: str) -> _CrdtCounter:
-        """Return the CRDT counter at `path`, in a subtree with `kind=crdt type=counter`.
+    is_cancelled: bool
 
-        The ordinary counter, which needs no policy and gives unique values, is `coord_client.recipes.Counter`."""
+    def __init__(self) -> None: ...
+    def wait(self, timeout: float | None = None) -> WatchEvent:
+        """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
 
-    def max_register(self, path: str) -> _CrdtMaxRegister:
-        """Return the max-register at `path`, in a subtree with `kind=crdt type=max`."""
+        Raises `WaitTimeout` after `timeout` seconds; the watch then stays set. Raises `LocalProtocolError` if `cancel`
+        is called before the event."""
 
-    def register(self, path: str) -> _CrdtRegister:
-        """Return the register at `path`, in a subtree with `kind=crdt type=register`."""
+    @property
+    def has_fired(self) -> bool:
+        """True if the change has happened."""
 
-    def grow_only_set(self, path: str) -> _CrdtSet:
-        """Return the set at `path`, in a subtree with `kind=crdt type=set`."""
+    def add_callback(self, callback: Callable[[WatchEvent], None]) -> None:
+        """Have `callback` called with the event, in the task that reads the connection. It must not wait.
+
+        `callback` is called at once if the event has arrived already, for example with the answer to the read.
+        Otherwise its exceptions are logged."""
+
+    def cancel(self) -> None:
+        """Stop waiting for the change. The watch stays on the server, and its event is ignored."""
+
+    def armed(self, forget: Callable[[Change], None]) -> None:
+        """Report that the server has set the watch. `cancel` calls `forget` to remove this object from `Watches`."""
+
+    def fire(self, event: WatchEvent) -> None:
+        """Report the event to the waiting task and to the callbacks."""
+
+    def fail(self, failure: Exception) -> None:
+        """Report that the watch has ended without an event."""
+
+class ChangeStream(Stream[ChangeSet]):
+    """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
+
+    The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
+    raises `HistoryCompacted` if no reachable member has the next change, and `NoAuth` if the client may no longer read
+    the watched znode. It raises `HistoryChanged` if the cluster's past has changed, for example by a restore."""
+
+    path: str
+
+    @property
+    def position(self) -> int:
+        """A 64-bit number for `zxid` in this cluster. A new watch with `after=position` continues the iteration."""
+
+    @property
+    def zxid(self) -> int:
+        """Zxid up to which the iteration has returned all changes. Store `position`, which names the cluster too."""
+
+    def close(self) -> None:
+        """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
+
+    def __iter__(self) -> Self: ...
+    def __next__(self) -> ChangeSet: ...
+    def fetch(self) -> None:
+        """Fetch the next page, without retries. The iteration does this by itself."""
+
+class Client(_BaseClient):
+    """All operations of one session. `connect` creates a client, which is unusable after the end of that scope.
+
+    `lease`, `leases`, `history`, `crdt` and `admin` are coord's extensions. Their calls raise `ExtensionUnavailable` if
+    the server is a ZooKeeper."""
+
+    leases: Leases
+    history: ClusterHistory
+    crdt: Crdts
+    admin: Admin
+
+    def lease(self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"") -> AbstractContextManager[Lease]:
+        """Grant a lease: `with client.lease(ttl=10, name="nightly") as lease: …`; see
+        `coord_client._operations.leases`.
+
+        `ttl`: time to live in seconds, at least 1. `name` (by default the client's name) and `meta` are shown in the
+        list of leases."""
 
     def lock(
         self,
@@ -487,11 +464,16 @@ class Client(_BaseClient):
 
         `Election` explains `path`, `name`, `timeout`, `margin` and `layout`."""
 
-    def once_per(self, path: str, interval: float, *, wait: bool = False) -> AbstractContextManager[Held | None]:
+    def once_per(
+        self, path: str, interval: float, *, wait: bool = False, timeout: float | None = None
+    ) -> AbstractContextManager[Held | None]:
         """Run a job on one worker per `interval` seconds: `with client.once_per(path, 60) as run: if run: …`.
 
         All workers pass the same `path`, where the recipe keeps its znodes. The chosen worker gets a `Held`. The other
-        workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee."""
+        workers get None, or `wait` for a later period. See `coord_client.recipes.once` for the guarantee.
+
+        Raises `WaitTimeout` if the scope has not begun after `timeout` seconds. A period is skipped if this worker was
+        just claiming it."""
 
     def replicated(
         self,
@@ -532,7 +514,7 @@ class Client(_BaseClient):
     def __exit__(self, kind: object, error: object, trace: object) -> None: ...
 
 class ClusterHistory:
-    """The past of the cluster's znodes. `Client.history` returns it.
+    """The past of the cluster's znodes. `Client.history` is this object.
 
     A *moment* is a zxid (`int`), a time (`datetime`; local if it has no time zone), or a distance into the past
     (`timedelta`). Times are on the servers' clocks. A moment in the future raises `LocalProtocolError`, except for a
@@ -596,10 +578,22 @@ class ClusterHistory:
 
         Raises `NoNode` if `path` did not exist then, and the errors of `read`."""
 
-    def erase(self) -> None:
-        """Erase the history of all members, for example after a secret was stored by mistake.
+class Crdts:
+    """The data types of CRDT subtrees; see `coord_client.crdt`. `Client.crdt` is this object."""
 
-        Requires operator rights, see `Client.end_lease`. Watches can no longer resume from earlier positions."""
+    def counter(self, path: str) -> _CrdtCounter:
+        """Return the counter at `path`, in a subtree with `kind=crdt type=counter`.
+
+        The ordinary counter, which needs no policy and gives unique values, is `coord_client.recipes.Counter`."""
+
+    def max_register(self, path: str) -> _CrdtMaxRegister:
+        """Return the max-register at `path`, in a subtree with `kind=crdt type=max`."""
+
+    def register(self, path: str) -> _CrdtRegister:
+        """Return the register at `path`, in a subtree with `kind=crdt type=register`."""
+
+    def grow_only_set(self, path: str) -> _CrdtSet:
+        """Return the set at `path`, in a subtree with `kind=crdt type=set`."""
 
 class Lease:
     """A lease that this client keeps alive."""
@@ -626,11 +620,11 @@ class Lease:
     def check(self) -> None:
         """Raise `LeaseLost` if work under the lease must stop."""
 
-    def wait_lost(self) -> str:
+    def wait_lost(self, timeout: float | None = None) -> str:
         """Wait until work under the lease must stop, and return the reason.
 
         Use this in tasks outside of the body, which are not cancelled with the body. Also returns when the body ends
-        normally."""
+        normally. Raises `WaitTimeout` if the lease is still held after `timeout` seconds."""
 
     def detach(self) -> LeaseKey:
         """Keep the lease at the end of the scope, and return its key.
@@ -663,6 +657,45 @@ class Lease:
         """Return a check to put first in a transaction, which then fails with `NoNode` if our znode `path` is gone.
 
         The znode must have been created with `sequence`. At any other path, another client could create a new znode."""
+
+class Leases:
+    """The leases and sessions of the cluster. `Client.leases` is this object. `Client.lease` adds a lease."""
+
+    def resume(self, key: LeaseKey) -> AbstractContextManager[Lease]:
+        """Take over a lease: `with client.leases.resume(LeaseKey.parse(text)) as lease: …`.
+
+        `key` is the `Lease.key` of a lease that was detached, or whose holder has died. Raises `NoLease` if the lease
+        has ended."""
+
+    def revoke(self, key: LeaseKey) -> None:
+        """End the lease with this `key` now, and delete its znodes. Without the key, see `Admin.revoke_lease`.
+
+        Raises `NoLease` if the lease has ended already. The cause may be an earlier attempt of this call whose answer
+        was lost."""
+
+    def get(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
+        """Return the lease or session `lease_id`. `with_znodes` is the same as in `list`. Raises `NoLease`."""
+
+    def list(self, kind: Literal["", "lease", "session"] = "", *, with_znodes: bool = True) -> list[LeaseInfo]:
+        """List the leases and sessions, or only those of one `kind`, with their names, znodes and remaining times.
+
+        The list is read in pages. `LeaseInfo.znodes` has paths on the server, which include the chroot, because some
+        znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`. Without `with_znodes`, the
+        znodes are only counted."""
+
+class Stream(Generic[T]):
+    """Items that arrive over time, for one reader: `for item in stream: …`. A cancelled step loses no item."""
+
+    def next(self, timeout: float | None = None) -> T:
+        """Wait for the next item, and return it.
+
+        Raises `WaitTimeout` after `timeout` seconds. The stream stays usable, and loses no item. A stream that reads
+        its items from the server needs a timeout that is longer than these reads; with 0, they get one second.
+
+        Raises `LocalProtocolError` if the stream has ended."""
+
+    def __iter__(self) -> Self: ...
+    def __next__(self) -> T: ...
 
 class Transaction(_MustBeUsed):
     """List of operations that `commit`, or the end of an `with` block, sends.
@@ -712,7 +745,7 @@ class Transaction(_MustBeUsed):
     ) -> None:
         """Commit, unless the block has raised an exception, is cancelled, or has called `commit` itself."""
 
-class WatchStream:
+class WatchStream(Stream[WatchEvent]):
     """Events of a persistent watch, for one reader: `for event in stream`.
 
     The stream keeps `size` events for a slow reader. If more events arrive, the reader gets the kept events and then
@@ -732,74 +765,24 @@ class WatchStream:
     def leave(self) -> None:
         """End the stream at the end of its scope. A loop that begins later raises `LocalProtocolError`."""
 
+    def next(self, timeout: float | None = None) -> WatchEvent:
+        """Wait for the next event; see `Stream.next`. A `timeout` of 0 does not wait."""
+
     def __iter__(self) -> Self: ...
     def __next__(self) -> WatchEvent: ...
-
-class _CrdtCounter:
-    """A whole number that clients add to at any server, also without a quorum. `Client.counter` returns it.
-
-    Two additions may return the same value, so do not use it for ids or limits. `coord_client.recipes.Counter` is the
-    ordinary counter: it needs no policy, and puts all additions in one order."""
-
-    def add(self, amount: int = 1) -> int:
-        """Add `amount`, which may be negative, and return the value on this server.
-
-        Raises `ExtensionError` if this client has begun 1,000 further additions while an earlier addition still has no
-        reply."""
-
-    def value(self) -> int:
-        """Return the value on this server; 0 if no client has added to it."""
-
-class _CrdtMaxRegister:
-    """The highest whole number that any client has written. `Client.max_register` returns it."""
-
-    def write(self, number: int) -> int:
-        """Raise the value to `number` unless it is higher already, and return the value on this server."""
-
-    def value(self) -> int | None:
-        """Return the value on this server, or None if no client has written a value.
-
-        Creating the znode without data, as `Client.ensure_path` does, writes 0."""
-
-class _CrdtRegister:
-    """One line of text, or several texts if clients have written at the same time. `Client.register` returns it."""
-
-    def read(self) -> Texts:
-        """Return the current texts, which are empty if no client has written a text."""
-
-    def write(self, text: str, seen: bytes | None = None) -> Texts:
-        """Replace the texts that were read with `seen`, or by default all texts that this server has.
-
-        A text that this server has not received yet is not replaced. An empty `text` clears the register: a read then
-        returns no texts, unless another client has written a text at the same time.
-
-        Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied."""
-
-class _CrdtSet:
-    """A set of names that only grows. Each element is a child of the set's znode. `Client.grow_only_set` returns it."""
-
-    def add(self, element: str) -> None:
-        """Add `element`, which must be a valid name of a znode. Adding it again has no effect."""
-
-    def contains(self, element: str) -> bool:
-        """Return whether this server has `element`."""
-
-    def elements(self) -> frozenset[str]:
-        """Return the elements that this server has. The set is empty if its znode does not exist."""
 
 class _BaseClient:
     """The state of a session, and its reads, writes, transactions and watches."""
 
     name: str
     default_acl: tuple[ACL, ...]
-    may_use_operator_socket: bool
     receipts: Any
 
     @property
     def state(self) -> SessionState:
         """CONNECTED, SUSPENDED or LOST; see `coord_client._session.session`."""
 
-    def states(self) -> AbstractContextManager[_Mailbox[SessionState]]:
+    def states(self) -> AbstractContextManager[Stream[SessionState]]:
         """Iterate over the current and later states: `with client.states() as s: for state in s: …`."""
 
     @property
@@ -807,17 +790,8 @@ class _BaseClient:
         """Id of the session; 0 between the expiry of a session and the start of the next session."""
 
     @property
-    def session_deadline(self) -> float:
-        """Time until which the session is known to be alive, on the clock of `anyio.current_time()`."""
-
-    @property
     def is_read_only(self) -> bool:
         """Whether the server of the latest connection had no quorum; see `read_only` of `connect`."""
-
-    def require_quorum(self) -> None:
-        """Make later connections only to servers with a quorum, as without `connect(read_only=True)`.
-
-        The current connection stays open."""
 
     @overload
     def create(
@@ -904,26 +878,14 @@ class _BaseClient:
     def exists_and_watch(self, path: str) -> tuple[Stat | None, Change]:
         """Like `exists`, and watch `path` for the next write, the deletion or the creation."""
 
-    def get_children(self, path: str) -> list[str]:
-        """Return the names of the children of `path`, in no defined order. Raises `NoNode`."""
-
-    def list_children(self, path: str) -> list[str]:
-        """Like `get_children`, but read the children of `path` in pages, so that the list can have any length.
-
-        The pages may show different states of the tree. A ZooKeeper has no pages, and sends the whole list at once."""
-
-    def children_in_pages(self, path: str) -> ChildPages:
-        """Iterate over the children of `path` in pages: `for names in client.children_in_pages(path): …`.
-
-        A page has at most 1,000 names, so a list of any length takes little memory. The newest children come first.
-        Each child that exists during the whole iteration is listed, and may be listed again after deletions of other
-        children. A ZooKeeper sends the whole list as one page. The iteration raises `NoNode`."""
-
     def count_descendants(self, path: str) -> int:
         """Return the number of znodes below `path`, at any depth, without listing them. Raises `NoNode`."""
 
-    def get_children_and_stat(self, path: str) -> tuple[list[str], Stat]:
-        """Return the names of the children, and the `Stat` of `path`. Raises `NoNode`."""
+    def get_children(self, path: str, *, in_pages: bool = False) -> list[str]:
+        """Return the names of the children of `path`, in no defined order. Raises `NoNode`.
+
+        By default, one reply of at most 64 MiB has all names, from one state of the tree. With `in_pages`, the list
+        can have any length, but its pages may show different states. A ZooKeeper sends the whole list in both cases."""
 
     def get_children_and_watch(self, path: str) -> tuple[list[str], Change]:
         """Like `get_children`, and watch for the next child created or deleted, or the deletion of `path`."""
@@ -946,13 +908,15 @@ class _BaseClient:
     def sync(self, path: str = "/", *, at_least: int | None = None) -> None:
         """Wait until the server has applied all writes committed before this call, so that later reads see them.
 
-        `at_least`: the `token()` of another client. The call then waits only if this client has not seen that state
-        yet. Raises `HistoryChanged` for a token of another cluster, or from before a restore.
+        `at_least`: the `position()` of another client. The call then waits only if this client has not seen that state
+        yet. Raises `HistoryChanged` for a position of another cluster, or from before a restore.
 
         `path` is sent to the server, as in ZooKeeper. The call covers the writes to all paths."""
 
-    def token(self) -> int:
-        """Return a 64-bit number for the newest state that this client has seen. Any client can pass it to `sync`."""
+    def position(self) -> int:
+        """Return a 64-bit number for the newest state that this client has seen.
+
+        Any client can pass it to `sync` as `at_least`, or to `watch` as `after`."""
 
     def add_auth(self, scheme: str, auth: str | bytes) -> None:
         """Add an identity, now and after each reconnect: for example `scheme` "digest" with `auth` "user:password".
@@ -968,38 +932,63 @@ class _BaseClient:
     def watch(
         self, path: str, *, recursive: bool = ..., after: int | Literal["now"]
     ) -> AbstractContextManager[ChangeStream]: ...
-    def start_soon(self, function: Callable[..., Coroutine[Any, Any, None]], *args: object) -> None:
-        """Run `function` with `args` in the background until the client is closed. Do nothing if it is closed.
 
-        The function must handle its own errors. It belongs to the client, and not to the `with` block of a lock."""
+class _CrdtCounter:
+    """A whole number that clients add to at any server, also without a quorum. `Crdts.counter` returns it.
+
+    Two additions may return the same value, so do not use it for ids or limits. `coord_client.recipes.Counter` is the
+    ordinary counter: it needs no policy, and puts all additions in one order."""
+
+    def add(self, amount: int = 1) -> int:
+        """Add `amount`, which may be negative, and return the value on this server.
+
+        Raises `ExtensionError` if this client has begun 1,000 further additions while an earlier addition still has no
+        reply."""
+
+    def value(self) -> int:
+        """Return the value on this server; 0 if no client has added to it."""
+
+class _CrdtMaxRegister:
+    """The highest whole number that any client has written. `Crdts.max_register` returns it."""
+
+    def write(self, number: int) -> int:
+        """Raise the value to `number` unless it is higher already, and return the value on this server."""
+
+    def value(self) -> int | None:
+        """Return the value on this server, or None if no client has written a value.
+
+        Creating the znode without data, as `Client.ensure_path` does, writes 0."""
+
+class _CrdtRegister:
+    """One line of text, or several texts if clients have written at the same time. `Crdts.register` returns it."""
+
+    def read(self) -> Texts:
+        """Return the current texts, which are empty if no client has written a text."""
+
+    def write(self, text: str, seen: bytes | None = None) -> Texts:
+        """Replace the texts that were read with `seen`, or by default all texts that this server has.
+
+        A text that this server has not received yet is not replaced. An empty `text` clears the register: a read then
+        returns no texts, unless another client has written a text at the same time.
+
+        Returns the current texts. Raises `ConnectionLost` if the reply is lost: the write may have been applied."""
+
+class _CrdtSet:
+    """A set of names that only grows. Each element is a child of the set's znode. `Crdts.grow_only_set` returns it."""
+
+    def add(self, element: str) -> None:
+        """Add `element`, which must be a valid name of a znode. Adding it again has no effect."""
+
+    def contains(self, element: str) -> bool:
+        """Return whether this server has `element`."""
+
+    def elements(self) -> frozenset[str]:
+        """Return the elements that this server has. The set is empty if its znode does not exist."""
 
 class _MustBeUsed:
     """An object that has no effect until the caller takes a second step, such as a commit.
 
     If it is dropped without that step, it causes a `RuntimeWarning`, as a coroutine does that is never awaited."""
-
-class _Mailbox(Generic[T]):
-    """Queue of at most `size` items for one reader. After `close`, the iteration ends or raises the given error."""
-
-    size: int
-
-    def __init__(self, size: int) -> None: ...
-    def put(self, item: T) -> bool:
-        """Add an item. Return False, without adding it, if the mailbox is full or closed."""
-
-    def put_over_oldest(self, item: T) -> None:
-        """Add an item, and drop the oldest item if the mailbox is full."""
-
-    def close(self, failure: Exception | None = None) -> None:
-        """Close the mailbox. The reader gets the remaining items, then `failure` is raised, if given.
-
-        Later calls have no effect."""
-
-    def leave(self) -> None:
-        """Close the mailbox at the end of its scope. A loop that begins later raises `LocalProtocolError`."""
-
-    def __iter__(self) -> Self: ...
-    def __next__(self) -> T: ...
 
 class _Reads:
     """Reads of one consistency. `Client.reads` returns it."""

@@ -5,7 +5,7 @@ Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not ed
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Any, Generic, Literal, NoReturn, Self, overload
+from typing import Any, Generic, Literal, NoReturn, overload
 
 from coord_client._operations.transaction import Check, Op
 from coord_client._znode import Znode
@@ -18,7 +18,7 @@ from coord_client.recipes.partitioner import Id
 from coord_client.recipes.replicated._replica import S_co, StateMachine
 from coord_client.recipes.replicated._stream import C, R
 from coord_client.recipes.subtree import TreeChange
-from coord_client.sync import _BaseClient, _Mailbox
+from coord_client.sync import Stream, _BaseClient
 from coord_protocol.records import Stat
 
 __all__ = [
@@ -72,15 +72,14 @@ class Barrier:
         If a reply was lost and the barrier does not exist at the next attempt, the result is True: we assume that our
         first attempt deleted it."""
 
-    def wait(self, timeout: float | None = None) -> bool:
-        """Wait until the barrier is removed. Return False after `timeout` seconds; with 0, after one read."""
+    def wait(self, timeout: float | None = None) -> None:
+        """Wait until the barrier is removed. Raises `WaitTimeout` after `timeout` seconds; with 0, after one read."""
 
-class CommandStream(Generic[C, R]):
+class CommandStream(Stream[Applied[C, R]]):
     """An endless iterator over the applied commands, for one task. `Replicated.follow` returns it.
 
     A cancelled step loses no command."""
 
-    def __iter__(self) -> Self: ...
     def __next__(self) -> Applied[C, R]: ...
 
 class ConfigCache(Generic[T]):
@@ -122,7 +121,7 @@ class ConfigCache(Generic[T]):
     def since(self) -> float:
         """Time at which `is_live` last changed, on the clock of `anyio.current_time()`."""
 
-    def changes(self) -> AbstractContextManager[_Mailbox[ConfigState[T]]]:
+    def changes(self) -> AbstractContextManager[Stream[ConfigState[T]]]:
         """`with config.changes() as changes: for state in changes: …`
 
         Yields the current state, then each newer one. A slow reader skips states that were replaced in the meantime,
@@ -174,15 +173,26 @@ class DoubleBarrier:
     - `path`: the znode below which the participants meet.
     - `count`: number of participants.
     - `name`: shown to other clients; by default the client's name.
-    - `timeout`: seconds to wait for the start; 0: start only if all other participants wait already; None: no limit."""
+    - `timeout`: seconds to wait for the start; 0: start only if all other participants wait already; None: no limit.
+    - `end_timeout`: seconds to wait for the other participants after the body; None: no limit.
+
+    After either timeout, this participant leaves the barrier, and raises `WaitTimeout`."""
 
     path: str
     count: int
     name: str
     timeout: float | None
+    end_timeout: float | None
 
     def __init__(
-        self, client: _BaseClient, path: str, count: int, *, name: str | None = None, timeout: float | None = None
+        self,
+        client: _BaseClient,
+        path: str,
+        count: int,
+        *,
+        name: str | None = None,
+        timeout: float | None = None,
+        end_timeout: float | None = None,
     ) -> None: ...
     def fence(self) -> Check:
         """Return a check that fails when this participant has left its latest round; see `Held.fence`."""
@@ -190,7 +200,7 @@ class DoubleBarrier:
     def __enter__(self) -> None:
         """Return when `count` participants have entered.
 
-        Raises `LockTimeout`. After any error, this client is not a participant."""
+        Raises `WaitTimeout`. After any error, this client is not a participant."""
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -220,7 +230,7 @@ class Election(_Lockable[Leadership]):
     def candidates(self) -> list[Contender]:
         """All candidates, the leader first."""
 
-    def watch_leader(self) -> AbstractContextManager[Iterator[Contender | None]]:
+    def watch_leader(self) -> AbstractContextManager[Stream[Contender | None]]:
         """`with election.watch_leader() as leaders: for leader in leaders: …`
 
         Yields the current leader and then each new leader; None while there is no leader. A leader that leads only for
@@ -263,10 +273,11 @@ class Held:
     def check(self) -> None:
         """Raise `LockLost` if work under the lock must stop."""
 
-    def wait_lost(self) -> str:
+    def wait_lost(self, timeout: float | None = None) -> str:
         """Wait until work under the lock must stop, and return the reason. Also returns when the lock is released.
 
-        Use this after `acquire`, and in tasks that are not cancelled with the lock's block."""
+        Use this after `acquire`, and in tasks that are not cancelled with the lock's block. Raises `WaitTimeout` if
+        the lock is still held after `timeout` seconds."""
 
     def sleep(self, seconds: float) -> None:
         """Sleep for `seconds`, but raise `LockLost` as soon as work under the lock must stop.
@@ -346,7 +357,7 @@ class KeyValueMap(Generic[V]):
     def since(self) -> float:
         """Time at which `is_live` last changed, on the clock of `anyio.current_time()`."""
 
-    def changes(self, *, size: int = ...) -> AbstractContextManager[_Mailbox[MapChange[V]]]:
+    def changes(self, *, size: int = ...) -> AbstractContextManager[Stream[MapChange[V]]]:
         """`with map.changes() as changes: for change in changes: …`
 
         Yields one ADDED for each key, in order, then LIVE or STALE, then the changes. A reader that is more than `size`
@@ -476,7 +487,7 @@ class LockingQueue:
     def take(self, *, timeout: float | None = None) -> AbstractContextManager[Item]:
         """`with queue.take() as item: …`: take the first free item.
 
-        Raises `LockTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
+        Raises `WaitTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
         call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
         `LockLost` if we no longer hold the item."""
 
@@ -521,7 +532,7 @@ class Log:
         Raises `LocalProtocolError` if `before` is higher than `last() + 1`. If the call fails or is cancelled, it may
         have deleted some of the oldest entries, and can be repeated."""
 
-class LogReader:
+class LogReader(Stream[LogEntry]):
     """An endless iterator over the entries of a log, for one task. `Log.follow` returns it.
 
     The iteration continues through lost connections and expired sessions. It raises `LogTruncated` if the next entry
@@ -534,7 +545,6 @@ class LogReader:
     def skip_to(self, position: int) -> None:
         """Leave out the entries before `position`. Another task may call this method while the reader waits."""
 
-    def __iter__(self) -> Self: ...
     def __next__(self) -> LogEntry: ...
 
 class Partition(Held, Generic[Id]):
@@ -593,7 +603,7 @@ class Party:
     def members(self) -> frozenset[Member]:
         """Current members."""
 
-    def watch_members(self) -> AbstractContextManager[Iterator[frozenset[Member]]]:
+    def watch_members(self) -> AbstractContextManager[Stream[frozenset[Member]]]:
         """`with party.watch_members() as views: for members in views: …`
 
         Yields the current members, and again after each change. Changes in quick succession may be combined. Continues
@@ -612,8 +622,8 @@ class Queue:
 
         `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `fence`: see `Held.fence`."""
 
-    def get(self, timeout: float | None = None, *, fence: Check | None = None) -> bytes | None:
-        """Take the first item; wait if the queue is empty. Return None after `timeout` seconds, which may be 0.
+    def get(self, timeout: float | None = None, *, fence: Check | None = None) -> bytes:
+        """Take the first item, or wait for one. Raises `WaitTimeout` after `timeout` seconds, which may be 0.
 
         If the item's deletion was sent by then, the call waits one more second for the reply. Without a reply it raises
         `OperationTimeout`, and the item may be lost. `fence`: see `Held.fence`."""
@@ -702,7 +712,7 @@ class Replicated(Generic[S_co]):
         """Wait until this replica has applied the entry at `position`.
 
         `bank.wait(bank.position + 1)` waits for the next commands of any process. After `timeout` seconds the
-        call raises `OperationTimeout`.
+        call raises `WaitTimeout`.
 
         Raises `HistoryChanged` if the cluster's past changes, because positions are then used again. The replica has
         reloaded its state by then."""
@@ -787,7 +797,7 @@ class ServiceRegistry:
     def refused(self, name: str) -> dict[str, bytes]:
         """Data of the znodes that are not valid instances of the service `name`, by id."""
 
-    def watch(self, name: str) -> AbstractContextManager[Iterator[list[Service]]]:
+    def watch(self, name: str) -> AbstractContextManager[Stream[list[Service]]]:
         """`with registry.watch(name) as changes: for instances in changes: …`
 
         Yields the current instances of the service `name`, as `instances` returns them, and again after each change.
@@ -842,7 +852,7 @@ class TreeCache:
     def since(self) -> float:
         """Time at which `is_live` last changed, on the clock of `anyio.current_time()`; -inf before the first load."""
 
-    def changes(self, *, size: int = ...) -> AbstractContextManager[_Mailbox[TreeChange]]:
+    def changes(self, *, size: int = ...) -> AbstractContextManager[Stream[TreeChange]]:
         """`with cache.changes() as changes: for change in changes: …`
 
         Yields one ADDED for each cached znode, in order, then LIVE or STALE, then the changes. A reader that is more

@@ -144,7 +144,9 @@ def _list(cluster: ClusterOptions, kind: Kind, *, as_json: bool) -> None:
 
     async def read(client: Client) -> list[LeaseInfo]:
         own_sessions.add(client.session_id)
-        return [info for info in await client.leases.list(kind, with_znodes=as_json) if info.lease_id not in own_sessions]
+        return [
+            info for info in await client.leases.list(kind, with_znodes=as_json) if info.lease_id not in own_sessions
+        ]
 
     infos = cluster.run(lambda client: read_unfiltered(client, read, _is_any_filtered), is_list=True)
     if _is_any_filtered(infos):

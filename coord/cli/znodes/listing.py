@@ -37,7 +37,11 @@ def ls(cluster: ClusterOptions, *, path: str, is_long: bool, at: Moment | None, 
     run = partial(cluster.run, is_list=True, reads=path if at is None else None)
     if not is_long:
         names = sorted(
-            run(lambda client: client.get_children(path, in_pages=True) if at is None else client.history.children(path, at=at))
+            run(
+                lambda client: (
+                    client.get_children(path, in_pages=True) if at is None else client.history.children(path, at=at)
+                )
+            )
         )
         print_lines([json.dumps(names)] if as_json else names)
         return

@@ -4,9 +4,8 @@ import anyio
 import pytest
 
 from coord_client.recipes import Barrier
-from coord_protocol.errors import ConnectionLost
+from coord_protocol.errors import ConnectionLost, WaitTimeout
 from coord_protocol.requests import OpCode
-from coord_protocol.errors import WaitTimeout
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import at_every_write
@@ -110,7 +109,7 @@ async def test_waiting_client_continues_in_next_session() -> None:
         passed_at: list[float] = []
 
         async def wait() -> None:
-            assert await Barrier(client, PATH).wait()
+            await Barrier(client, PATH).wait()
             passed_at.append(anyio.current_time())
 
         started = anyio.current_time()

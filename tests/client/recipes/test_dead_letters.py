@@ -5,7 +5,7 @@ from contextlib import suppress
 import anyio
 import pytest
 
-from coord_client import ACL, LockLost, WaitTimeout, NoNode
+from coord_client import ACL, LockLost, NoNode, WaitTimeout
 from coord_client.recipes import Item, LockingQueue
 from coord_protocol.records import READ_ACL_UNSAFE
 from tests.client.inline_server import InlineServer

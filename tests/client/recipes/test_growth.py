@@ -10,9 +10,8 @@ import pytest
 
 from coord_client import Client
 from coord_client.recipes import Counter, Lock, LockingQueue, Queue, ReadWriteLock, Semaphore
-from coord_protocol.errors import Code
+from coord_protocol.errors import Code, WaitTimeout
 from coord_protocol.requests import OpCode
-from coord_protocol.errors import WaitTimeout
 from tests.client.inline_server import Action, InlineServer, Link, Reply
 from tests.client.opening import client_of
 

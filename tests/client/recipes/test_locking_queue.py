@@ -16,8 +16,8 @@ from coord_protocol.errors import (
     ConnectionLost,
     LocalProtocolError,
     LockLost,
-    WaitTimeout,
     SessionExpired,
+    WaitTimeout,
 )
 from coord_protocol.requests import OpCode
 from tests.client.backends import backend_of, on_both_backends

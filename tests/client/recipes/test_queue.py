@@ -6,9 +6,8 @@ import anyio
 import pytest
 
 from coord_client.recipes import Queue
-from coord_protocol.errors import BadArguments, SessionExpired
+from coord_protocol.errors import BadArguments, SessionExpired, WaitTimeout
 from coord_protocol.requests import OpCode
-from coord_protocol.errors import WaitTimeout
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import at_every_write

@@ -7,7 +7,7 @@ reader waits for a one-shot watch, and then reads the znodes.
 
 from collections import deque
 from functools import partial
-from typing import NamedTuple, Self
+from typing import NamedTuple
 
 import anyio
 

@@ -7,7 +7,7 @@ state of its own, beginning at a snapshot. A slow consumer then delays no `submi
 from collections import deque
 from contextlib import suppress
 from functools import partial
-from typing import Any, Generic, NamedTuple, Self, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from coord_client._operations.transaction import Check, Set
 from coord_client._runtime.retry import retry_forever

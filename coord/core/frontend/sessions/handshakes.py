@@ -5,7 +5,8 @@ that accepts read-only mode (`coord.core.frontend.sessions.read_only`). `coord.c
 the wait.
 
 A status-only connection has no session, so its handshake is answered at once in every state of the server. Tools use it
-to diagnose an outage. No session limits its life, so it is closed like a connection that has sent no handshake.
+to diagnose an outage, and clients to find a near server. No session limits its life, so it is closed like a connection
+that has sent no handshake.
 """
 
 from functools import partial
@@ -262,7 +263,8 @@ class Handshakes:
         body = response.encode()
         if has_extensions and connection.knows_read_only:
             cluster = 0 if self._machine.cluster is None else self._machine.cluster.id
-            body += ConnectExtension(self._config.limits.max_frame_bytes, cluster, self._machine.applied_index).encode()
+            limit, zxid = self._config.limits.max_frame_bytes, self._machine.applied_index
+            body += ConnectExtension(limit, cluster, zxid, self._can_attach()).encode()
         self._output.enqueue(connection, frame(body))
 
 

@@ -1,0 +1,191 @@
+"""Keeps a session at a near server, and spreads the sessions evenly over servers at equal distances.
+
+Each client ranks the servers of its list: nearer servers first, and servers at equal distances in the client's own
+random order. The first server is the client's *home*. So an outage changes no home, and the clients are spread evenly
+again when they have returned.
+
+A *probe* is a status-only handshake on a new connection. It gives the round-trip time, and tells whether the server can
+take the session. A client probes only the servers that rank before its current server. At home, it sends no probes.
+
+A *move* is a reconnect that loses nothing. The client holds back its new requests, and waits for the replies to the
+requests that it has sent. It moves only if its session and all its grants have far more time left than a move takes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from math import inf
+from typing import Final
+
+import anyio
+
+from coord_client._runtime.concurrency import for_each
+from coord_client._session.connection import Connected, Connection, Hello
+from coord_client._session.dialing import close_now, start_tls
+from coord_client._session.session import Session
+from coord_client._session.transport import RECEIVE_BYTES, Transport
+from coord_protocol.address import Address
+from coord_protocol.errors import CoordError
+
+# Two distances are equal if they differ by less than these two amounts together. Zones of one region are 1 to 2 ms
+# apart, and regions more than 10 ms.
+EQUAL_SECONDS: Final = 0.005
+EQUAL_SHARE: Final = 0.25
+
+SAMPLES: Final = 3  # probes of a server that seems far; a busy server or client can delay each single probe
+SAMPLE_PAUSE: Final = 0.05  # seconds between these probes
+PROBE_TIMEOUT: Final = 2.0  # seconds, including the connection and TLS
+
+# Seconds before a round of probes. The pause doubles after each round. Short programs end before the first round.
+FIRST_PAUSE: Final = 0.5
+LONGEST_PAUSE: Final = 8.0
+
+# If a client loses its home again within `STABLE_AFTER` seconds, its first pause doubles, up to `LONGEST_DISTRUST`.
+STABLE_AFTER: Final = 60.0
+LONGEST_DISTRUST: Final = 300.0
+
+# Time that a move may take: seconds for the disks and the turns of the servers, and round trips to the farthest server.
+# The replies, the connection, TLS, the handshake and the first keep-alive need at most eight round trips together.
+MOVE_SECONDS: Final = 0.5
+MOVE_ROUND_TRIPS: Final = 8
+
+_PROBE_ERRORS: Final = (OSError, ValueError, CoordError, anyio.EndOfStream, anyio.BrokenResourceError)
+
+
+def rank(addresses: Sequence[Address], distances: Mapping[Address, float]) -> list[Address]:
+    """Sort servers by their distances in seconds, but keep the order of servers at equal distances.
+
+    A server without a distance counts as near, so that it is probed.
+
+    >>> a, b, c, d = (Address(host, 2181) for host in "abcd")
+    >>> [each.host for each in rank([a, b, c, d], {a: 0.07, b: 0.002, c: 0.06, d: 0.0001})]
+    ['b', 'd', 'a', 'c']
+    """
+    ranked: list[Address] = []
+    while others := {each: distances.get(each, 0.0) for each in addresses if each not in ranked}:
+        limit = min(others.values()) * (1 + EQUAL_SHARE) + EQUAL_SECONDS
+        ranked += [each for each, distance in others.items() if distance <= limit]
+    return ranked
+
+
+class Placement:
+    """The background task that moves one session; see the module's docstring."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._hosts = session.connector.host_provider
+        self._distances: dict[Address, float] = {}
+        """Shortest round-trip time in seconds to each server that has answered a probe."""
+
+    async def run(self) -> None:
+        """Move the session to its home after the first connection, and each time that it has left its home."""
+        session, first_pause = self._session, FIRST_PAUSE
+        while True:
+            home = await self._find_home(first_pause)
+            arrived_at = anyio.current_time()
+            while session.transport is None or session.transport.address == home:
+                await session.states.wait_changed()
+            was_stable = anyio.current_time() - arrived_at >= STABLE_AFTER
+            first_pause = FIRST_PAUSE if was_stable else min(2 * first_pause, LONGEST_DISTRUST)
+
+    async def _find_home(self, pause: float) -> Address:
+        """Probe and move until the session is at its home or on the way there. Return that server."""
+        session = self._session
+        while True:
+            while session.transport is None:
+                await session.states.wait_changed()
+            # A server that has caught up has this zxid after the pause, even if it is far from the leader.
+            transport, zxid = session.transport, session.last_zxid
+            await anyio.sleep(pause * (1 + session.rng.random()))
+            pause = min(2 * pause, LONGEST_PAUSE)
+            if session.needs_leader or not session.has_extensions:
+                return transport.address
+            if transport is session.transport and not session.is_read_only and await self._is_measured(transport):
+                server = await self._improve(transport, zxid)
+                if server == self._ranking()[0]:
+                    return server
+
+    async def _is_measured(self, transport: Transport) -> bool:
+        """Measure the distance of the current server, unless it is known. Return whether it is known now."""
+        if transport.address not in self._distances:
+            await self._measure(transport.address, 0)
+        return transport.address in self._distances
+
+    def _ranking(self) -> list[Address]:
+        return rank(self._hosts.addresses, self._distances)
+
+    def _before(self, address: Address) -> list[Address]:
+        """Return the servers that rank before `address`, the best server first."""
+        ranking = self._ranking()
+        return ranking[: ranking.index(address)]
+
+    async def _improve(self, transport: Transport, zxid: int) -> Address:
+        """Move to the best server that is ready and has applied `zxid`, if it ranks before the current server.
+
+        Return the server that the session is at, or is moving to.
+        """
+        current, ready = transport.address, set[Address]()
+
+        async def measure(address: Address) -> None:
+            if await self._measure(address, zxid):
+                ready.add(address)
+
+        await for_each(self._before(current), measure)
+        target = next((each for each in self._before(current) if each in ready), None)
+        server = target if target is not None and await self._drain(transport) else current
+        if transport is self._session.transport:
+            self._hosts.reorder([*(each for each in self._ranking() if each != server), server])
+        if server != current:
+            await self._session.move_to(server)
+        return server
+
+    async def _drain(self, transport: Transport) -> bool:
+        """Return whether the session can leave its connection now, without any loss."""
+        session = self._session
+        needed = MOVE_SECONDS + MOVE_ROUND_TRIPS * max(self._distances.values())
+
+        def may_move() -> bool:
+            has_time = session.lifetime.next_loss() - anyio.current_time() > needed
+            return has_time and transport is session.transport and not session.needs_leader
+
+        return may_move() and await transport.drain(needed / 2) and may_move()
+
+    async def _measure(self, address: Address, zxid: int) -> bool:
+        """Update the distance of a server. Return whether the server is ready, and has applied `zxid`."""
+        is_new, applied = address not in self._distances, 0
+        for sample in range(SAMPLES if is_new else 1):
+            await anyio.sleep(SAMPLE_PAUSE if sample else 0)
+            if (answer := await self._probe(address)) is None:
+                return False
+            handshake, seconds = answer
+            server = handshake.server
+            if server is None or server.cluster != self._session.past.cluster or not server.is_ready:
+                return False
+            applied = server.zxid
+            self._distances[address] = min(seconds, self._distances.get(address, inf))
+            if self._distances[address] <= EQUAL_SECONDS:
+                break
+        return applied >= zxid
+
+    async def _probe(self, address: Address) -> tuple[Connected, float] | None:
+        """Return a server's answer to a status-only handshake with its round-trip time, or None after a failure."""
+        session, options = self._session, self._session.options
+        with suppress(*_PROBE_ERRORS), anyio.move_on_after(PROBE_TIMEOUT):
+            ips, _ = await session.connector.resolve(address)
+            if not ips:
+                return None
+            stream = await options.dial(Address(session.rng.choice(ips), address.port))
+            try:
+                if options.tls is not None:
+                    stream = await start_tls(stream, options.tls, address.host)
+                sent_at = anyio.current_time()
+                connection = Connection(Hello(options.session_timeout, is_status_only=True), sent_at)
+                await stream.send(connection.take_bytes())
+                data = await stream.receive(RECEIVE_BYTES)
+                match connection.receive(data, now := anyio.current_time()):
+                    case [Connected() as handshake]:
+                        return handshake, now - sent_at
+            finally:
+                await close_now(stream)
+        return None
