@@ -197,8 +197,8 @@ class Archive:
             )
         if index < manifest.end.index:
             raise OtherCluster(
-                f"the backup in {self.directory} goes up to zxid {manifest.end.index:#x}, and the servers only to"
-                f" {index:#x}: the servers have lost data, so keep this backup; for a new one, name another directory"
+                f"the backup in {self.directory} goes up to zxid {manifest.end.index}, and the servers only to"
+                f" {index}: the servers have lost data, so keep this backup; for a new one, name another directory"
             )
 
     def _publish(self, draft: str, name: str, manifest: Manifest) -> Manifest:

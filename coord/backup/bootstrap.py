@@ -97,8 +97,8 @@ def load(saved: SavedState) -> Machine:
         raise BootstrapError(f"{error}; the release that saved it can load it") from error
     if machine.applied_index != saved.end.index or saved.end.term >= MAX_NUMBER // 2:
         raise BootstrapError(
-            f"the data is damaged: a state at zxid {machine.applied_index:#x} cannot have a log that ends with zxid"
-            f" {saved.end.index:#x} in term {saved.end.term}; use another backup, or the files of another server"
+            f"the data is damaged: a state at zxid {machine.applied_index} cannot have a log that ends with zxid"
+            f" {saved.end.index} in term {saved.end.term}; use another backup, or the files of another server"
         )
     return machine
 

@@ -107,7 +107,7 @@ def _impossible_znodes(machine: Machine) -> Iterator[str]:
         # ZooKeeper takes this mzxid from the name of its dynamic file. The new cluster replaces it.
         mzxid = 0 if path == CONFIG_PATH else znode.mzxid
         if not (0 <= znode.czxid <= last and 0 <= mzxid <= last and 0 <= znode.pzxid <= last):
-            yield f"{_shown(path)} has a zxid that is negative, or after the last transaction ({last:#x})"
+            yield f"{_shown(path)} has a zxid that is negative, or after the last transaction ({last})"
         if not (0 <= znode.ctime_ms < _MAX_WALL_MS and 0 <= znode.mtime_ms < _MAX_WALL_MS):
             yield f"{_shown(path)} has a time before 1970, or centuries in the future"
         if znode.renewed_ms > machine.clock_ms:
@@ -136,7 +136,7 @@ def _impossible_leases(machine: Machine) -> Iterator[str]:
 def _impossible_rest(machine: Machine) -> Iterator[str]:
     """Yield a description of each impossible value outside the znodes and leases."""
     if machine.applied_index + INDEX_JUMP >= MAX_NUMBER // 2:
-        yield f"no zxids are left after {machine.applied_index:#x}"
+        yield f"no zxids are left after {machine.applied_index}"
     if machine.clock_ms >= _MAX_COUNT:
         yield f"the lease clock is at {machine.clock_ms:,} ms"
     if not all(machine.merging.numbers.values()):

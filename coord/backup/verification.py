@@ -25,7 +25,7 @@ def verify(files: ReadableFiles) -> str:
     if isinstance(saved, Survivor):
         _check_rest(files, saved)
     machine = load(saved)
-    description = f"cluster {saved.cluster:016x} up to zxid {saved.end.index:#x}, {len(machine.znodes):,} znodes"
+    description = f"cluster {saved.cluster:016x} up to zxid {saved.end.index}, {len(machine.znodes):,} znodes"
     if dropped := validate(machine):
         description += f"; a new cluster would lack {len(dropped):,} invalid parts, such as {dropped[0]}"
     return description

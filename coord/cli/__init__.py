@@ -3,7 +3,7 @@
     servers      run a server; inspect and operate a running cluster
     recovery     backups, data directories, and repairs of replicated state
     znodes       read and change znodes, ACLs, policies, quotas, leases and sessions, and show their history
-    subtrees     export and load a subtree as JSON
+    subtrees     export and import a subtree as JSON
     locks        run another program while holding a lock
     demo         local clusters for trying coord out
     bench        the load generator
@@ -30,30 +30,23 @@ from coord.version import __version__
 
 # Section of `coord --help` → command → (location, summary). The location is MODULE:ATTRIBUTE, relative to this package.
 SECTIONS = {
-    "Servers": {
-        "serve": ("servers.serve:serve", "Run one server; without options, a cluster of one."),
-        "dev": ("demo.dev:dev", "Run three servers on this machine until Ctrl-C."),
+    "Start": {
         "demo": ("demo.demo:demo", "Watch a cluster elect leaders and survive their failures."),
+        "dev": ("demo.dev:dev", "Run three servers on this machine until Ctrl-C."),
+        "serve": ("servers.serve:serve", "Run one server; without options, a cluster of one."),
+    },
+    "Locks": {
+        "lock": ("locks.lock:lock", "Run a command while holding a lock."),
+        "elect": ("locks.elect:elect", "Keep a command running on exactly one machine."),
+        "once": ("locks.once:once", "Run a command on one machine per period."),
+    },
+    "Inspect": {
         "status": ("servers.status:status", "Show the members of a cluster: roles, indexes, sessions, leases."),
         "top": ("servers.top:top", "Watch a cluster: locks, their holders, waiting clients, events."),
+        "history": ("znodes.history:history", "Show the past holders of a lock, or the past values of a znode."),
         "doctor": ("servers.doctor.command:doctor", "Check servers, configuration and machine; suggest remedies."),
     },
-    "Operate": {
-        "member": ("servers.member:member", "List, add, remove, replace members; transfer leadership."),
-        "snapshot": ("servers.snapshot:snapshot", "Have a server write a snapshot now."),
-        "backup": ("recovery.backup:backup", "Save a cluster while it serves, whole or incrementally."),
-        "restore": ("recovery.restore:restore", "Create a new cluster from a backup."),
-        "recover": ("recovery.recover:recover", "Create a new cluster after the loss of a majority."),
-        "verify": ("recovery.verify:verify", "Check backups and data directories for damage."),
-        "prove": ("servers.prove:prove", "Verify that the log of a cluster was not changed."),
-        "repair": ("recovery.repair:repair", "Start a single server without its damaged data."),
-        "skip": ("recovery.skip:skip", "Skip a log entry that no member can apply."),
-        "replicated": ("recovery.replicated:replicated", "Show replicated state as JSON; skip a command."),
-        "erase-history": ("servers.erase_history:erase_history", "Erase the history of all znodes on all members."),
-        "digest": ("servers.digest:digest", "Print the digest of a password, for the super user or an ACL."),
-        "import": ("recovery.zookeeper_import:import_", "Create a new cluster from ZooKeeper's data."),
-    },
-    "Look and change": {
+    "Znodes": {
         "ls": ("znodes.listing:ls", "List the children of a znode."),
         "tree": ("znodes.listing:tree", "Show a znode and its descendants."),
         "get": ("znodes.reading:get", "Write a znode's data to stdout."),
@@ -62,27 +55,36 @@ SECTIONS = {
         "create": ("znodes.writing:create", "Create a znode."),
         "put": ("znodes.writing:put", "Write a znode's data, and create the znode if necessary."),
         "rm": ("znodes.rm:rm", "Delete znodes, optionally with all descendants."),
+        "watch": ("znodes.watch:watch", "Print changes as they happen, or run a command for each."),
         "export": ("subtrees.commands:export", "Print a subtree as JSON."),
-        "load": ("subtrees.commands:load", "Make a subtree equal to an exported file, or show the differences."),
+        "import": ("subtrees.commands:import_", "Make a subtree equal to an exported file, or show the differences."),
         "acl": ("znodes.acl:acl", "Show or replace a znode's ACL."),
         "policy": ("znodes.policy:policy", "Choose how a subtree is read and replicated: chain, crdt."),
         "quota": ("znodes.quota:quota", "Limit the znodes and bytes of a subtree."),
-        "watch": ("znodes.watch:watch", "Print changes as they happen, or run a command for each."),
-        "history": ("znodes.history:history", "Show the past holders of a lock, or the past values of a znode."),
         "lease": ("znodes.leases:lease", "List, show and revoke leases."),
-        "session": ("znodes.leases:session", "List sessions, and close any of them."),
+        "session": ("znodes.leases:session", "List, show and revoke sessions."),
     },
-    "Use": {
-        "shell": ("shell:shell", "Run commands in one session, at a prompt or from a script."),
-        "lock": ("locks.lock:lock", "Run a command while holding a lock."),
-        "elect": ("locks.elect:elect", "Keep a command running on exactly one machine."),
-        "once": ("locks.once:once", "Run a command on one machine per period."),
+    "Operate": {
+        "member": ("servers.member:member", "List, add, remove, replace members; transfer leadership."),
+        "backup": ("recovery.backup:backup", "Save a cluster while it serves, whole or incrementally."),
+        "restore": ("recovery.restore:restore", "Create a new cluster from a backup."),
+        "verify": ("recovery.verify:verify", "Check backups and data directories for damage."),
+        "snapshot": ("servers.snapshot:snapshot", "Have a server write a snapshot now."),
+        "prove": ("servers.prove:prove", "Verify that the log of a cluster was not changed."),
+        "erase-history": ("servers.erase_history:erase_history", "Erase the history of all znodes on all members."),
+        "digest": ("servers.digest:digest", "Print the digest of a password, for the super user or an ACL."),
+        "migrate": ("recovery.migrate:migrate", "Create a new cluster from ZooKeeper's data."),
     },
     "Measure": {
         "tour": ("demo.tour:tour", "Compare the ways to replicate data, healthy and partitioned."),
         "bench": ("bench.command:bench", "Measure any servers that speak ZooKeeper's protocol."),
     },
-    "Help": {
+    "Recover": {
+        "recovery": ("recovery.group:recovery", "Rebuild a cluster, repair a server, or skip a log entry."),
+        "replicated": ("recovery.replicated:replicated", "Show replicated state as JSON; skip a command."),
+    },
+    "Other": {
+        "shell": ("shell:shell", "Run commands in one session, at a prompt or from a script."),
         "completion": ("completion:completion", "Print the completion script for a shell."),
         "exit-codes": ("common.exit_codes:exit_codes", "Explain the exit codes."),
     },

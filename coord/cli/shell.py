@@ -28,7 +28,7 @@ HISTORY_LINES: Final = 1000
 ENDINGS: Final = ("exit", "quit")
 # Commands that run inside the shell. The others fork, take over signals or the terminal, or use no cluster.
 OFFERED: Final = (
-    *SECTIONS["Look and change"], "status", "member", "snapshot", "backup", "prove", "erase-history", "exit-codes",
+    *SECTIONS["Znodes"], "status", "history", "member", "snapshot", "backup", "prove", "erase-history", "exit-codes",
 )  # fmt: skip
 
 

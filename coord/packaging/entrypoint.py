@@ -1,6 +1,6 @@
 """Entry point of the container image: `coord serve`, with defaults from the configuration of ZooKeeper's images.
 
-Arguments are options of `coord serve`, or another program to run, such as `coord import …`.
+Arguments are options of `coord serve`, or another program to run, such as `coord migrate …`.
 """
 
 import os

@@ -38,7 +38,7 @@ def verified(directory: Path) -> str:
 @pytest.mark.parametrize("build", [member, backup])
 def test_changed_byte_is_found(build: Callable[[Path], Path], tmp_path: Path) -> None:
     directory = build(tmp_path / "data")
-    assert "up to zxid 0x2c, " in verified(directory)
+    assert "up to zxid 44, " in verified(directory)
     rng = Random(1)
     for file in sorted(directory.rglob("*")):
         if not file.is_file() or file.resolve().name == "lock":
@@ -52,7 +52,7 @@ def test_changed_byte_is_found(build: Callable[[Path], Path], tmp_path: Path) ->
             with pytest.raises((StorageError, BackupError)):
                 verified(directory)
         file.write_bytes(content)
-    assert "up to zxid 0x2c, " in verified(directory)
+    assert "up to zxid 44, " in verified(directory)
 
 
 def test_other_directory_is_refused(tmp_path: Path) -> None:

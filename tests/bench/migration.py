@@ -84,7 +84,7 @@ def start_imports(layout: Layout, sources: Sequence[Path], stopped: Path) -> lis
         sys.executable,
         "-m",
         "coord",
-        "import",
+        "migrate",
         *map(str, sources),
         "--prepare-until",
         str(stopped),

@@ -37,7 +37,7 @@ USES: Final = {
     "tree": "/",
     "get": "/flood",
     "export": "/flood",
-    "load": "{directory}/flood.json --dry-run --prune",
+    "import": "{directory}/flood.json --dry-run --prune",
     "stat": "/flood",
     "history": "/flood --recursive",
     "set": "/flood a",
@@ -55,7 +55,8 @@ USES: Final = {
     "lease show": "{session}",
     "lease revoke": "{lease}",
     "session list": "",
-    "session close": "{session}",
+    "session show": "{session}",
+    "session revoke": "{session}",
     "rm": "-r --yes /flood",
     "erase-history": "--yes",
 }
@@ -63,7 +64,7 @@ USES: Final = {
 
 WITHOUT_LISTS: Final = {
     *("serve", "dev", "demo", "tour", "bench", "completion", "exit-codes", "digest"),  # they read no cluster
-    *("restore", "recover", "verify", "repair", "skip", "import"),  # they read files
+    *("restore", "verify", "migrate", "recovery rebuild", "recovery repair", "recovery skip"),  # they read files
     *("member add", "member remove", "member replace", "member move", "member transfer"),  # they read the status
     *("shell", "watch", "lock", "elect", "once"),  # they use the paths of their user's application
     *("replicated show", "replicated skip"),  # `recovery/test_replicated.py` has their hostile data

@@ -31,7 +31,7 @@ def commands(directory: Path, *options: str) -> Iterator[tuple[Shell, dict[tuple
                 ("snapshot",): 0,
                 ("backup", str(directory / "backup")): 0,
                 ("member", "remove", "1"): 1,  # the last voter cannot be removed
-                ("session", "close", hex(client.session_id)): 0,
+                ("session", "revoke", hex(client.session_id)): 0,
             },
         )
 

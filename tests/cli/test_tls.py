@@ -24,7 +24,8 @@ pytestmark = pytest.mark.e2e
 
 WITHOUT_CLUSTER = {
     *("serve", "dev", "demo", "tour"),  # they start their own servers
-    *("restore", "recover", "verify", "repair", "skip", "import", "digest", "completion", "exit-codes"),
+    *("restore", "verify", "migrate", "recovery"),
+    *("digest", "completion", "exit-codes"),
 }
 ARGUMENTS = {
     "erase-history": "--yes",
@@ -38,14 +39,15 @@ ARGUMENTS = {
     "backup": "saved",
     "set": "/a value",
     "put": "/a value",
-    "load": "subtree.json",
+    "import": "subtree.json",
     "acl set": "/a world:anyone:cdrwa",
     "policy set": "/a reads=any",
     "quota set": "/a --max-znodes 9",
-    "watch": "/a --initial --count 1",
+    "watch": "/a --initial --max 1",
     "lease show": "9999",
     "lease revoke": "9999",
-    "session close": "9999",
+    "session show": "9999",
+    "session revoke": "9999",
     "lock": "/lock -- true",
     "elect": "/lock --once -- true",
     "once": "/once --every 60 -- true",

@@ -26,6 +26,7 @@ from tests.backup.building import History
 from tests.backup.zookeeper_import.sample_files import snapshot, written
 from tests.cli.commands import TEST_TIMEOUT, Ended, Shell
 from tests.cli.streams import Kind, Streams, run, signalling
+from tests.waiting import wait_until
 
 LONG: Final = "/" + "long" * 50
 """A path that is wider than any default width."""
@@ -69,13 +70,13 @@ ROWS: Final = [
     Row("snapshot", "snapshot"),
     Row("backup new", "saved a full backup"),
     Row("restore given-backup --data new", "of the new cluster"),
-    Row("recover given-member --yes --data new", "of the new cluster"),
+    Row("recovery rebuild given-member --yes --data new", "of the new cluster"),
     Row("verify given-backup", "intact"),
     Row("prove", ":"),
-    Row("repair given-member --yes", "is not damaged"),
-    Row("skip 20 given-member --yes", "entry 20"),
+    Row("recovery repair given-member --yes", "is not damaged"),
+    Row("recovery skip 20 given-member --yes", "entry 20"),
     Row("digest bob", "bob:", moment=IMPORTING.format("hashlib")),
-    Row("import given-zookeeper --log-dir given-zookeeper/version-2 --data new", "of the new cluster"),
+    Row("migrate given-zookeeper --log-dir given-zookeeper/version-2 --data new", "of the new cluster"),
     Row("ls -l /", LONG[1:]),
     Row("tree /", LONG[1:]),
     Row("get /a", "value"),
@@ -87,7 +88,7 @@ ROWS: Final = [
     Row("history {long}", LONG),
     Row("erase-history --yes", ""),
     Row("export /", LONG[1:]),
-    Row("load given.json --dry-run", "/a"),
+    Row("import given.json --dry-run", "/a"),
     Row("acl get /a", "world:anyone"),
     Row("acl set /a world:anyone:r", "1"),
     Row("policy set /a reads=linearizable", ""),
@@ -104,7 +105,8 @@ ROWS: Final = [
     Row("lease show {lease}", LONG),
     Row("lease revoke {lease}", ""),
     Row("session list", LONG),
-    Row("session close {session}", ""),
+    Row("session show {session}", LONG),
+    Row("session revoke {session}", ""),
     Row("shell given-script", "value"),
     Row("lock /l -- echo done", "done"),
     Row(f"lock /l {LINGERS}", "", 128 + signal.SIGTERM, stop_at="started"),

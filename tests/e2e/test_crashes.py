@@ -149,7 +149,7 @@ async def test_damaged_log_is_named_and_prevents_start(tmp_path: Path) -> None:
         segment.write_bytes(damaged)
         text = refusal("--data", str(tmp_path / "member-1"))
         assert "0000000001.wal, offset" in text
-        assert "`coord repair " in text
+        assert "`coord recovery repair " in text
 
 
 async def test_port_in_use_is_named(tmp_path: Path) -> None:

@@ -61,12 +61,12 @@ class Operator:
 
     async def recover(self) -> None:
         await self._cluster.kill(1)
-        await self._start_new_cluster("recover", shutil.move(self._data, f"{self._data}-survivor"), "--yes")
+        await self._start_new_cluster("recovery", "rebuild", shutil.move(self._data, f"{self._data}-survivor"), "--yes")
 
     async def export_and_load(self) -> None:
         exported = await self._coord("export", ROOT)
         await self.delete()
-        await self._coord("load", "-", stdin=exported)
+        await self._coord("import", "-", stdin=exported)
 
     async def fill_quota(self) -> None:
         await self._coord("quota", "set", ROOT, "--max-znodes", 1, "--max-bytes", 1)

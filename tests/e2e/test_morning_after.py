@@ -83,6 +83,6 @@ async def test_each_member_names_the_killed_holder_and_a_deleted_subtree_returns
             assert document["gap"] is None
             assert (await run(member, "export", "/shop", "--at", before)).stdout == original
         file.write_bytes((await run(shell, "export", "/shop", "--at", before)).stdout)
-        assert "create /shop/items/599" in (await run(shell, "load", str(file), "--dry-run")).lines
-        await run(shell, "load", str(file))
+        assert "create /shop/items/599" in (await run(shell, "import", str(file), "--dry-run")).lines
+        await run(shell, "import", str(file))
         assert (await run(shell, "export", "/shop")).stdout == original

@@ -556,7 +556,7 @@ class Session:
         if server is None:
             return self._check_past(transport, NO_CLUSTER, None)
         if self.past.cluster == NO_CLUSTER and handshake.session_id == self.session_id:
-            self.past.cluster = server.cluster  # `coord import` has taken over ZooKeeper's data with this session
+            self.past.cluster = server.cluster  # `coord migrate` has taken over ZooKeeper's data with this session
         return self._check_past(transport, server.cluster, None if handshake.is_read_only else server.zxid)
 
     def _on_answered(self, connection: Connection, request: Request) -> None:

@@ -50,7 +50,7 @@ import anyio
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.changes import HistoryCursor
 from coord_client._runtime.callbacks import call_listener
-from coord_client._runtime.event_loop import Event, Mailbox, new_event
+from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.misuse import async_only, scope_function
 from coord_client._runtime.retry import RETRY_PAUSE
 from coord_client._runtime.streams import Stream

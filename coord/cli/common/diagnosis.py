@@ -16,7 +16,9 @@ MAX_SILENCE_MS: Final = 1000  # time without a message from a member to the lead
 _ANSWERS_OF_MEMBERS: Final = frozenset(each.value for each in AuthFailure if each is not AuthFailure.NO_MEMBER)
 """Link problems which show that the other member runs."""
 
-_RECOVER: Final = "stop the remaining members, and make a new cluster of their directories with `coord recover`"
+_RECOVER: Final = (
+    "stop the remaining members, and make a new cluster of their directories with `coord recovery rebuild`"
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,14 +8,13 @@ from typing import Final
 import click
 
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.common.parameters import Parsed
+from coord.cli.common.parameters import Parsed, is_zxid, parse_zxid
 from coord.cli.common.znode_documents import iso_time
 from coord.server.configuration.durations import parse_duration
 from coord_client import Client, Moment, PastZnode
 
 FORMS: Final = "a zxid, a time such as 14:30 or 2025-03-01T14:30Z, or a duration such as 2h"
 
-_ZXID: Final = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]+").fullmatch
 _TIME_OF_DAY: Final = re.compile(r"[0-9]{1,2}:[0-9]{2}").match
 
 
@@ -29,10 +28,8 @@ def parse_moment(text: str, now: datetime) -> int | datetime:
     >>> [str(parse_moment(text, now)) for text in ("26", "0x1a", "1h30m", "23:15Z")]
     ['26', '26', '2025-03-01 07:30:00+00:00', '2025-02-28 23:15:00+00:00']
     """
-    if _ZXID(text):
-        if (zxid := int(text, 16 if "x" in text.lower() else 10)) >= 2**63:
-            raise ValueError(f"{text!r}: a zxid has at most 63 bits")
-        return zxid
+    if is_zxid(text):
+        return parse_zxid(text)
     with suppress(ValueError, OverflowError):
         if _TIME_OF_DAY(text):
             return _latest(time.fromisoformat(text if text[2] == ":" else f"0{text}"), now)

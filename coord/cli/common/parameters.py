@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+is_zxid: Final = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]+").fullmatch
 _NEGATIVE_NUMBER: Final = re.compile(r"-[0-9]+(\.[0-9]+)?").fullmatch
 
 
@@ -48,6 +49,19 @@ class Duration(click.FloatRange):
         except ValueError as error:
             self.fail(str(error), param, ctx)
         return super().convert(seconds, param, ctx)
+
+
+def parse_zxid(text: str) -> int:
+    """Parse a zxid: in decimal as all commands print it, or in hexadecimal as zkCli prints it. Raises `ValueError`.
+
+    >>> parse_zxid("26"), parse_zxid("0x1A")
+    (26, 26)
+    """
+    if not is_zxid(text):
+        raise ValueError(f"{text!r}: expected a zxid, such as the mzxid of `coord stat`")
+    if (zxid := int(text, 16 if "x" in text.lower() else 10)) >= 2**63:
+        raise ValueError(f"{text!r}: a zxid has at most 63 bits")
+    return zxid
 
 
 class Parsed(click.ParamType[T]):

@@ -73,7 +73,7 @@ def _saved_at(manifest: Manifest) -> str:
 
 def _summary(done: BackupResult) -> str:
     manifest = done.manifest
-    where = f"cluster {manifest.cluster:016x} up to zxid {manifest.end.index:#x}"
+    where = f"cluster {manifest.cluster:016x} up to zxid {manifest.end.index}"
     if not done.size:
         return f"nothing new: {where} was saved before"
     if done.whole is None:

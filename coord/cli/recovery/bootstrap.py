@@ -1,4 +1,4 @@
-"""Common parts of `coord restore`, `recover` and `import`, which create one member of a new cluster from saved data."""
+"""Common parts of `coord restore`, `recovery rebuild` and `migrate`, which create one member of a new cluster."""
 
 import json
 import secrets
@@ -126,7 +126,7 @@ class BootstrapPlan:
         click.echo(
             f"member {self.new.member} of the new cluster {restored.cluster.id:016x} is in {self.data}: "
             f"{len(machine.znodes):,} znodes,\n{restored.ended:,} sessions and leases ended, zxids continue from "
-            f"{restored.log_id.index:#x}"
+            f"{restored.log_id.index}"
         )
         self._print_other_commands([*command_line, *(["--drop-invalid"] if self.drops_invalid else [])], bootstrap_time)
 

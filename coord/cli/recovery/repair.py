@@ -1,4 +1,4 @@
-"""`coord repair`: let a server without other members start again although it has lost data."""
+"""`coord recovery repair`: let a server without other members start again although it has lost data."""
 
 from contextlib import closing
 from pathlib import Path
@@ -48,7 +48,7 @@ def repair(*, directory: Path, member: int, yes: bool) -> None:
             listed = ", ".join(map(str, others))
             raise BootstrapError(
                 f"member {member} restores its lost data from members {listed} when it starts; if most of them are "
-                "permanently lost, use `coord recover`"
+                "permanently lost, use `coord recovery rebuild`"
             )
         if not yes:
             click.confirm("Continue without the lost data?", abort=True, err=True)

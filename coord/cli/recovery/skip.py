@@ -1,4 +1,4 @@
-"""`coord skip`: restart members without a log entry that they cannot apply."""
+"""`coord recovery skip`: restart members without a log entry that they cannot apply."""
 
 from contextlib import ExitStack
 from pathlib import Path

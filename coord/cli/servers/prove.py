@@ -3,7 +3,7 @@
 import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options
-from coord.cli.common.parameters import Parsed
+from coord.cli.common.parameters import Parsed, parse_zxid
 from coord_protocol.errors import LocalProtocolError
 from coord_protocol.history import HistoryHead
 
@@ -11,7 +11,7 @@ from coord_protocol.history import HistoryHead
 @click.command()
 @click.argument("head", type=Parsed("HEAD", HistoryHead.parse, LocalProtocolError), required=False)
 @click.option(
-    "--zxid", type=Parsed("ZXID", lambda text: int(text, 0)), default="0", show_default=False,
+    "--zxid", type=Parsed("ZXID", parse_zxid), default="0", show_default=False,
     help="A write that the history must contain: the mzxid of `coord stat`.",
 )  # fmt: skip
 @cluster_options

@@ -24,4 +24,4 @@ def snapshot(cluster: ClusterOptions, *, as_json: bool) -> None:
         click.echo(json.dumps({"zxid": taken.zxid, "bytes": taken.file_bytes}))
     else:
         size = f", {taken.file_bytes:,} bytes" if taken.file_bytes else ""
-        click.echo(f"snapshot of zxid {taken.zxid:#x} is on the disk{size}")
+        click.echo(f"snapshot of zxid {taken.zxid} is on the disk{size}")

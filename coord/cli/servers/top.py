@@ -54,8 +54,8 @@ def top(
     """Watch a cluster: locks, leases and their holders, waiting clients, members, rates, events and the tree.
 
     The keys 1, 2 and 3 show the holders, the events and the tree. Enter opens the selected row, for example the
-    timeline of a lock, and Escape returns. / filters, s sorts, p pauses, ? shows help, q quits. Operators can close a
-    session or revoke a lease with x, after a confirmation.
+    timeline of a lock, and Escape returns. / filters, s sorts, p pauses, ? shows help, q quits. Operators can revoke
+    a session or a lease with x, after a confirmation.
 
     The view keeps running when servers fail, and reconnects to them later. It uses no colours if NO_COLOR is set.
     """

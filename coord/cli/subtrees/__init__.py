@@ -1,1 +1,1 @@
-"""`coord export` and `coord load`: a subtree as a JSON file."""
+"""`coord export` and `coord import`: a subtree as a JSON file."""

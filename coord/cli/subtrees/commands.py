@@ -1,4 +1,4 @@
-"""`coord export` and `coord load`: save a subtree as JSON, and make a subtree equal to such a file."""
+"""`coord export` and `coord import`: save a subtree as JSON, and make a subtree equal to such a file."""
 
 import json
 from typing import IO
@@ -32,7 +32,7 @@ acls_option = click.option("--acls/--no-acls", default=True, show_default=True, 
 @acls_option
 @cluster_options
 def export(cluster: ClusterOptions, *, path: str, at: Moment | None, acls: bool) -> None:
-    """Print a subtree as JSON, for version control or for `coord load`.
+    """Print a subtree as JSON, for version control or for `coord import`.
 
     The output has one line for each znode, with its data, and with its ACL unless that is world:anyone:cdrwa. Ephemeral
     znodes and /zookeeper are left out. Containers and znodes with a TTL appear as ordinary znodes.
@@ -40,11 +40,11 @@ def export(cluster: ClusterOptions, *, path: str, at: Moment | None, acls: bool)
     The output is the state of one moment, with the counters that queues and logs need. On ZooKeeper, the export fails
     if the subtree keeps changing.
 
-    With --at, the output is the state of a past moment. To return to that state, preview the changes, and load them:
+    With --at, the output is the state of a past moment. To return to that state, preview the changes, and import them:
 
     \b
         coord export /config --at 2h > before.json
-        coord load before.json --prune --reset-acls --dry-run
+        coord import before.json --prune --reset-acls --dry-run
 
     Exits with 1 if the znode does not exist or is ephemeral, or if the history does not reach back to --at. Exits with
     4 if an ACL hides a part of the subtree.
@@ -68,16 +68,16 @@ def export(cluster: ClusterOptions, *, path: str, at: Moment | None, acls: bool)
         click.echo(f"note: left out {len(stored) - len(znodes):,} ephemeral znodes", err=True)
 
 
-@click.command()
+@click.command("import")
 @click.argument("file", type=click.File("rb"))
 @click.argument("path", type=znode_path(), required=False)
-@click.option("-n", "--dry-run", is_flag=True, help="Show the differences, and change nothing.")
+@click.option("--dry-run", is_flag=True, help="Show the differences, and change nothing.")
 @click.option("--prune", is_flag=True, help="Also delete the znodes that FILE lacks, except ephemeral znodes.")
 @acls_option
 @click.option("--reset-acls", is_flag=True, help="Give world:anyone:cdrwa to the znodes for which FILE has no ACL.")
 @json_option
 @cluster_options
-def load(
+def import_(
     cluster: ClusterOptions,
     *,
     file: IO[bytes],
@@ -97,11 +97,11 @@ def load(
     --reset-acls, both get the open ACL that they had in the export. Do not combine it with a file from --no-acls.
 
     Changed ACLs are written first, or last if they only forbid writes. All other changes are one transaction, unless
-    they have more than about 0.5 MB. If a larger load is interrupted, run it again.
+    they have more than about 0.5 MB. If a larger import is interrupted, run it again.
 
     To copy CRDT znodes, set their policy on the target first. They are written one by one, after the transaction.
 
-    Queues and logs continue with their order. If that is impossible, the load exits with 1 and changes nothing.
+    Queues and logs continue with their order. If that is impossible, the import exits with 1 and changes nothing.
 
     Exits with 2 if FILE is invalid, and with 1 if another client changes one of the znodes meanwhile.
     """
@@ -149,7 +149,7 @@ def _read_file(file: IO[bytes], path: str | None, chroot: str, *, with_acls: boo
         message = f"{name}: {error}; `coord export` shows the form of this file"
         raise Failure(message, ExitCode.USAGE) from None
     if document.is_chroot and not (path or chroot):  # --prune would delete the data of all other applications
-        message = f"{name}: was exported from a chroot, and would be loaded into the cluster's root; give PATH"
+        message = f"{name}: was exported from a chroot, and would be imported into the cluster's root; give PATH"
         raise Failure(message, ExitCode.USAGE)
     return root, wanted
 
@@ -165,10 +165,10 @@ def _write(cluster: ClusterOptions, changes: list[Difference], tally: Tally, *, 
     try:
         cluster.run(write, is_list=True)
     except Failure as error:
-        remedy = "`coord load --dry-run` shows what is left"
+        remedy = "`coord import --dry-run` shows what is left"
         message = f"{error.message}\n{tally.done:,} of {len(changes):,} changes are known to be written; {remedy}"
         if any(change.old and change.new_acl for change in changes):
             message += "\nchanged ACLs are written first, so they may already apply"
         if error.exit_code == ExitCode.NOT_PERMITTED and any(change.new_acl for change in changes):
-            message += "\nthe ACLs in the file also apply to this load: use credentials that they allow to write"
+            message += "\nthe ACLs in the file also apply to this import: use credentials that they allow to write"
         raise Failure(message, error.exit_code) from None

@@ -4,8 +4,8 @@ A queue needs a next sequence number above the numbers of its items. A log needs
 of its `GAPLESS` znodes, and the version of their parent. Other counters are not exported, because they would make the
 files of equal configurations differ.
 
-Each created child advances its parent's counter. So a load first raises that counter to the file's value minus the
-number of missing children. An interrupted load then leaves a state from which the next load continues.
+Each created child advances its parent's counter. So an import first raises that counter to the file's value minus the
+number of missing children. An interrupted import then leaves a state from which the next import continues.
 """
 
 from collections import defaultdict
@@ -27,7 +27,7 @@ distance, the name is taken to end with another kind of number, such as a time."
 
 
 class Counters(NamedTuple):
-    """The values to which a load raises the counters of a znode. -1 leaves a counter as it is."""
+    """The values to which an import raises the counters of a znode. -1 leaves a counter as it is."""
 
     version: int = -1
     creates: int = -1
@@ -55,7 +55,7 @@ def exported_contents(stored: Mapping[str, StoredZnode]) -> dict[str, Content]:
 def find_counters(
     stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content], *, prunes: bool, can_raise: bool
 ) -> dict[str, Counters]:
-    """Return the counters that a load must raise. Raises `Failure` if a queue or a log would be wrong afterwards."""
+    """Return the counters that an import must raise. Raises `Failure` if a queue or a log would be wrong afterwards."""
     old_children, new_children = _by_parent(_persistent(stored)), _by_parent(wanted)
     raised = {}
     for path, new in wanted.items():
@@ -76,21 +76,21 @@ def find_counters(
                 raise _other_log(path)
             if not prunes and new_children[path] and (rivals := _numbered(others, new.next_sequence)):
                 problem = "is not the file's sequential znode with this number, so items would be lost or out of order"
-                raise Failure(f"{min(rivals)}: {problem}; load into another path, or add --prune", ExitCode.NO)
+                raise Failure(f"{min(rivals)}: {problem}; import into another path, or add --prune", ExitCode.NO)
             if reached < new.next_sequence:
                 counters = counters._replace(creates=new.next_sequence - missing)
                 numbers = _numbered(new_children[path], new.next_sequence).values()
                 is_needed |= path.endswith(GAPLESS) or reached <= max(numbers, default=-1)
         if is_needed and not can_raise:
             problem = "needs its sequence numbers or its version, which ZooKeeper cannot set"
-            raise Failure(f"{path}: {problem}; load the file into a coord cluster", ExitCode.NO)
+            raise Failure(f"{path}: {problem}; import the file into a coord cluster", ExitCode.NO)
         if can_raise and counters != Counters():
             raised[path] = counters
     return raised
 
 
 def _other_log(path: str) -> Failure:
-    remedy = "load into another path, or stop the log's programs and delete the subtree first"
+    remedy = "import into another path, or stop the log's programs and delete the subtree first"
     return Failure(f"{path}: belongs to a log with other entries than the file has; {remedy}", ExitCode.NO)
 
 

@@ -1,4 +1,4 @@
-"""Load znodes into CRDT subtrees, which have no transactions, and whose writes are not the new values."""
+"""Import znodes into CRDT subtrees, which have no transactions, and whose writes are not the new values."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""The file that `coord export` writes and `coord load` reads.
+"""The file that `coord export` writes and `coord import` reads.
 
     {
       "path": "/app",

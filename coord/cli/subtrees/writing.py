@@ -1,4 +1,4 @@
-"""Write the changes of a load.
+"""Write the changes of an import.
 
 The requests are built here, because the client's API has neither null data nor `raiseCounters`.
 """

@@ -4,7 +4,7 @@
     reading     reads the znodes that contain the names of holders
     past        follows the servers' history of changes, for the events about holders
     inspection  reads the data of one page: the timeline of a lock, a directory, or the versions of a znode
-    revocation  closes a session or revokes a lease
+    revocation  revokes a session or a lease
     holdings    turns the list of sessions and leases into locks, elections, semaphores and groups
     events      merges the events that the members report, and turns past holders into events
     history     turns consecutive samples into rates, and returns the model

@@ -1,4 +1,4 @@
-"""The question before a session is closed or a lease is revoked.
+"""The question before a session or a lease is revoked.
 
 Names and paths come from clients. They are indented on lines of their own, so that they can neither displace nor
 imitate the line with the id.
@@ -19,9 +19,8 @@ def question(model: ClusterView, target: QueuedZnode, width: int, room: int) -> 
     lease = target.lease
     leases = (each.lease for holding in model.holdings for each in holding.contenders)
     current = next((each for each in leases if each.lease_id == lease.lease_id), None)
-    verb = "close" if lease.kind == "session" else "revoke"
     lines: list[Line] = [
-        [(f" {verb} {lease.kind} {lease.lease_id:#x}?", TROUBLE)],
+        [(f" revoke {lease.kind} {lease.lease_id:#x}?", TROUBLE)],
         [("   name ", LABEL), (shortened(target.name, width - 8, is_path=True), "")],
     ]
     if lease.address:

@@ -1,4 +1,4 @@
-"""Closes a session or revokes a lease for the operator, through the sessions that `poll` has opened."""
+"""Revokes a session or a lease for the operator, through the sessions that `poll` has opened."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -20,7 +20,6 @@ NOT_OPERATOR: Final = (
 async def end(clients: Sequence[Client], lease: LeaseInfo, cluster_id: str) -> str:
     """End a session or lease of the cluster `cluster_id`, and return the outcome as a message."""
     what = f"{lease.kind} {lease.lease_id:#x}"
-    ended = "closed" if lease.kind == "session" else "revoked"
     if any(client.session_id == lease.lease_id for client in clients):
         return f"{what} belongs to this coord top; quit to close it"
     reason = "no server of its cluster answers; try again later"
@@ -32,17 +31,17 @@ async def end(clients: Sequence[Client], lease: LeaseInfo, cluster_id: str) -> s
                 continue
             try:
                 await client.admin.revoke_lease(lease.lease_id)
-                return f"{ended} {what}"
+                return f"revoked {what}"
             except NoLease:
                 return f"{what} has already ended"
             except NotOperator:
                 reason = NOT_OPERATOR
             except CoordError as error:
                 if not error.definite:
-                    return f"{what} may have been {ended}; check the list: {error}"
+                    return f"{what} may have been revoked; check the list: {error}"
                 reason = str(error)
-        return f"{what} was not {ended}: {reason}"
-    return f"{what} may have been {ended}; check the list: no answer in {END_TIMEOUT:g} s"
+        return f"{what} was not revoked: {reason}"
+    return f"{what} may have been revoked; check the list: no answer in {END_TIMEOUT:g} s"
 
 
 async def _is_in_cluster(client: Client, cluster_id: str) -> bool:

@@ -200,7 +200,7 @@ def _help() -> list[Line]:
         ("↑↓ j k", "move; also page keys, home"),
         ("enter esc", "open the row; go back"),
         ("/", "filter the list"),
-        ("x", "close session, revoke lease"),
+        ("x", "revoke session or lease"),
         ("s a", "sort; list idle sessions"),
         ("v t", "value, timeline in the tree"),
         ("p", "pause the screen"),

@@ -1,4 +1,4 @@
-"""`coord lease` and `coord session`: list leases and sessions, and end any of them."""
+"""`coord lease` and `coord session`: list leases and sessions, and revoke any of them."""
 
 import json
 from collections.abc import Sequence
@@ -20,7 +20,6 @@ from coord_protocol.errors import NoLease
 Kind = Literal["lease", "session"]
 
 _MAX_ID: Final = 2**63 - 1
-_COMMAND_TO_END: Final[dict[str, str]] = {"lease": "coord lease revoke", "session": "coord session close"}
 
 
 def parse_id(text: str) -> int:
@@ -107,9 +106,9 @@ def revoke(cluster: ClusterOptions, *, lease_id: int) -> None:
 
 @click.group()
 def session() -> None:
-    """List sessions, and close any of them.
+    """List and show sessions, and revoke any of them.
 
-    Requires coord servers: ZooKeeper has no requests that list or close the sessions of other clients.
+    Requires coord servers: ZooKeeper has no requests that list or end the sessions of other clients.
     """
 
 
@@ -121,11 +120,14 @@ def list_sessions(cluster: ClusterOptions, *, as_json: bool) -> None:
     _list(cluster, "session", as_json=as_json)
 
 
-@session.command()
+session.add_command(show)
+
+
+@session.command(name="revoke")
 @id_argument
 @cluster_options
-def close(cluster: ClusterOptions, *, lease_id: int) -> None:
-    """Close any session and delete its ephemeral znodes.
+def revoke_session(cluster: ClusterOptions, *, lease_id: int) -> None:
+    """End any session and delete its ephemeral znodes.
 
     The session's client learns that the session has expired. Exits with 1 if there is no such session.
 
@@ -203,14 +205,14 @@ async def _look_up(client: Client, lease_id: int, *, with_znodes: bool) -> Lease
 def _end(cluster: ClusterOptions, lease_id: int, kind: Kind) -> None:
     """End a lease or session as an operator.
 
-    Raises `Failure` if the id is not of this `kind`, so that a mistyped lease id does not close a session.
+    Raises `Failure` if the id is not of this `kind`, so that a mistyped lease id does not end a session.
     """
 
     async def end(client: Client) -> None:
         found = (await _look_up(client, lease_id, with_znodes=False)).kind
         if found != kind:
             shown = format_id(lease_id)
-            raise Failure(f"{shown} is a {found}: to end it, use {_COMMAND_TO_END[found]} {shown}", ExitCode.NO)
+            raise Failure(f"{shown} is a {found}: to end it, use coord {found} revoke {shown}", ExitCode.NO)
         await client.admin.revoke_lease(lease_id)
 
     cluster.run(end, writes=True)

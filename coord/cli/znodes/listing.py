@@ -114,7 +114,7 @@ class Branch:
     help="Number of levels below PATH to show.",
 )
 @click.option(
-    "--max", "most", type=click.IntRange(min=1), default=1000, show_default=True,
+    "-n", "--max", "most", type=click.IntRange(min=1), default=1000, show_default=True,
     help="Maximum number of znodes to show; the others are counted.",
 )  # fmt: skip
 @json_option

@@ -8,7 +8,7 @@ import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.moments import at_option, read_past
-from coord.cli.common.parameters import Duration
+from coord.cli.common.parameters import Duration, Parsed, parse_zxid
 from coord.cli.common.znode_documents import data_document, format_id, iso_time, stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord_client import Client, Moment, Stat
@@ -30,7 +30,7 @@ BYTES_PER_LINE: Final = 16
     " committed before; leader = only the leader answers. By default session: never an older state than before.",
 )  # fmt: skip
 @click.option("--max-age", type=Duration(min=0), help="Highest accepted age of the server's state, in seconds.")
-@click.option("--at-least", type=int, metavar="ZXID", help="Read a state that is at least as new as this zxid.")
+@click.option("--at-least", type=Parsed("ZXID", parse_zxid), help="Read a state that is at least as new as this zxid.")
 @at_option
 @cluster_options
 def get(

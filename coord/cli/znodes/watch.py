@@ -99,7 +99,7 @@ def _parse_position(text: str) -> int | Literal["now"]:
     type=Parsed("ZXID|now", _parse_position),
     help="Show each change after this zxid with its data, and miss none. Needs a coord server.",
 )
-@click.option("-n", "--count", type=click.IntRange(min=1), help="Exit after this many events.  [default: Ctrl-C]")
+@click.option("-n", "--max", "most", type=click.IntRange(min=1), help="Exit after this many events.  [default: Ctrl-C]")
 @click.option("--initial", is_flag=True, help="Begin with an event INITIAL, as soon as the watch is set.")
 @json_option
 @cluster_options
@@ -110,7 +110,7 @@ def watch(
     path: str,
     recursive: bool,
     after: int | Literal["now"] | None,
-    count: int | None,
+    most: int | None,
     initial: bool,
     as_json: bool,
     command: tuple[str, ...],
@@ -122,7 +122,7 @@ def watch(
         coord watch /jobs --recursive --after now
 
     The znode need not exist. With --after, a line also has the zxid and the new data, and no change is missed. All
-    lines of a transaction have the same zxid, and --count lets the last transaction end. To continue later, pass the
+    lines of a transaction have the same zxid, and --max lets the last transaction end. To continue later, pass the
     last zxid to --after. After an interruption, pass that zxid minus 1, which repeats the last transaction. Exits with
     1 if the server has forgotten the changes after the zxid.
 
@@ -150,9 +150,9 @@ def watch(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_report_states, client)
             if after is None:
-                await _follow(client, path, recursive, initial, count or inf, report)
+                await _follow(client, path, recursive, initial, most or inf, report)
             else:
-                await _follow_after(after, client, path, recursive, initial, count or inf, report)
+                await _follow_after(after, client, path, recursive, initial, most or inf, report)
             nursery.cancel_scope.cancel()
 
     cluster.run(run, endless=True)

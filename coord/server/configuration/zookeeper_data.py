@@ -25,7 +25,7 @@ def require_import(settings: Settings, places: Sequence[Path]) -> None:
         return
     source, *logs = sorted(found, key=lambda directory: not glob("version-2/snapshot.*", root_dir=directory))
     target = "NEW_DIRECTORY" if source.is_relative_to(settings.data) else settings.data
-    command = f"coord import {source} --data {target} --id {settings.id}"
+    command = f"coord migrate {source} --data {target} --id {settings.id}"
     if logs:
         command += f" --log-dir {logs[0]}"
     if settings.members:

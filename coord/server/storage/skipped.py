@@ -1,4 +1,4 @@
-"""Entries that a member does not apply: `skipped.json`, a list of their indexes, written by `coord skip`.
+"""Entries that a member does not apply: `skipped.json`, a list of their indexes, written by `coord recovery skip`.
 
 If a command in the log cannot be applied, each member stops at that entry, and does so again after each restart. Then
 an operator can make all members treat that entry as a command without effect. The log itself is not changed. A lagging
@@ -27,7 +27,9 @@ def read_skipped(files: ReadableFiles) -> list[int]:
     try:
         return msgspec.json.decode(files.read(SKIPPED_NAME, 0, MAX_BYTES), type=list[int])
     except msgspec.DecodeError as error:
-        raise DamagedFile(files.directory, SKIPPED_NAME, 0, f"{error}; delete it and run `coord skip` again") from None
+        raise DamagedFile(
+            files.directory, SKIPPED_NAME, 0, f"{error}; delete it and run `coord recovery skip` again"
+        ) from None
 
 
 def write_skipped(files: Files, indexes: Collection[int]) -> None:

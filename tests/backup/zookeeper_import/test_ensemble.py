@@ -37,7 +37,7 @@ def server(parent: Path, number: int, last: int, epoch: int = 1, port: int = 1) 
 
 
 def run_import(data: Path, *arguments: str | Path) -> Ended:
-    return Shell("127.0.0.1:1").ask("import", *map(str, arguments), "--data", str(data), "--json")
+    return Shell("127.0.0.1:1").ask("migrate", *map(str, arguments), "--data", str(data), "--json")
 
 
 def error_of(done: Ended) -> str:
@@ -57,7 +57,7 @@ def test_all_members_get_the_longest_log_in_any_order(tmp_path: Path) -> None:
     first = run_import(tmp_path / "a", one, two, three)
     second = run_import(tmp_path / "b", two, one, "--bootstrap-time", first.document["bootstrap_time"])
 
-    assert "up to zxid 0x100000004" in first.stderr
+    assert "up to ZooKeeper's zxid 0x100000004" in first.stderr
     assert first.document["cluster"] == second.document["cluster"]
 
 
@@ -171,7 +171,7 @@ def test_prepared_import_has_the_writes_until_the_stop(tmp_path: Path) -> None:
 
     plain = run_import(tmp_path / "b", *directories, "--bootstrap-time", first["bootstrap_time"])
 
-    assert "up to zxid 0x100000003" in prepared.result().stderr
+    assert "up to ZooKeeper's zxid 0x100000003" in prepared.result().stderr
     assert first["cluster"] == plain.document["cluster"]
 
 

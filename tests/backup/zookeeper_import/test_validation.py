@@ -1,4 +1,4 @@
-"""ZooKeeper stores znodes that coord would refuse. `coord import` drops them, and says so."""
+"""ZooKeeper stores znodes that coord would refuse. `coord migrate` drops them, and says so."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -12,7 +12,7 @@ from coord.backup.errors import BootstrapError
 from coord.backup.validation import DroppedItem, validate
 from coord.backup.zookeeper_import.conversion import convert
 from coord.backup.zookeeper_import.old_tree import CONTAINER, OldZnode, owner_for
-from coord.cli.recovery.zookeeper_import import import_
+from coord.cli.recovery.migrate import import_
 from coord.core.config import LARGEST_FRAME_BYTES
 from coord.core.state import system
 from coord.core.state.acl import ADMIN, READ, SUPER, Acl, permits

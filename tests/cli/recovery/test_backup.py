@@ -1,4 +1,4 @@
-"""`coord backup`, `restore` and `recover` on the command line. `tests/e2e` tests the restored clusters."""
+"""`coord backup`, `restore` and `recovery rebuild`. `tests/e2e` tests the restored clusters."""
 
 from pathlib import Path
 
@@ -117,12 +117,12 @@ def test_invalid_restore_options_fail(backup: Path, tmp_path: Path, options: tup
 def test_recover_reports_possible_losses_and_asks(history: History, tmp_path: Path) -> None:
     left = history.member(tmp_path / "left", 1, 30)
     shell = Shell("127.0.0.1:1")
-    command = ("recover", str(left), "--data", str(tmp_path / "new"))
+    command = ("recovery", "rebuild", str(left), "--data", str(tmp_path / "new"))
 
     assert "--yes" in shell.ask(*command).stderr, "stdin is not a terminal"
     with shell.on_terminal(*command) as terminal:
         terminal.until_shown("loading")
-        terminal.until_shown("up to zxid 0x1e of term 1")
+        terminal.until_shown("up to zxid 30 of term 1")
         terminal.until_shown("incomplete: 2, 3")
         terminal.until_shown("is lost")
         terminal.until_shown("Create a new cluster from it?")
@@ -137,7 +137,7 @@ def test_recover_reports_possible_losses_and_asks(history: History, tmp_path: Pa
 def test_recover_reports_that_majority_is_present(history: History, tmp_path: Path) -> None:
     left = [str(history.member(tmp_path / str(member), member, 25 + member)) for member in (1, 2)]
 
-    done = Shell("127.0.0.1:1").ask("recover", *left, "--data", str(tmp_path / "new"), "--yes")
+    done = Shell("127.0.0.1:1").ask("recovery", "rebuild", *left, "--data", str(tmp_path / "new"), "--yes")
 
     assert f"{left[1]} is the most up-to-date" in done.stderr
     assert "nothing that was acknowledged is missing" in done.stderr

@@ -1,4 +1,4 @@
-"""`coord backup`, `restore` and `recover` with CRDT and chain subtrees."""
+"""`coord backup`, `restore` and `recovery rebuild` with CRDT and chain subtrees."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -45,7 +45,7 @@ def wait_until_merged(shell: Shell) -> None:
     wait_until(lambda: "unmerged 0" in " ".join(shell.ask("status").text.split()))
 
 
-@pytest.mark.parametrize("command", ["restore", "recover"])
+@pytest.mark.parametrize("command", ["restore", "recovery rebuild"])
 def test_new_cluster_counts_each_addition_once_and_keeps_chain_data(command: str, tmp_path: Path) -> None:
     old, backup, new = tmp_path / "old", tmp_path / "backup", tmp_path / "new"
     with serving(old) as shell:
@@ -57,7 +57,7 @@ def test_new_cluster_counts_each_addition_once_and_keeps_chain_data(command: str
         saved = shell.ask("backup", str(backup))
 
     source = [str(backup)] if command == "restore" else [str(old), "--yes"]
-    done = OFFLINE.ask(command, *source, "--data", str(new))
+    done = OFFLINE.ask(*command.split(), *source, "--data", str(new))
 
     with serving(new) as shell:
         assert [add_five(shell.servers, number) for number in (1, 2, 2)] == [5, 10, 10]
@@ -82,7 +82,7 @@ def test_recover_names_directory_with_unmerged_writes(coord_cluster: Cluster, tm
     assert add_five(shell.servers, 2) == 10
     coord_cluster.kill(1)
 
-    done = OFFLINE.ask("recover", str(left), "--yes", "--data", str(tmp_path / "new"))
+    done = OFFLINE.ask("recovery", "rebuild", str(left), "--yes", "--data", str(tmp_path / "new"))
 
     assert f"{left} has unmerged writes that the new cluster lacks; znodes: 1, such as /visits" in done.stderr
     with serving(tmp_path / "new") as shell:

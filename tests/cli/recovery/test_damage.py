@@ -1,4 +1,4 @@
-"""`coord verify` and `coord repair`: damaged data is found, and a single server can go on without it."""
+"""`coord verify` and `coord recovery repair`: damaged data is found, and a single server can go on without it."""
 
 from pathlib import Path
 
@@ -29,11 +29,11 @@ def test_single_server_goes_on_without_damaged_data(tmp_path: Path) -> None:
     assert damaged.code == 1
     assert f"{wal}, offset" in damaged.text
     refused = shell.coord(*serve[3:])
-    assert f"`coord repair {data}`" in refused.stderr
-    repaired = shell.ask("repair", str(data), "--yes")
+    assert f"`coord recovery repair {data}`" in refused.stderr
+    repaired = shell.ask("recovery", "repair", str(data), "--yes")
     assert repaired.code == 0
     assert "the earlier entries are kept" in repaired.text
-    assert "is not damaged" in shell.ask("repair", str(data), "--yes").text
+    assert "is not damaged" in shell.ask("recovery", "repair", str(data), "--yes").text
 
     with serving(serve, address, tmp_path):
         assert shell.coord("get", "/b").text == "b" * 2000

@@ -1,4 +1,4 @@
-"""`coord repair` on directories without a server."""
+"""`coord recovery repair` on directories without a server."""
 
 from contextlib import closing
 from pathlib import Path

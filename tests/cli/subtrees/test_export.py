@@ -1,4 +1,4 @@
-"""`coord export` and `coord load`, with coord and with ZooKeeper servers."""
+"""`coord export` and `coord import`, with coord and with ZooKeeper servers."""
 
 import json
 from pathlib import Path
@@ -27,7 +27,7 @@ def file_of(znodes: dict[str, Any]) -> bytes:
 
 
 def load(shell: Shell, znodes: dict[str, Any], *options: str) -> Ended:
-    return shell.ask("load", "-", *options, stdin=file_of(znodes), COORD_AUTH=ANN)
+    return shell.ask("import", "-", *options, stdin=file_of(znodes), COORD_AUTH=ANN)
 
 
 def test_copy_has_the_same_data_and_acls(shell: Shell, client: Client) -> None:
@@ -37,7 +37,7 @@ def test_copy_has_the_same_data_and_acls(shell: Shell, client: Client) -> None:
     client.create("/app/secret", b"s", acl=ONLY_ANN)
 
     exported = shell.ask("export", "/app", COORD_AUTH=ANN)
-    loaded = shell.ask("load", "-", "/other/copy", stdin=exported.stdout)
+    loaded = shell.ask("import", "-", "/other/copy", stdin=exported.stdout)
 
     assert (exported.code, loaded.code, exported.stderr, loaded.stderr) == (0, 0, "", "")
     assert {path: client.get(f"/other/copy{path}").data for path in values} == values
@@ -50,7 +50,7 @@ def test_export_of_the_root_leaves_out_system_znodes_and_ephemeral_znodes(coord_
     with connect(coord_address) as client:
         client.create("/members/a", ephemeral=True, make_parents=True)
         exported = Shell(coord_address).ask("export", "/")
-        pruned = Shell(coord_address).ask("load", "-", "--prune", stdin=exported.stdout)
+        pruned = Shell(coord_address).ask("import", "-", "--prune", stdin=exported.stdout)
 
     assert list(exported.document["znodes"]) == ["/", "/members"]
     assert "left out 1 ephemeral" in exported.stderr
@@ -146,12 +146,12 @@ def test_export_of_a_chroot_does_not_replace_the_whole_cluster(coord_address: st
         cluster.ask("create", path)
     exported = staging.ask("export", "/").stdout
 
-    refused = cluster.ask("load", "-", "--prune", stdin=exported)
+    refused = cluster.ask("import", "-", "--prune", stdin=exported)
 
     assert (refused.code, cluster.ask("get", "/production").code) == (2, 0)
     assert "give PATH" in refused.stderr
-    assert cluster.ask("load", "-", "/production", stdin=exported).lines == ["create /production/a"]
-    assert staging.ask("load", "-", "--prune", stdin=exported).code == 0
+    assert cluster.ask("import", "-", "/production", stdin=exported).lines == ["create /production/a"]
+    assert staging.ask("import", "-", "--prune", stdin=exported).code == 0
 
 
 def test_load_does_not_overwrite_a_concurrent_write(
@@ -202,7 +202,7 @@ def test_invalid_file_is_refused_with_its_place(text: bytes, problem: str) -> No
 def test_invalid_file_is_refused_before_any_connection(tmp_path: Path) -> None:
     (tmp_path / "cut.json").write_bytes(file_of({"/a": "1"})[:-1])
 
-    refused = Shell("127.0.0.1:1").ask("load", str(tmp_path / "cut.json"), "--prune")
+    refused = Shell("127.0.0.1:1").ask("import", str(tmp_path / "cut.json"), "--prune")
 
     assert refused.code == 2
     assert "cut.json" in refused.stderr
@@ -213,7 +213,7 @@ def test_long_operations_show_a_progress_bar_on_a_terminal(coord_address: str, t
     """Other tests show that stderr stays empty without a terminal."""
     (tmp_path / "app.json").write_bytes(file_of({"/a": "1"}))
     for activity, *arguments in (
-        ("writing", "load", f"{tmp_path}/app.json"),
+        ("writing", "import", f"{tmp_path}/app.json"),
         ("reading", "export", "/app"),
         ("saving", "backup", f"{tmp_path}/backup"),
         ("deleting", "rm", "-r", "--yes", "/app"),

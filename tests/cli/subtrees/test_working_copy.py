@@ -34,7 +34,7 @@ on_coord: Final = pytest.mark.parametrize("shell", ["coord"], indirect=True)
 def copy(shell: Shell, *options: str) -> Ended:
     exported = shell.ask("export", "/old", COORD_AUTH=SUPERUSER)
     assert exported.code == 0, exported.stderr
-    return shell.ask("load", "-", "/new", *options, stdin=exported.stdout, COORD_AUTH=SUPERUSER)
+    return shell.ask("import", "-", "/new", *options, stdin=exported.stdout, COORD_AUTH=SUPERUSER)
 
 
 @contextmanager
@@ -87,7 +87,7 @@ def test_names_that_end_with_times_need_no_counter(shell: Shell, client: Client)
 @pytest.mark.parametrize("start", [2**30 + 5, 2**31 - 1, 2**32 + 5])
 def test_high_sequence_numbers_continue(shell: Shell, client: Client, start: int) -> None:
     file = {"path": "/old", "znodes": {"/": {"data": "", "next_sequence": start}}}
-    shell.ask("load", "-", stdin=json.dumps(file).encode())
+    shell.ask("import", "-", stdin=json.dumps(file).encode())
     last = int(client.create("/old/", sequence=True)[-10:])
 
     copy(shell)
@@ -184,7 +184,7 @@ def test_superuser_copies_odd_acls_and_the_largest_data() -> None:
 
         assert copy(shell).code == 0
         exported = shell.ask("export", "/old", COORD_AUTH=SUPERUSER)
-        refused = shell.ask("load", "-", "/longer/path", stdin=exported.stdout, COORD_AUTH=SUPERUSER)
+        refused = shell.ask("import", "-", "/longer/path", stdin=exported.stdout, COORD_AUTH=SUPERUSER)
 
         assert {name: client.get_acl(f"/new/{name}")[0] for name in acls} == acls
         assert client.get("/new/c").data == largest
@@ -208,7 +208,7 @@ def test_crdt_subtrees_continue_in_their_copy(shell: Shell, client: Client) -> N
     assert copy(shell).text == ""
     whole = shell.ask("export", "/").stdout
     client.crdt.counter("/new/counter/home").add(5)
-    assert shell.ask("load", "-", stdin=whole).text == "change /new/counter/home\n"
+    assert shell.ask("import", "-", stdin=whole).text == "change /new/counter/home\n"
     assert [client.crdt.counter(f"/new/counter/{page}").add(1) for page in ("home", "shop")] == [8, -1]
     assert client.crdt.max_register("/new/max/frost").value() == -5
     assert client.crdt.register("/new/register/motd").read().texts == ("hello",)
@@ -255,7 +255,7 @@ def test_load_gives_new_crdt_znodes_the_default_acl_or_changes_nothing(
     document["znodes"]["/z"]["acl"] = in_file
 
     ended = shell.ask(
-        "load", "-", "--default-acl", "auth::cdrwa", stdin=json.dumps(document).encode(), COORD_AUTH="digest:ann:pw"
+        "import", "-", "--default-acl", "auth::cdrwa", stdin=json.dumps(document).encode(), COORD_AUTH="digest:ann:pw"
     )
 
     assert ended.code == code, ended.stderr

@@ -116,7 +116,7 @@ def test_hostile_name_cannot_change_the_question(name: str) -> None:
         lines = view(seen, after(key, seen=seen), TINY).text.split("\n")
         assert len(lines) == TINY.height
         assert all(line.isprintable() and cell_len(line) <= TINY.width for line in lines)
-    assert lines[1] == " close session 0x7?"
+    assert lines[1] == " revoke session 0x7?"
     assert lines[-2:] == ["   … and 7 more", " type yes and enter, or esc: _"]
 
 

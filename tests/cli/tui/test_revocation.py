@@ -66,7 +66,7 @@ async def test_missing_rights_give_the_remedy_unless_another_client_has_them(rem
 
 @pytest.mark.needs("tmux", "ps")
 @pytest.mark.e2e
-async def test_confirmed_session_is_closed_although_the_lock_has_moved(remote_address: str) -> None:
+async def test_confirmed_session_is_revoked_although_the_lock_has_moved(remote_address: str) -> None:
     """The terminal has 40 × 10 cells, and the operator follows the remedy for missing rights."""
     first, second = KazooClient(remote_address), KazooClient(remote_address)
     try:
@@ -79,14 +79,14 @@ async def test_confirmed_session_is_closed_although_the_lock_has_moved(remote_ad
         async with terminal(40, 10, COORD_AUTH="digest:super:secret") as window, watching(remote_address, window):
             await window.until_shown("HELD 2", "/report", "worker-1", "/wide")
             await window.press("x")
-            await window.until_shown(f"close session {session:#x}?", "worker-1", "deleted: 1")
+            await window.until_shown(f"revoke session {session:#x}?", "worker-1", "deleted: 1")
 
             lock.release()
             second.Lock("/report", "worker-2").acquire()
             await window.until_shown("no longer has the selected znode")
             await window.enter("yes")
 
-            await window.until_shown(f"closed session {session:#x}", "worker-2")
+            await window.until_shown(f"revoked session {session:#x}", "worker-2")
         async with connect(remote_address) as client:
             assert session not in [lease.lease_id for lease in await client.leases.list()]
         assert second.Lock("/report").contenders() == ["worker-2"]

@@ -231,7 +231,7 @@ def test_export_and_load_undo_a_bad_configuration(shell: Shell, client: Client) 
     client.set_acl("/app/opened", OPEN_ACL_UNSAFE)
     client.create("/app/worker", ephemeral=True)
     bad = shell.ask("export", "/app", COORD_AUTH=ANN).stdout
-    load = ("load", "-", "--prune", "--reset-acls")
+    load = ("import", "-", "--prune", "--reset-acls")
 
     past = shell.ask("export", "/app", "--at", before, COORD_AUTH=ANN).stdout
     preview = shell.ask(*load, "--dry-run", stdin=past, COORD_AUTH=ANN)
@@ -258,7 +258,7 @@ def test_deleted_log_and_emptied_queue_continue_at_their_positions(shell: Shell,
     past = shell.ask("export", "/app", "--at", before).stdout
 
     assert past == good
-    assert shell.ask("load", "-", stdin=past).code == 0
+    assert shell.ask("import", "-", stdin=past).code == 0
     assert Log(client, "/app/log").append(b"next") == positions[-1] + 1
 
 
@@ -277,7 +277,7 @@ def test_deleted_subtree_returns_with_acls_and_counters_and_without_locks(shell:
     past = shell.ask("export", "/app", "--at", before, COORD_AUTH=ANN).stdout
 
     assert past == good
-    assert shell.ask("load", "-", stdin=past, COORD_AUTH=ANN).code == 0
+    assert shell.ask("import", "-", stdin=past, COORD_AUTH=ANN).code == 0
     assert shell.ask("get", "/app/key").code == 4
     assert client.get_children("/app/lock") == []
     assert client.create("/app/jobs/job-", sequence=True) == "/app/jobs/job-0000000700"

@@ -65,7 +65,7 @@ async def test_holder_loses_revoked_lease(shell: Shell) -> None:
 
         async def hold() -> None:
             async with client.lease(3.0) as lease:
-                assert (await run(shell, "session", "close", hex(lease.id))).code == 1
+                assert (await run(shell, "session", "revoke", hex(lease.id))).code == 1
                 revoked = await run(shell, "lease", "revoke", hex(lease.id))
                 assert (revoked.code, revoked.text, revoked.stderr) == (0, "", "")
                 assert (await run(shell, "lease", "revoke", hex(lease.id))).code == 1
@@ -81,19 +81,19 @@ async def test_client_of_closed_session_gets_session_expired(shell: Shell) -> No
         _, change = await client.exists_and_watch("/never")
 
         mistaken = await run(shell, "lease", "revoke", session)
-        closed = await run(shell, "session", "close", session)
+        closed = await run(shell, "session", "revoke", session)
 
         assert mistaken.code == 1
-        assert f"use coord session close {session}" in mistaken.stderr
+        assert f"use coord session revoke {session}" in mistaken.stderr
         assert closed.code == 0
         with trio.fail_after(20), pytest.raises(SessionExpired):
             await change.wait()
-        assert (await run(shell, "session", "close", session)).code == 1
+        assert (await run(shell, "session", "revoke", session)).code == 1
 
 
 @pytest.mark.ci
 def test_missing_and_invalid_ids_are_refused(shell: Shell) -> None:
-    for arguments in (("lease", "show"), ("lease", "revoke"), ("session", "close")):
+    for arguments in (("lease", "show"), ("lease", "revoke"), ("session", "revoke")):
         missing = shell.coord(*arguments, "2147483647")
         assert (missing.code, missing.stdout) == (1, b"")
         assert missing.stderr == "Error: 0x7fffffff: no such lease or session\n"

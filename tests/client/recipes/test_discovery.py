@@ -24,7 +24,7 @@ MAIL = Service("mail", address="10.0.0.7", port=25, metadata={"zone": "b"}, id="
 
 # Written by Curator 5.4.0.
 CURATORS = b"""{"name":"mail","id":"j1","address":"10.0.0.8","port":25,"sslPort":465,"payload":{"@class":
-"java.util.HashMap","load":0.5,"zone":"a"},"registrationTimeUTC":1795592827206,"serviceType":"DYNAMIC","uriSpec":{"parts":[{"value":
+"java.util.HashMap","import":0.5,"zone":"a"},"registrationTimeUTC":1795592827206,"serviceType":"DYNAMIC","uriSpec":{"parts":[{"value":
 "scheme","variable":true},{"value":"://","variable":false},{"value":"address","variable":true},{"value":":","variable":
 false},{"value":"port","variable":true}]}}"""
 # From Spring Cloud, and with a field that a later Curator might add.
@@ -59,7 +59,7 @@ def test_curator_json_is_parsed() -> None:
 
     assert service is not None
     assert (service.id, service.enabled) == ("j1", True)
-    assert service.metadata == {"@class": "java.util.HashMap", "load": 0.5, "zone": "a"}
+    assert service.metadata == {"@class": "java.util.HashMap", "import": 0.5, "zone": "a"}
     assert service_of(service.to_json()) == service
 
 

@@ -120,7 +120,7 @@ def test_failed_client_raises_its_error_on_exit(server: str) -> None:
         raise AuthFailed
 
     def work(client: Client) -> None:
-        client.session.start_soon(refuse)
+        client.session.start_soon(refuse)  # type: ignore[attr-defined]  # the stubs have only the public API
         while True:
             client.get("/")
 

@@ -1,6 +1,5 @@
 """Tests of the stubs of `coord_client.sync`: up to date, and correct for a type checker."""
 
-from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from typing import assert_type
 

@@ -88,7 +88,12 @@ def test_damage_error_names_position_and_remedy() -> None:
 
     assert caught.value.index == 8
     assert caught.value.offset == starts[4] + 40 + 48 + 1
-    for part in ("/simulated/0000000001.wal", f"offset {caught.value.offset}", "index 8", "coord repair /simulated"):
+    for part in (
+        "/simulated/0000000001.wal",
+        f"offset {caught.value.offset}",
+        "index 8",
+        "coord recovery repair /simulated",
+    ):
         assert part in str(caught.value)
 
 

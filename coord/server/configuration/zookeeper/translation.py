@@ -158,7 +158,7 @@ def _secret_files(entries: Entries, settings: Mapping[str, Any]) -> list[Path]:
 def data_directory(data: Path) -> Path:
     """Return coord's directory for ZooKeeper's `dataDir`.
 
-    It is a subdirectory, because `coord import` needs an empty directory, and `dataDir` has ZooKeeper's files.
+    It is a subdirectory, because `coord migrate` needs an empty directory, and `dataDir` has ZooKeeper's files.
     """
     return data if (data / IDENTITY_NAME).exists() else data / "coord"
 

@@ -1,4 +1,4 @@
-"""`coord recover`: create a new cluster from the remaining members after the loss of a majority."""
+"""`coord recovery rebuild`: create a new cluster from the remaining members after the loss of a majority."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -26,7 +26,7 @@ from coord_protocol.printable import printable
 @directories_argument
 @yes_option
 @bootstrap_options
-def recover(plan: BootstrapPlan, *, directories: tuple[Path, ...], yes: bool) -> None:
+def rebuild(plan: BootstrapPlan, *, directories: tuple[Path, ...], yes: bool) -> None:
     """Create the data directory of one member of a new cluster from the directories of the remaining members.
 
     Use this when a majority is permanently lost. Name all remaining directories, or copies of them; their servers must
@@ -47,7 +47,7 @@ def recover(plan: BootstrapPlan, *, directories: tuple[Path, ...], yes: bool) ->
         _report_losses(survivors, best, machine)
         if not yes:
             click.confirm("Create a new cluster from it?", abort=True, err=True)
-        plan.carry_out(machine, best, ["coord", "recover", *map(str, directories)])
+        plan.carry_out(machine, best, ["coord", "recovery", "rebuild", *map(str, directories)])
 
 
 @contextmanager
@@ -69,7 +69,7 @@ def _report_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machi
     moment = datetime.fromtimestamp(machine.wall_ms / 1000, UTC).isoformat(sep=" ", timespec="seconds")
     for survivor in survivors:
         click.echo(
-            f"{survivor.directory}: member {survivor.member} up to zxid {survivor.end.index:#x} of term"
+            f"{survivor.directory}: member {survivor.member} up to zxid {survivor.end.index} of term"
             f" {survivor.end.term}",
             err=True,
         )

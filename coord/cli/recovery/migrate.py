@@ -1,4 +1,4 @@
-"""`coord import`: create a new cluster from ZooKeeper's data."""
+"""`coord migrate`: create a new cluster from ZooKeeper's data."""
 
 import gc
 import time
@@ -31,7 +31,7 @@ READ_ATTEMPTS: Final = 3
 _DIRECTORY: Final = click.Path(exists=True, file_okay=False, path_type=Path)
 
 
-@click.command("import")
+@click.command()
 @click.argument("data_dirs", metavar="DATADIR…", nargs=-1, required=True, type=_DIRECTORY)
 @click.option(
     "--log-dir", "log_dirs", type=_DIRECTORY, multiple=True,
@@ -46,7 +46,7 @@ _DIRECTORY: Final = click.Path(exists=True, file_okay=False, path_type=Path)
     help="Import although ZooKeeper runs, or without a majority of its servers. Acknowledged writes may be lost.",
 )  # fmt: skip
 @bootstrap_options
-def import_(
+def migrate(
     plan: BootstrapPlan, *, data_dirs: Sequence[Path], log_dirs: Sequence[Path], prepare_until: Path | None, force: bool
 ) -> None:
     """Create the data directory of one member of a new cluster from the data of ZooKeeper 3.4 to 3.9.
@@ -111,7 +111,7 @@ def import_(
         _refuse(ensemble.missing_majority(), force=force)
         options = [f"--log-dir={directory}" for directory in log_dirs] + (["--force"] if force else [])
         # Verifying would add 0.8 s for 100,000 znodes to the pause (measured), and the server checks the files next.
-        _finish(plan, ensemble, ["coord", "import", *map(str, data_dirs), *options], verifies=prepare_until is None)
+        _finish(plan, ensemble, ["coord", "migrate", *map(str, data_dirs), *options], verifies=prepare_until is None)
 
 
 def _read_running(ensemble: Ensemble) -> None:
@@ -138,7 +138,7 @@ def _prepare(plan: BootstrapPlan, ensemble: Ensemble, until: Path) -> None:
     for server in ensemble.servers:  # any server may be the newest after the stop
         cache_results(server.found.tree)
     gc.freeze()  # a collection that scans the trees would lengthen the pause
-    click.echo(f"prepared up to zxid {found.zxid:#x}: stop ZooKeeper, then create {until}", err=True)
+    click.echo(f"prepared up to ZooKeeper's zxid {found.zxid:#x}: stop ZooKeeper, then create {until}", err=True)
     read_at = time.monotonic()
     while not until.exists():
         time.sleep(POLL_SECONDS)
@@ -188,7 +188,7 @@ def _summary(found: LoadedTree, machine: Machine, *, is_confirmed: bool) -> str:
     transactions = f"{found.transactions:,} transactions"
     read = transactions if found.snapshot is None else f"{found.snapshot} and {transactions} after it"
     return (
-        f"read {read}, up to zxid {found.zxid:#x}:"
+        f"read {read}, up to ZooKeeper's zxid {found.zxid:#x}:"
         f" {len(machine.znodes):,} znodes with {data_bytes:,} bytes{sound}; {len(machine.leases.imported):,} sessions"
         " continue"
     )
