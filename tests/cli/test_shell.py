@@ -56,7 +56,7 @@ def test_prompt_has_history_and_completion_and_survives_ctrl_c(
             ("get /none\n", "no such znode"),
             ("watch /\n", "watching /"),
             ("ge\t/a\t\n", "secret"),
-            ("help\n", "Look and change"),
+            ("help\n", "Znodes:"),
         ]:
             terminal.until_shown("coord> ")
             terminal.type(keys)
@@ -70,5 +70,5 @@ def test_prompt_has_history_and_completion_and_survives_ctrl_c(
     with shell.on_terminal("shell") as terminal:
         terminal.until_shown("coord> ")
         terminal.type("\x10\n")  # Ctrl-P
-        terminal.until_shown("Look and change")
+        terminal.until_shown("Znodes:")
     assert "secret" not in (tmp_path / "coord" / "history").read_text()

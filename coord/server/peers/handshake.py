@@ -365,8 +365,8 @@ def check_dialler(hello: LinkHello, me: HandshakeState) -> None:
 def _is_second_cluster(hello: LinkHello, me: HandshakeState) -> bool:
     """Return whether this server is alone, and the dialler's configuration has it as a member of another cluster.
 
-    The sole founder of a cluster that has grown is in this state after the loss of its disk. A server that `coord
-    recover` has made is not: its configuration is newer than each configuration of the old cluster.
+    The sole founder of a cluster that has grown is in this state after the loss of its disk. A server from
+    `coord recovery rebuild` is not: its configuration is newer than each configuration of the old cluster.
     """
     if me.membership.configuration.members != (hello.receiver,) or hello.configuration <= me.membership.index:
         return False

@@ -73,7 +73,8 @@ class DamagedDirectory(StorageError):
     def __init__(self, directory: str, what: str) -> None:
         super().__init__(
             f"{what}. Restore a backup with `coord restore`, or continue without the damaged part: "
-            f"`coord recovery repair {directory}`. A member of a larger cluster repairs itself instead, if it is started with --peer"
+            f"`coord recovery repair {directory}`. A member of a larger cluster repairs itself instead, "
+            "if it is started with --peer"
         )
         self.what = what
 

@@ -1,5 +1,5 @@
 """Kill Debian's ZooKeeper under load, many times, and compare the tree that it loads from its files with that of `coord
-import`.
+migrate`.
 
     uv run python -m tests.backup.zookeeper_import --rounds 100           seeds 0 to 99; about ten seconds each
     uv run python -m tests.backup.zookeeper_import --first 17 --rounds 1  one seed again

@@ -12,7 +12,7 @@ from coord.backup.errors import BootstrapError
 from coord.backup.validation import DroppedItem, validate
 from coord.backup.zookeeper_import.conversion import convert
 from coord.backup.zookeeper_import.old_tree import CONTAINER, OldZnode, owner_for
-from coord.cli.recovery.migrate import import_
+from coord.cli.recovery.migrate import migrate
 from coord.core.config import LARGEST_FRAME_BYTES
 from coord.core.state import system
 from coord.core.state.acl import ADMIN, READ, SUPER, Acl, permits
@@ -227,7 +227,7 @@ def test_import_reports_what_it_drops_and_what_takes_effect(tmp_path: Path) -> N
     (tmp_path / "version-2").mkdir()
     (tmp_path / "version-2/snapshot.5").write_bytes(snapshot.finished())
 
-    result = CliRunner().invoke(import_, [str(tmp_path), "--log-dir", str(tmp_path), "--data", str(tmp_path / "new")])
+    result = CliRunner().invoke(migrate, [str(tmp_path), "--log-dir", str(tmp_path), "--data", str(tmp_path / "new")])
 
     assert result.exit_code == 0
     assert f"dropped at {POLICY}: the znode, because the subtree /app must be empty" in result.stderr
@@ -247,6 +247,6 @@ def test_import_warns_of_a_quota_that_its_znodes_fill_without_data(
     (tmp_path / "version-2").mkdir()
     (tmp_path / "version-2/snapshot.5").write_bytes(snapshot.finished())
 
-    result = CliRunner().invoke(import_, [str(tmp_path), "--log-dir", str(tmp_path), "--data", str(tmp_path / "new")])
+    result = CliRunner().invoke(migrate, [str(tmp_path), "--log-dir", str(tmp_path), "--data", str(tmp_path / "new")])
 
     assert "the 2 znodes of /app take more memory than its quota allows" in result.stderr

@@ -128,7 +128,7 @@ def test_load_that_its_own_acl_forbids_says_what_it_has_changed(coord_address: s
     assert (ended.code, shell.ask("get", "/app").text) == (4, "old")
     assert shell.ask("acl", "get", "/app").lines == ["world:anyone:r", "ip:192.0.2.1:w"]
     assert "may already apply" in ended.stderr
-    assert "the ACLs in the file also apply to this load" in ended.stderr
+    assert "the ACLs in the file also apply to this import" in ended.stderr
 
 
 def test_load_writes_the_data_before_an_acl_that_forbids_it(shell: Shell, client: Client) -> None:

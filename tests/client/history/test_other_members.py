@@ -49,7 +49,7 @@ class Scene(NamedTuple):
             return await self.machine.session.options.dial(addresses[next(balancer) - 1] if balancer else address)
 
         listed = [Address("balancer", 2181)] if balancer else [addresses[member - 1] for member in members]
-        return connect("unused", dial=dial, host_provider=calm(*listed), rng=Random(0), **options)
+        return connect("unused", dial=dial, host_provider=calm(*listed), rng=Random(0), prefer_near=False, **options)
 
     async def watched(self, client: Client) -> list[int]:
         async with client.watch("/document", after=self.zxids[0]) as changes:

@@ -93,9 +93,11 @@ async def test_item_is_delivered_once_when_any_reply_is_lost(server: InlineServe
     async with client_of(server) as client, client_of(server) as other:
         for value in (b"1", b"2", b"3"):
             await Queue(client, PATH).put(value)
-        got = [await Queue(each, PATH).get(timeout=0) for each in (client, other, client, other)]
+        got = [await Queue(each, PATH).get(timeout=0) for each in (client, other, client)]
+        with pytest.raises(WaitTimeout):
+            await Queue(other, PATH).get(timeout=0)
 
-    assert got == [b"1", b"2", b"3", None]
+    assert got == [b"1", b"2", b"3"]
 
 
 @at_every_write

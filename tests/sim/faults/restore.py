@@ -1,6 +1,7 @@
 """Disaster recovery: all servers lose power, some disks are lost, and a new cluster is created from the others.
 
-The power fails in the middle of other faults. The new cluster is created as `coord recovery rebuild` does it, and then runs on.
+The power fails in the middle of other faults. The new cluster is created as `coord recovery rebuild` does it,
+and then runs on.
 
 The following must hold:
 

@@ -17,7 +17,7 @@ from coord_client.recipes import (
     ServiceRegistry,
     TreeCache,
 )
-from coord_protocol.errors import NodeExists, NoNode, NotEmpty
+from coord_protocol.errors import NodeExists, NoNode, NotEmpty, WaitTimeout
 from tests.sim.programs.program import Program, Znodes, children_of
 
 T = TypeVar("T")
@@ -145,7 +145,8 @@ async def barrier(program: Program) -> None:
 
 async def double_barrier(program: Program) -> None:
     async def step() -> None:
-        async with DoubleBarrier(program.client, "/barriers/double", 2, timeout=2.0):
-            await trio.sleep(program.world.think_time())
+        with suppress(WaitTimeout):
+            async with DoubleBarrier(program.client, "/barriers/double", 2, timeout=2.0):
+                await trio.sleep(program.world.think_time())
 
     await program.repeat(step)

@@ -1,0 +1,138 @@
+"""A client moves its session to a near server, and loses nothing by that. The clusters run in virtual time."""
+
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+import trio
+
+import coord
+from coord import SimulatedWorld
+from coord_client import Client, SessionState
+from coord_client._session.placement import LONGEST_PAUSE
+
+NEAR = 2
+FAR = 0.03
+"""Seconds for each way to the other servers."""
+
+RETURN_TIME = 2 * LONGEST_PAUSE + 5
+"""Seconds from the start of a server until all its clients have returned."""
+
+
+@asynccontextmanager
+async def regions(seed: int = 0) -> AsyncIterator[SimulatedWorld]:
+    async with coord.simulated(seed) as world:
+        for server in {*world.servers} - {NEAR}:
+            world.delay(server, FAR)
+        yield world
+
+
+def server_of(client: Client) -> int:
+    assert client.session.transport is not None
+    return int(client.session.transport.address.host.rpartition(".")[2])
+
+
+async def far_client(world: SimulatedWorld, **options: Any) -> Client:
+    """Return a client that has just connected to a far server."""
+    for _ in range(20):
+        if server_of(client := await world.connect(**options)) != NEAR:
+            return client
+    raise AssertionError("each client has first connected to the near server")
+
+
+async def test_all_clients_find_the_near_server() -> None:
+    async with regions() as world:
+        clients = [await far_client(world) for _ in range(6)]
+
+        await trio.sleep(3)
+
+        assert {server_of(client) for client in clients} == {NEAR}
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_return_after_an_outage_loses_no_write_and_no_lock(seed: int) -> None:
+    async with regions(seed) as world:
+        client = await world.connect()
+        await client.create("/total")
+        await trio.sleep(3)
+        written = 0
+
+        async def write_until_returned() -> None:
+            nonlocal written
+            while client.state is not SessionState.CONNECTED or server_of(client) != NEAR:
+                await client.set("/total", b"")  # raises `ConnectionLost` if a move loses the reply
+                written += 1
+
+        async with client.lock("/lock") as held:
+            world.kill(NEAR)
+            await trio.sleep(20)
+            assert server_of(client) != NEAR
+            with trio.fail_after(RETURN_TIME):
+                async with trio.open_nursery() as writers:
+                    for _ in range(4):
+                        writers.start_soon(write_until_returned)
+                        await trio.sleep(FAR)
+                    world.start(NEAR)
+            held.check()
+
+        assert (await client.get("/total")).stat.version == written > 4
+
+
+async def test_equal_servers_share_the_clients_after_a_rolling_restart() -> None:
+    async with coord.simulated() as world:
+        clients = [await world.connect() for _ in range(45)]
+        await trio.sleep(3)
+        homes = [server_of(client) for client in clients]
+        sessions = [client.session_id for client in clients]
+
+        for server in world.servers:
+            world.kill(server)
+            await trio.sleep(3)
+            world.start(server)
+            await trio.sleep(3)
+        await trio.sleep(RETURN_TIME)
+
+        assert [server_of(client) for client in clients] == homes
+        assert [client.session_id for client in clients] == sessions
+        assert all(8 <= Counter(homes)[server] <= 22 for server in world.servers)
+
+
+async def test_client_does_not_move_to_a_server_without_a_quorum() -> None:
+    async with regions() as world:
+        world.partition({NEAR}, {*world.servers} - {NEAR})
+        await trio.sleep(5)
+        client = await far_client(world)
+        transport = client.session.transport
+
+        await trio.sleep(RETURN_TIME)
+
+        assert client.session.transport is transport
+
+
+async def test_client_stays_while_a_lease_has_too_little_time_for_a_move() -> None:
+    async with regions() as world:
+        for server in {*world.servers} - {NEAR}:
+            world.delay(server, 2 * FAR)
+        client = await far_client(world)
+
+        async with client.lease(ttl=1.5):
+            await trio.sleep(10)
+            assert server_of(client) != NEAR
+        await trio.sleep(RETURN_TIME)
+
+        assert server_of(client) == NEAR
+
+
+@pytest.mark.parametrize("reason", ["option", "reads at the leader"])
+async def test_client_stays_at_a_far_server(reason: str) -> None:
+    async with regions() as world:
+        client = await far_client(world, prefer_near=reason != "option")
+        transport = client.session.transport
+        if reason != "option":
+            client.reads("leader")
+
+        await trio.sleep(RETURN_TIME)
+
+        assert client.session.transport is transport
