@@ -36,11 +36,11 @@ EXTRA_TIMEOUT: Final = 60.0  # seconds beyond the measurement itself
 
 def _figures() -> Iterator[tuple[str, Figure]]:
     for what, title in OPERATIONS.items():
-        yield f"{what} rate", Figure(f"{title}s/s, {CALLERS} callers", 2.0)
-        yield f"{what} p99", Figure(f"p99 of a {title}", 1.0, "ms")
-        yield f"{what} cpu", Figure(f"CPU of the client for a {title}", 1.0, "µs")
-    yield HAND_OFF, Figure(f"p50 of a lock hand-off, {CONTENDERS} contenders", 1.0, "ms")
-    yield IMPORT, Figure("import in a new process", 1.0, "ms")
+        yield f"{what} rate", Figure(f"{title}s/s, {CALLERS} callers")
+        yield f"{what} p99", Figure(f"p99 of a {title}", "ms")
+        yield f"{what} cpu", Figure(f"CPU of the client for a {title}", "µs")
+    yield HAND_OFF, Figure(f"p50 of a lock hand-off, {CONTENDERS} contenders", "ms")
+    yield IMPORT, Figure("import in a new process", "ms")
 
 
 FIGURES: Final = dict(_figures())

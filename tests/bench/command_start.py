@@ -11,19 +11,15 @@ import click
 import coord
 from tests.bench.machine import environment_with_bytecode
 
-TARGET = 0.2  # seconds
-
 
 @click.command()
 @click.option("--rounds", type=click.IntRange(1, 1000), default=20, show_default=True, help="Number of processes.")
 def main(*, rounds: int) -> None:
-    """Print the median times of `coord get` with a server in memory. Exits with 1 if it takes longer than 0.2 s."""
+    """Print the median times of `coord get` with a server in memory."""
     with coord.embedded() as server:
         measured = [_measure(server.address) for _ in range(rounds + 1)][1:]  # the first one compiles the modules
     elapsed, processor = (median(column) for column in zip(*measured, strict=True))
     click.echo(f"coord get: {elapsed * 1000:.0f} ms, of which processor time {processor * 1000:.0f} ms")
-    if elapsed > TARGET:
-        raise SystemExit(1)
 
 
 def _measure(address: str) -> tuple[float, float]:

@@ -19,7 +19,7 @@ import click
 from coord.cli.bench.load import LoadError
 from coord.testing.local.ports import NoFreePorts
 from tests.bench.ensembles import Ensemble, Kind
-from tests.bench.figures import CONSENSUS, LOADS, RESOURCES, SUITES, figures_of, floors
+from tests.bench.figures import CONSENSUS, LOADS, RESOURCES, SUITES, floors
 from tests.bench.kinds import Coord, Etcd, ZooKeeper
 from tests.bench.locks import hand_offs_per_second, pass_lock
 from tests.bench.measures import cold_start, gap, speed, warm_up
@@ -142,7 +142,7 @@ def main(
             results = compare(kinds, plan)
         except (LoadError, NoFreePorts) as error:
             raise click.ClickException(str(error)) from None
-        figures, floor = figures_of(suite, place.name), floors(delays)
+        figures, floor = SUITES[suite], floors(delays)
         rows = [
             replace(row, floor=floor.get(key)) for key, row in zip(figures, results.rows(figures, names), strict=True)
         ]

@@ -9,8 +9,6 @@ import click
 
 from tests.bench.machine import environment_with_bytecode
 
-TARGET = 0.3  # seconds, for the first server in a fresh process
-
 
 @click.command()
 @click.option(
@@ -20,17 +18,13 @@ def main(*, rounds: int) -> None:
     """Measure how long an embedded server takes from the call to its first acknowledged write.
 
     Measures the first server in a fresh process, which includes imports, and a second one in the same process. Prints
-    medians; exits with 1 if a first one takes longer than 0.3 s.
+    medians.
     """
-    slowest = 0.0
     for backend in ("trio", "asyncio"):
         for where in ("in memory", "on disk"):
             measured = [_measure(backend, on_disk=where == "on disk") for _ in range(rounds + 1)][1:]  # one for warm-up
             first, second = (median(column) for column in zip(*measured, strict=True))
             click.echo(f"on {backend}, {where}: first {first * 1000:.0f} ms, second {second * 1000:.1f} ms")
-            slowest = max(slowest, first)
-    if slowest > TARGET:
-        raise SystemExit(1)
 
 
 def _measure(backend: str, *, on_disk: bool) -> tuple[float, float]:

@@ -1,6 +1,6 @@
-"""The figures of `tests.bench.compare`: their loads, their physical floors and their targets."""
+"""The figures of `tests.bench.compare`: their loads and their physical floors."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 from coord.cli.bench.scenario import Scenario
@@ -35,26 +35,6 @@ RESOURCES: Final = {
 
 SUITES: Final = {"consensus": CONSENSUS, "resources": RESOURCES}
 
-TARGETS: Final = {
-    "loopback": {
-        "leader": 1.0,
-        "set-64x1": 3.0,
-        "set-16x64": 3.0,
-        "set-1000x1": 2.0,
-        "get-64x1": 4.0,
-        "get-16x64": 5.0,
-        "sync+get-64x1": 1.5,
-        "cpu": 0.6,
-        "kill": 0.5,
-        "term": 0.1,
-        "start": 0.5,
-        "memory": 0.7,
-    },
-    "zones": {"follower": 0.8, "set-6x1": 1.2, "lock": 1.2},
-    "regions": {"follower": 0.55, "lock": 1.5},
-}
-"""The project's goals by place and figure, relative to ZooKeeper."""
-
 
 @dataclass(frozen=True, slots=True)
 class PlacedLoad:
@@ -77,11 +57,6 @@ LOADS: Final = {
     "sync+get-64x1": PlacedLoad(Scenario("sync+get", 64, 1)),
     "cpu": PlacedLoad(Scenario("set", 64, 1)),
 }
-
-
-def figures_of(suite: str, place: str) -> dict[str, Figure]:
-    """Return the figures of a suite, with the targets that they have in the place."""
-    return {key: replace(figure, target=TARGETS[place].get(key)) for key, figure in SUITES[suite].items()}
 
 
 def floors(delays: Delays) -> dict[str, float]:

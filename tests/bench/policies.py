@@ -33,8 +33,6 @@ class Variant(NamedTuple):
     policy: str = ""
     has_chain: bool = False
     """Whether another, idle chain subtree exists, so that all members belong to the chain before the load begins."""
-    target: float | None = None
-    """Lowest rate, as a share of the plain rate."""
 
 
 PLAIN = Variant("plain")
@@ -42,9 +40,9 @@ BESIDE_CHAIN = Variant("plain, beside a chain subtree", has_chain=True)
 VARIANTS = {
     "get": (
         PLAIN,
-        Variant("reads=any", "reads=any", target=1.0),
-        Variant("reads=linearizable", "reads=linearizable", target=0.5),
-        Variant("kind=chain, clean", "kind=chain", has_chain=True, target=0.85),
+        Variant("reads=any", "reads=any"),
+        Variant("reads=linearizable", "reads=linearizable"),
+        Variant("kind=chain, clean", "kind=chain", has_chain=True),
         BESIDE_CHAIN,
     ),
     "set": (PLAIN, Variant("kind=chain", "kind=chain", has_chain=True), BESIDE_CHAIN),
@@ -85,8 +83,7 @@ async def compare_at(cluster: LocalCluster, role: str, mix: str, rounds: int, se
     click.echo(f"{'reads' if mix == 'get' else 'writes'}/s at the {role}")
     for variant, measured in rates.items():
         share = median(one / plain for one, plain in zip(measured, rates[PLAIN], strict=True))
-        target = f" (target: {variant.target})" if variant.target else ""
-        click.echo(f"    {variant.name:30}{median(measured):9,.0f}  {share:.2f} of plain{target}")
+        click.echo(f"    {variant.name:30}{median(measured):9,.0f}  {share:.2f} of plain")
 
 
 async def compare_rates(directory: Path, rounds: int, seconds: float) -> None:
@@ -123,7 +120,7 @@ async def compare_crdt_writes(directory: Path) -> None:
                 syncs.append(time_sync(directory / "probe"))
     click.echo(
         f"{WRITES} CRDT writes in a minority, all answered: p50 {1000 * median(writes):.2f} ms;"
-        f" one fsync {1000 * median(syncs):.2f} ms (target: at most 1 ms more)"
+        f" one fsync {1000 * median(syncs):.2f} ms"
     )
 
 

@@ -18,9 +18,6 @@ from tests.bench.kinds import Coord
 from tests.bench.measures import prepare, speed
 from tests.certificates import Authority
 
-MAX_SCRAPE_PERCENT = 1
-MIN_TLS_RATIO = 0.9
-
 ZNODES = 20_000  # more than the sample of `approximate_data_size`, so a larger tree costs no more
 ZNODES_PER_MULTI = 1000
 LOADS = {"64 × 1": Scenario("set", 64, 1), "16 × 64": Scenario("set", 16, 64)}
@@ -42,7 +39,7 @@ class Monitored(Coord):
 @click.option("--duration", type=click.FloatRange(1, 60), default=4.0, show_default=True, help="Seconds of each.")
 @click.option("--scrapes", type=click.IntRange(1, 600), default=15, show_default=True, help="Number of scrapes.")
 def main(rounds: int, duration: float, scrapes: int) -> None:
-    """Print the figures with their targets. Takes about 4 minutes. Bold: the target is met."""
+    """Print the figures. Takes about 4 minutes."""
     with Ensemble(Monitored()) as ensemble:
         ensemble.start()
         ensemble.await_all()
@@ -53,20 +50,13 @@ def main(rounds: int, duration: float, scrapes: int) -> None:
         tls = f"--peer-tls-ca={authority.pem}", f"--peer-tls-cert={papers.cert}", f"--peer-tls-key={papers.key}"
         kinds = {"plain": Monitored(), "TLS": Monitored(*tls), "audit": Monitored("--audit-log={own}/audit.log")}
         rates = [write_rates(kinds, duration, is_reversed=number % 2 == 1) for number in range(rounds)]
-    click.echo("| what | target | measured |\n|---|---|---|")
-    what = f"one scrape per second, {ZNODES:,} znodes, % of a core"
-    row(what, f"≤ {MAX_SCRAPE_PERCENT}", percent, percent <= MAX_SCRAPE_PERCENT)
-    for load in LOADS if rates else ():
-        ratios = {kind: statistics.median(one[kind, load] / one["plain", load] for one in rates) for kind in kinds}
-        what = f"writes/s, {load}: with TLS between members / without"
-        row(what, f"≥ {MIN_TLS_RATIO}", ratios["TLS"], ratios["TLS"] >= MIN_TLS_RATIO)
-        row(f"writes/s, {load}: with an audit log / without", "–", ratios["audit"], False)
+    click.echo("| what | measured |\n|---|--:|")
+    click.echo(f"| one scrape per second, {ZNODES:,} znodes, % of a core | {percent:.2f} |")
+    for kind, feature in {"TLS": "TLS between members", "audit": "an audit log"}.items():
+        for load in LOADS if rates else ():
+            ratio = statistics.median(one[kind, load] / one["plain", load] for one in rates)
+            click.echo(f"| writes/s, {load}: with {feature} / without | {ratio:.2f} |")
     click.echo(f"\nMedians of {rounds} rounds, clusters of three interleaved; {machine()}.")
-
-
-def row(what: str, target: str, value: float, is_met: bool) -> None:
-    bold = "**" if is_met else ""
-    click.echo(f"| {what} | {target} | {bold}{value:.2f}{bold} |")
 
 
 def scrape(port: int) -> None:

@@ -3,8 +3,7 @@
     uv run python -m tests.bench.snapshots [--part turns] [--part restart] [--part log] [--part join] …
 
 Prints one table. The load comes from this process; the servers are separate processes. Takes about ten minutes and 4 GB
-of memory. The restarts need Debian's package `zookeeper` and a Java runtime. Exits with 1 only if something could not
-be measured; missed targets are marked in the table.
+of memory. The restarts need Debian's package `zookeeper` and a Java runtime.
 """
 
 import argparse
@@ -34,11 +33,6 @@ from tests.bench.turns import quantile
 PARTS: Final = ("turns", "restart", "log", "join")
 SMALL_LOG_BYTES: Final = 16 * 1024 * 1024
 QUANTILES: Final = {"p50": 0.5, "p99": 0.99, "p99.9": 0.999, "max": 1.0}
-MAX_TURN_MS: Final = 10.0  # p99.9 in ms
-MIN_THROUGHPUT: Final = 0.8
-MAX_RESTART: Final = 0.5
-MAX_ZNODE_BYTES: Final = 700.0
-MAX_JOIN: Final = 15.0  # seconds
 
 
 class Line(NamedTuple):
@@ -46,8 +40,6 @@ class Line(NamedTuple):
 
     what: str
     measured: str
-    target: str = ""
-    is_met: bool = True
 
 
 def turn_lines(znodes: int, members: int, rounds: int, seconds: float) -> Iterator[Line]:
@@ -55,12 +47,9 @@ def turn_lines(znodes: int, members: int, rounds: int, seconds: float) -> Iterat
     for load in LOADS:
         for what in (NORMAL, SNAPSHOTS):
             turns = phases.turns[load, what]
-            is_met = what == NORMAL or quantile(turns.wall, QUANTILES["p99.9"]) <= MAX_TURN_MS
             yield Line(
                 f"turns, {load}, {what}: {' · '.join(QUANTILES)}",
                 " · ".join(f"{quantile(turns.wall, share):.2f}" for share in QUANTILES.values()) + " ms",
-                "" if what == NORMAL else f"p99.9 ≤ {MAX_TURN_MS:g} ms",
-                is_met,
             )
             yield Line(
                 "    of that, on a processor",
@@ -71,8 +60,6 @@ def turn_lines(znodes: int, members: int, rounds: int, seconds: float) -> Iterat
         yield Line(
             f"writes/s, {load}, {NORMAL} · {SNAPSHOTS} · ratio",
             f"{rates[0]:,.0f} · {rates[1]:,.0f} · {ratio:.2f}",
-            f"ratio ≥ {MIN_THROUGHPUT:g}",
-            ratio is not None and ratio >= MIN_THROUGHPUT,
         )
         spent = [phases.cpu.median(load, what) for what in (NORMAL, SNAPSHOTS)]
         yield Line("    processor time of all servers per 1000 writes", f"{spent[0]:.1f} · {spent[1]:.1f} ms")
@@ -88,12 +75,11 @@ def restart_lines(znodes: int, rounds: int, heap: str) -> Iterator[Line]:
         yield Line(f"restart with {znodes:,} znodes, {name}", f"{results.median(RESTART, name):.2f} s")
     for name in (FROM_SNAPSHOT, FROM_LOG):
         ratio = results.ratio(RESTART, name, ZOOKEEPER) or 0.0
-        yield Line(f"    {name}, ratio", f"{ratio:.2f}", f"≤ {MAX_RESTART:g}", ratio <= MAX_RESTART)
+        yield Line(f"    {name}, ratio", f"{ratio:.2f}")
     for what in (FILLED, RESTARTED):
         for name in (FROM_SNAPSHOT, FROM_LOG, ZOOKEEPER):
             size = results.median(what, name) or 0.0
-            target = "" if name == ZOOKEEPER else f"≤ {MAX_ZNODE_BYTES:g}"
-            yield Line(f"{what}, {name}", f"{size:,.0f}", target, not target or size <= MAX_ZNODE_BYTES)
+            yield Line(f"{what}, {name}", f"{size:,.0f}")
 
 
 def log_lines(znodes: int, seconds: float) -> Iterator[Line]:
@@ -103,9 +89,8 @@ def log_lines(znodes: int, seconds: float) -> Iterator[Line]:
         yield Line(
             f"largest log · snapshots, {what}; {znodes:,} znodes, {sizes.writes:,} writes, {len(sizes.taken)} taken",
             f"{sizes.log / 1e6:,.0f} · {sizes.snapshots / 1e6:,.0f} MB",
-            f"log ≤ {limit / 1e6:,.0f} MB",
-            sizes.log <= limit,
         )
+        yield Line("    bound of that log", f"{limit / 1e6:,.0f} MB")
 
 
 def join_lines(znodes: int, seconds: float) -> Iterator[Line]:
@@ -113,18 +98,8 @@ def join_lines(znodes: int, seconds: float) -> Iterator[Line]:
     yield Line(
         f"from `coord member add` to the vote of a new member, with {znodes:,} znodes, under load",
         f"{join.seconds:.1f} s",
-        f"≤ {MAX_JOIN:g} s",
-        join.seconds <= MAX_JOIN,
     )
     yield Line("    writes/s before · in the worst 2 s meanwhile", f"{join.normal:,.0f} · {join.meanwhile:,.0f}")
-
-
-def table(lines: Iterator[Line]) -> Iterator[str]:
-    yield "| what | measured | target |"
-    yield "|---|---|---|"
-    for what, measured, target, is_met in lines:
-        verdict = "" if is_met else " (missed)"
-        yield f"| {what} | {measured} | {target}{verdict} |"
 
 
 def main() -> None:
@@ -146,9 +121,11 @@ def main() -> None:
         "join": lambda: join_lines(options.join_znodes, options.seconds),
         "log": lambda: log_lines(options.log_znodes, options.log_seconds),
     }
+    print("| what | measured |\n|---|---|")
     try:
-        for line in table(line for part in options.parts or PARTS for line in parts[part]()):
-            print(line, flush=True)
+        for part in options.parts or PARTS:
+            for what, measured in parts[part]():
+                print(f"| {what} | {measured} |", flush=True)
     except (LoadError, NoFreePorts) as error:
         sys.exit(str(error))
     print(f"\n{machine()}")

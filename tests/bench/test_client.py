@@ -40,9 +40,8 @@ def test_table_compares_ours_on_trio_with_kazoo() -> None:
 
     lines = list(markdown(Report("", [], list(COLUMNS), results.rows(FIGURES, list(COLUMNS)))))
 
-    assert lines[2] == "| reads/s, 64 callers | 3.00 | 1.00 | – | – | **3.00** | ≥ 2 |"
+    assert lines[2] == "| reads/s, 64 callers | 3.00 | 1.00 | – | – | 3.00 |"
     assert lines[8].startswith("| p50 of a lock hand-off, 10 contenders")
-    assert "3.00 (missed)" in lines[8]
 
 
 def test_import_takes_measurable_time() -> None:

@@ -13,7 +13,7 @@ from coord.testing.local.ports import free_ports
 from tests.bench.compare import FRESH, SIGNALS, Plan, Results, compare, main
 from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.etcd import _rate, body
-from tests.bench.figures import CONSENSUS, LOADS, RESOURCES, TARGETS, figures_of
+from tests.bench.figures import CONSENSUS, LOADS, RESOURCES
 from tests.bench.kinds import Coord, Etcd, ZooKeeper
 from tests.bench.machine import require
 from tests.bench.places import ONE_MACHINE, PLACES
@@ -21,7 +21,6 @@ from tests.bench.recorded.plot import plot
 from tests.bench.recorded.report import Figure, Report, Row, markdown, read
 
 NAMES = ["coord", "ZooKeeper 3.8", "etcd 3.4"]
-FIGURES = figures_of("resources", "loopback")
 
 
 def test_ratio_is_median_of_ratios() -> None:
@@ -36,35 +35,35 @@ def test_ratio_is_median_of_ratios() -> None:
     assert results.median("x", "coord") == 90
 
 
-def test_table_has_all_rows_and_targets() -> None:
+def test_table_has_all_rows() -> None:
     results = Results()
-    for key in FIGURES:
+    for key in RESOURCES:
         results.add(key, "coord", 1.5)
         results.add(key, "ZooKeeper 3.8", 1.0)
 
-    lines = list(markdown(Report("compare", ["Here."], NAMES, results.rows(FIGURES, NAMES))))
+    lines = list(markdown(Report("compare", ["Here."], NAMES, results.rows(RESOURCES, NAMES))))
 
-    assert lines[0] == "| what | coord | ZooKeeper 3.8 | etcd 3.4 | ratio to ZooKeeper 3.8 | target |"
-    assert lines[2] == "| writes/s, 1000 × 1 | 1.50 | 1.00 | – | 1.50 (missed) | ≥ 2 |"
-    assert lines[5] == "| reads after sync/s, 64 × 1 | 1.50 | 1.00 | – | **1.50** | ≥ 1.5 |"
-    assert lines[7] == "| gap in writes after kill -9 of the leader | 1.50 ms | 1.00 ms | – | 1.50 (missed) | ≤ 0.5 |"
-    assert lines[2 + len(FIGURES) :] == ["", "Printed by `compare`.", "Here."]
-    assert {line.count("|") for line in lines[:-3]} == {7}
+    assert lines[0] == "| what | coord | ZooKeeper 3.8 | etcd 3.4 | ratio to ZooKeeper 3.8 |"
+    assert lines[2] == "| writes/s, 1000 × 1 | 1.50 | 1.00 | – | 1.50 |"
+    assert lines[5] == "| reads after sync/s, 64 × 1 | 1.50 | 1.00 | – | 1.50 |"
+    assert lines[7] == "| gap in writes after kill -9 of the leader | 1.50 ms | 1.00 ms | – | 1.50 |"
+    assert lines[2 + len(RESOURCES) :] == ["", "Printed by `compare`.", "Here."]
+    assert {line.count("|") for line in lines[:-3]} == {6}
 
 
 def test_table_shows_missing_figures_as_dashes() -> None:
-    lines = list(markdown(Report("", [], NAMES[:2], Results().rows(FIGURES, NAMES[:2]))))
+    lines = list(markdown(Report("", [], NAMES[:2], Results().rows(RESOURCES, NAMES[:2]))))
 
-    assert lines[3] == "| reads/s, 64 × 1 | – | – | – | ≥ 4 |"
+    assert lines[3] == "| reads/s, 64 × 1 | – | – | – |"
 
 
-def test_table_shows_the_floor_and_a_ratio_without_a_target() -> None:
+def test_table_shows_the_floor() -> None:
     row = Row(Figure("p50", unit="ms"), {"coord": 4, "ZooKeeper 3.8": 8}, 0.5, floor=3)
 
     lines = list(markdown(Report("", [], NAMES[:2], [row])))
 
-    assert lines[0] == "| what | coord | ZooKeeper 3.8 | at the floor | ratio to ZooKeeper 3.8 | target |"
-    assert lines[2] == "| p50 | 4.00 ms | 8.00 ms | 3.00 ms | 0.50 | – |"
+    assert lines[0] == "| what | coord | ZooKeeper 3.8 | at the floor | ratio to ZooKeeper 3.8 |"
+    assert lines[2] == "| p50 | 4.00 ms | 8.00 ms | 3.00 ms | 0.50 |"
 
 
 @pytest.mark.parametrize(("floor", "is_cut"), [(300, False), (3000, True)])
@@ -75,9 +74,8 @@ def test_plot_says_when_it_cuts_the_bar_of_a_floor(floor: float, *, is_cut: bool
     assert ("beyond the scale" in picture) == is_cut
 
 
-def test_each_figure_has_a_measurement_and_each_target_a_figure() -> None:
+def test_each_figure_has_a_measurement() -> None:
     assert {*LOADS, *SIGNALS, *FRESH, "lock"} == {*CONSENSUS, *RESOURCES}
-    assert {key for place in PLACES for key in TARGETS[place]} <= {*CONSENSUS, *RESOURCES}
 
 
 @pytest.mark.parametrize(
@@ -101,7 +99,7 @@ def test_command_writes_a_data_file_that_can_be_plotted(tmp_path: Path) -> None:
     report = read(tmp_path / "resources-loopback.json")
     assert "\n".join(markdown(report)) in result.output
     rows = [row for row in report.rows if row.ratio]
-    assert [row.figure for row in rows] == [FIGURES["start"], FIGURES["memory"]]
+    assert [row.figure for row in rows] == [RESOURCES["start"], RESOURCES["memory"]]
     assert plot("Here.", rows).count(">ZooKeeper 3.8<") == 2
 
 

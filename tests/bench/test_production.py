@@ -1,5 +1,7 @@
 """The command that measures the cost of metrics, TLS and the audit log."""
 
+import re
+
 import pytest
 from click.testing import CliRunner
 
@@ -10,4 +12,4 @@ from tests.bench.production import main
 def test_command_prints_all_figures() -> None:
     result = CliRunner().invoke(main, ["--rounds=1", "--duration=1", "--scrapes=2"], catch_exceptions=False)
 
-    assert result.output.count("| ≤ ") + result.output.count("| ≥ ") == 3
+    assert len(re.findall(r"\| -?\d+\.\d\d \|", result.output)) == 5

@@ -1,4 +1,4 @@
-"""The snapshot benchmarks on small trees: they measure correctly, and the table marks missed targets."""
+"""The snapshot benchmarks on small trees: they measure correctly."""
 
 import signal
 from itertools import cycle
@@ -13,7 +13,6 @@ from tests.bench.snapshot_logs import bound, files_of, measure_log
 from tests.bench.snapshot_phases import LOADS, NORMAL, SNAPSHOTS, measure_phases
 from tests.bench.snapshot_restarts import restart
 from tests.bench.snapshot_servers import NEVER, TurnCoord, data_of, path_of, plant, take_snapshot, turns_file
-from tests.bench.snapshots import Line, table
 from tests.bench.trace.marks import MARK, Phase, Span
 from tests.bench.turns import Turns
 
@@ -95,13 +94,3 @@ def test_new_member_gets_vote_under_load() -> None:
 
 def test_missing_directory_has_no_files(tmp_path: Path) -> None:
     assert files_of(tmp_path / "none") == {}
-
-
-def test_table_marks_missed_targets() -> None:
-    lines = [Line("turns", "12 ms", "≤ 10 ms", is_met=False), Line("ratio", "0.9", "≥ 0.8"), Line("memory", "80 MB")]
-
-    assert list(table(iter(lines)))[2:] == [
-        "| turns | 12 ms | ≤ 10 ms (missed) |",
-        "| ratio | 0.9 | ≥ 0.8 |",
-        "| memory | 80 MB |  |",
-    ]

@@ -1,7 +1,7 @@
 """The page "Performance" shows the recorded results."""
 
-from tests.bench import clients
-from tests.bench.figures import figures_of
+from tests.bench import clients, pools
+from tests.bench.figures import CONSENSUS, RESOURCES
 from tests.bench.places import PLACES
 from tests.bench.recorded.__main__ import PASSAGE, growth_tables, pages, passages, pictures, recorded
 from tests.docs.reader import SITE
@@ -23,7 +23,7 @@ def test_plots_show_the_recorded_results() -> None:
 
 
 def test_each_figure_of_the_benchmarks_is_recorded() -> None:
-    files = {f"consensus-{place}": figures_of("consensus", place) for place in PLACES}
-    files |= {"resources-loopback": figures_of("resources", "loopback"), "clients": clients.FIGURES}
+    files = {f"consensus-{place}": CONSENSUS for place in PLACES}
+    files |= {"resources-loopback": RESOURCES, "clients": clients.FIGURES, "pools": pools.FIGURES}
     for name, figures in files.items():
         assert [row.figure for row in recorded(name).rows if row.ratio is not None] == list(figures.values())

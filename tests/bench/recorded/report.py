@@ -14,8 +14,6 @@ class Figure:
     """A quantity that is measured for each candidate."""
 
     title: str
-    target: float | None = None
-    """Ratio of the first candidate to the second candidate that should be reached; None without a goal."""
     unit: str = ""
     """Unit of a cost, of which less is better. Empty for a rate, of which more is better."""
 
@@ -26,7 +24,7 @@ class Figure:
     def shown(self, value: float) -> str:
         """Return the value with its unit.
 
-        >>> Figure("writes/s", 1).shown(12345.6), Figure("latency", 1, "ms").shown(0.512)
+        >>> Figure("writes/s").shown(12345.6), Figure("latency", "ms").shown(0.512)
         ('12,346', '0.51 ms')
         """
         number = f"{value:,.0f}" if value >= 10 else f"{value:.2f}"
@@ -72,22 +70,13 @@ def markdown(report: Report) -> Iterator[str]:
     """Yield the lines of the table, and of the conditions below it."""
     has_floor = any(row.floor is not None for row in report.rows)
     columns = [*report.names, *([FLOOR] if has_floor else [])]
-    yield f"| what | {' | '.join(columns)} | ratio to {report.names[1]} | target |"
-    yield "|---|" + "--:|" * (2 + len(columns))
+    yield f"| what | {' | '.join(columns)} | ratio to {report.names[1]} |"
+    yield "|---|" + "--:|" * (1 + len(columns))
     for row in report.rows:
         figure = row.figure
         values = [figure.shown(row.values[name]) if name in row.values else "–" for name in columns]
-        target = "–" if figure.target is None else f"{'≥' if figure.is_rate else '≤'} {figure.target:g}"
-        yield f"| {' | '.join([figure.title, *values, _ratio(row), target])} |"
+        ratio = "–" if row.ratio is None else f"{row.ratio:.2f}"
+        yield f"| {' | '.join([figure.title, *values, ratio])} |"
     yield ""
     yield f"Printed by `{report.command}`."
     yield from report.conditions
-
-
-def _ratio(row: Row) -> str:
-    if row.ratio is None:
-        return "–"
-    if row.figure.target is None:
-        return f"{row.ratio:.2f}"
-    is_met = row.ratio >= row.figure.target if row.figure.is_rate else row.ratio <= row.figure.target
-    return f"**{row.ratio:.2f}**" if is_met else f"{row.ratio:.2f} (missed)"

@@ -1,0 +1,259 @@
+"""A benchmark process with many workers: coord's client on asyncio, or kazoo in threads.
+
+    python -m tests.bench.pool_workers CLIENT WHAT SERVERS SECONDS      prints one number
+
+CLIENT is `coord` or `kazoo`. WHAT is one of these measurements:
+
+    lock          hand-offs per second; each holder releases the lock at once, and queues again
+    queue         items per second that consumers take from a long queue, and consume
+    partitions    number of partitions that stop when one more worker joins
+    write         milliseconds for a write: the mean over several clients of each client's median
+"""
+
+import os
+import statistics
+import sys
+import threading
+import time
+import uuid
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager, suppress
+from functools import partial
+from typing import Any, Final
+
+import anyio
+
+from coord_client import Client, connect
+from coord_client.recipes import LockingQueue, Partition, Partitioner
+from tests.bench.callers import SESSION_TIMEOUT, VALUE, Stopwatch, open_kazoo
+from tests.waiting import wait_until
+
+SESSIONS: Final = 50  # the waiters and workers share them, because each session of kazoo needs three threads
+WAITERS: Final = 1000
+ITEMS: Final = 20_000
+WORKERS: Final = 100
+PARTITIONS: Final = 1000
+WRITERS: Final = 12
+WRITES: Final = 15  # of each writer
+SETTLING: Final = 3.0  # seconds for a new client to choose its server, and for a group of workers to rest
+POLL: Final = 0.05  # seconds
+
+PATH: Final = f"/bench-{uuid.uuid4().hex}"
+
+# coord's client.
+
+
+@asynccontextmanager
+async def clients_of(servers: str, count: int) -> AsyncIterator[list[Client]]:
+    async with AsyncExitStack() as stack:
+        opening = partial(connect, servers, session_timeout=SESSION_TIMEOUT)
+        yield [await stack.enter_async_context(opening()) for _ in range(count)]
+
+
+async def lock(servers: str, seconds: float) -> float:
+    async def contend(client: Client) -> None:
+        while True:
+            async with client.lock(PATH):
+                if not stopwatch.count(time.perf_counter_ns()):
+                    tasks.cancel_scope.cancel()
+
+    async with clients_of(servers, SESSIONS) as clients, anyio.create_task_group() as tasks, clients[0].lock(PATH):
+        for number in range(WAITERS):
+            tasks.start_soon(contend, clients[number % SESSIONS])
+        while len(await clients[0].get_children(PATH)) <= WAITERS:
+            await anyio.sleep(POLL)
+        stopwatch = Stopwatch(seconds)
+    return stopwatch.work().per_second
+
+
+async def fill(servers: str) -> None:
+    async with connect(servers) as client:
+        for _ in range(ITEMS // 1000):
+            await LockingQueue(client, PATH).put_all([VALUE] * 1000)
+
+
+async def queue(servers: str, seconds: float) -> float:
+    async def consume(client: Client) -> None:
+        items = LockingQueue(client, PATH)
+        while stopwatch.count(time.perf_counter_ns()):
+            async with items.take(timeout=seconds):
+                pass
+
+    await fill(servers)
+    async with clients_of(servers, SESSIONS) as clients, anyio.create_task_group() as tasks:
+        stopwatch = Stopwatch(seconds)
+        for client in clients:
+            tasks.start_soon(consume, client)
+    return stopwatch.work().per_second
+
+
+async def partitions(servers: str, _seconds: float) -> float:
+    owners: dict[int, int] = {}
+    stops = 0
+
+    async def own(worker: int, partition: Partition[int]) -> None:
+        nonlocal stops
+        owners[partition.id] = worker
+        try:
+            await anyio.sleep_forever()
+        finally:
+            del owners[partition.id]
+            stops += 1
+
+    async def join(workers: range) -> None:
+        for worker in workers:
+            tasks.start_soon(Partitioner(clients[worker % SESSIONS], PATH, range(PARTITIONS)).run, partial(own, worker))
+        before = None
+        while len(owners) < PARTITIONS or len({*owners.values()}) < workers.stop or before != owners:
+            before = dict(owners)
+            await anyio.sleep(SETTLING)
+
+    async with clients_of(servers, SESSIONS) as clients, anyio.create_task_group() as tasks:
+        await join(range(WORKERS))
+        stops = 0
+        await join(range(WORKERS, WORKERS + 1))
+        result = stops
+        tasks.cancel_scope.cancel()
+    return result
+
+
+async def write(servers: str, _seconds: float) -> float:
+    medians = []
+
+    async def repeat(client: Client) -> None:
+        seconds = []
+        for _ in range(WRITES):
+            began = time.perf_counter()
+            await client.set(PATH, VALUE)
+            seconds.append(time.perf_counter() - began)
+        medians.append(statistics.median(seconds))
+
+    async with clients_of(servers, WRITERS) as clients, anyio.create_task_group() as tasks:
+        await clients[0].create(PATH)
+        await anyio.sleep(SETTLING)
+        for client in clients:
+            tasks.start_soon(repeat, client)
+    return 1000 * statistics.mean(medians)
+
+
+# kazoo.
+
+
+@contextmanager
+def kazoos_of(servers: str, count: int) -> Iterator[list[Any]]:
+    with ExitStack() as stack:
+        yield [stack.enter_context(open_kazoo(servers)) for _ in range(count)]
+
+
+def start(function: Callable[..., None], *arguments: object) -> threading.Thread:
+    """Run `function` in a thread, until it returns or its client is closed."""
+    from kazoo.exceptions import ConnectionClosedError, ConnectionLoss
+
+    def run() -> None:
+        with suppress(ConnectionClosedError, ConnectionLoss):
+            function(*arguments)
+
+    thread = threading.Thread(target=run, daemon=True)
+    thread.start()
+    return thread
+
+
+def kazoo_lock(servers: str, seconds: float) -> float:
+    is_over = threading.Event()
+
+    def contend(client: Any) -> None:
+        while not is_over.is_set():
+            with client.Lock(PATH):
+                if not stopwatch.count(time.perf_counter_ns()):
+                    is_over.set()
+
+    with kazoos_of(servers, SESSIONS) as clients:
+        with clients[0].Lock(PATH):
+            for number in range(WAITERS):
+                start(contend, clients[number % SESSIONS])
+            wait_until(lambda: len(clients[0].get_children(PATH)) > WAITERS)
+            time.sleep(SETTLING)  # each waiter still lists the queue
+            stopwatch = Stopwatch(seconds)
+        is_over.wait()
+    return stopwatch.work().per_second
+
+
+def kazoo_queue(servers: str, seconds: float) -> float:
+    is_over = threading.Event()
+
+    def consume(client: Any) -> None:
+        items = client.LockingQueue(PATH)
+        while stopwatch.count(time.perf_counter_ns()):
+            items.get()
+            items.consume()
+        is_over.set()
+
+    anyio.run(fill, servers)  # both libraries use the same znodes
+    with kazoos_of(servers, SESSIONS) as clients:
+        stopwatch = Stopwatch(seconds)
+        for client in clients:
+            start(consume, client)
+        is_over.wait()
+    return stopwatch.work().per_second
+
+
+def kazoo_partitions(servers: str, _seconds: float) -> float:
+    shares: dict[int, list[int]] = {}
+    stopped: set[int] = set()
+
+    def work(worker: int) -> None:
+        """Follow the example in kazoo's documentation."""
+        client = clients[worker % SESSIONS]
+        group = client.SetPartitioner(PATH, range(PARTITIONS), identifier=str(worker), time_boundary=SETTLING)
+        while not group.failed:
+            if group.release:
+                stopped.update(shares.pop(worker, ()))
+                group.release_set()
+            elif group.acquired:
+                shares[worker] = list(group)
+            time.sleep(POLL)
+
+    def join(workers: range) -> None:
+        for worker in workers:
+            start(work, worker)
+        wait_until(lambda: len(shares) == workers.stop and sum(map(len, [*shares.values()])) == PARTITIONS)
+
+    with kazoos_of(servers, SESSIONS) as clients:
+        join(range(WORKERS))
+        stopped.clear()
+        join(range(WORKERS, WORKERS + 1))
+        return len(stopped)
+
+
+def kazoo_write(servers: str, _seconds: float) -> float:
+    medians = []
+
+    def repeat(client: Any) -> None:
+        seconds = []
+        for _ in range(WRITES):
+            began = time.perf_counter()
+            client.set(PATH, VALUE)
+            seconds.append(time.perf_counter() - began)
+        medians.append(statistics.median(seconds))
+
+    with kazoos_of(servers, WRITERS) as clients:
+        clients[0].create(PATH)
+        for thread in [start(repeat, client) for client in clients]:
+            thread.join()
+    return 1000 * statistics.mean(medians)
+
+
+MEASUREMENTS: Final[dict[str, tuple[Callable[[str, float], Awaitable[float]], Callable[[str, float], float]]]] = {
+    "lock": (lock, kazoo_lock),
+    "queue": (queue, kazoo_queue),
+    "partitions": (partitions, kazoo_partitions),
+    "write": (write, kazoo_write),
+}
+
+if __name__ == "__main__":
+    _client, _what, _servers, _seconds = sys.argv[1:]
+    _ours, _kazoos = MEASUREMENTS[_what]
+    _arguments = _servers, float(_seconds)
+    sys.stdout.write(str(_kazoos(*_arguments) if _client == "kazoo" else anyio.run(_ours, *_arguments)))
+    sys.stdout.flush()
+    os._exit(0)  # kazoo's waiters stay blocked after their client is closed
