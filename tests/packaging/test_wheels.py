@@ -1,5 +1,7 @@
 """Wheels and sdists from one command."""
 
+import shutil
+import subprocess
 import sys
 import zipfile
 from pathlib import Path
@@ -8,7 +10,7 @@ import pytest
 
 from coord.version import __version__
 from coord_client.sync import connect
-from tests.docs.reader import uv
+from tests.docs.reader import ROOT, examples_in, uv
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.packaging.processes import new_network, started
 
@@ -36,6 +38,21 @@ def test_installed_wheels_serve(dist: Path, tmp_path: Path) -> None:
         with connect(address, connect_timeout=TEST_TIMEOUT) as client:
             client.create("/installed")
         server.stop()
+
+
+@pytest.mark.slow
+def test_line_for_a_requirements_file_installs_the_client(tmp_path: Path) -> None:
+    (line,) = (each.text for each in examples_in("coord/docs/installation.md") if each.language == "text")
+    copy, python = tmp_path / "coord.git", tmp_path / "venv" / "bin" / "python"
+    shutil.copytree(ROOT / "client", copy / "client")
+    for command in "init -q -b main", "add .", "-c user.name=a -c user.email=a@b commit -q -m copy":
+        subprocess.run(["git", *command.split()], cwd=copy, check=True)
+    (tmp_path / "requirements.txt").write_text(line.replace("https://git.example.com", tmp_path.as_uri()))
+
+    uv("venv", "--python", sys.executable, tmp_path / "venv")
+    uv("pip", "install", "--python", python, "--requirements", tmp_path / "requirements.txt")
+
+    subprocess.run([python, "-c", "import coord_client.sync"], cwd=tmp_path, check=True)
 
 
 def test_server_requires_a_client_that_pypi_cannot_hold(dist: Path) -> None:

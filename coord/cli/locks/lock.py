@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from signal import Signals
+from typing import get_args
 
 import click
 import trio
@@ -23,6 +24,7 @@ from coord.cli.locks.options import (
 from coord_client import Client
 from coord_client._runtime.validity import least_margin
 from coord_client.recipes import Held, ReadWriteLock
+from coord_client.recipes._common.queueing import Layout
 from coord_protocol.errors import LockLost, LockTimeout
 
 Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
@@ -41,6 +43,10 @@ Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
     "-E", "--conflict-exit-code", type=click.IntRange(0, 255), default=int(ExitCode.NO), show_default=True,
     help="Exit code if the lock is not acquired in time.",
 )  # fmt: skip
+@click.option(
+    "--layout", type=click.Choice(get_args(Layout)), default="kazoo", show_default=True,
+    help="Names of the znodes. Use curator to share the lock with Curator's InterProcessMutex or go-zookeeper.",
+)  # fmt: skip
 @lock_options
 @command_argument
 def lock(
@@ -48,6 +54,7 @@ def lock(
     *,
     path: str,
     shared: bool,
+    layout: Layout,
     timeout: float | None,
     conflict_exit_code: int,
     command: tuple[str, ...],
@@ -80,8 +87,12 @@ def lock(
     the lock is not acquired in time, 3 if no server answers, 75 if the lock was lost and the command was therefore
     stopped, 126 if the command cannot be run, 127 if it does not exist.
     """
+    if shared and layout == "curator":
+        raise click.UsageError("Curator's InterProcessMutex has no shared holders: leave out --shared or --layout")
 
     def acquire(client: Client) -> AbstractAsyncContextManager[Held]:
+        if layout == "curator":
+            return client.lock(path, name=options.name, timeout=timeout, layout=layout)
         both = ReadWriteLock(client, path, name=options.name, timeout=timeout)
         return both.read() if shared else both.write()
 
