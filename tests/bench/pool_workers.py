@@ -76,8 +76,9 @@ async def queue(servers: str, seconds: float) -> float:
     async def consume(client: Client) -> None:
         items = LockingQueue(client, PATH)
         while stopwatch.count(time.perf_counter_ns()):
-            async with items.take(timeout=seconds):
+            async with items.take():
                 pass
+        tasks.cancel_scope.cancel()
 
     await fill(servers)
     async with clients_of(servers, SESSIONS) as clients, anyio.create_task_group() as tasks:

@@ -8,7 +8,7 @@ from tests.bench.places import PLACES
 from tests.bench.pool_workers import PARTITIONS, WORKERS
 from tests.bench.pools import measure
 
-pytestmark = [pytest.mark.slow, pytest.mark.e2e]
+pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.needs("gcc")]
 
 
 def test_client_with_all_addresses_writes_in_one_round_trip_between_regions() -> None:

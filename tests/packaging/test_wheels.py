@@ -41,6 +41,7 @@ def test_installed_wheels_serve(dist: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.needs("git")
 def test_line_for_a_requirements_file_installs_the_client(tmp_path: Path) -> None:
     (line,) = (each.text for each in examples_in("coord/docs/installation.md") if each.language == "text")
     copy, python = tmp_path / "coord.git", tmp_path / "venv" / "bin" / "python"

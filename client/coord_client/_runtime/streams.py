@@ -80,7 +80,8 @@ class _Changes(Stream[T]):
             try:
                 value = await anext(self._generator)
             except BaseException as error:
-                if not isinstance(error, Exception) and not self._is_left:  # a cancellation has ended the generator
+                # An error or a cancellation ends the generator, but not the stream.
+                if not isinstance(error, StopAsyncIteration) and not self._is_left:
                     self._generator = self._values(self._latest)
                 raise
             if value != self._latest or not self._has_begun:

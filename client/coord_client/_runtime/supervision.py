@@ -45,7 +45,16 @@ def require_async(path: str, work: object) -> None:
         raise wrong_type(f"{path}: work", work, "an `async def` function; for a plain function, use coord_client.sync")
 
 
-async def pause_if_interrupted(path: str, error: Exception) -> bool:
+def is_own_cancellation(error: BaseException) -> bool:
+    """Return whether an error is the cancellation of the current task.
+
+    On asyncio, awaiting a cancelled task raises that task's cancellation, which is only a failure of the work.
+    """
+    is_cancelled = is_cancelled_by_asyncio() or anyio.current_effective_deadline() == -inf
+    return is_cancelled and not isinstance(error, Exception)
+
+
+async def pause_if_interrupted(path: str, error: BaseException) -> bool:
     """Return whether an error only reports the loss of a connection, a session or a grant. If so, pause first.
 
     Returns False in the block of a lost grant, where each further write would be refused.
@@ -107,9 +116,7 @@ async def keep_running(path: str, function: Callable[[], Awaitable[object]], is_
             await function()
             return
         except (Exception, anyio.get_cancelled_exc_class()) as error:
-            # On asyncio, awaiting a cancelled task raises its cancellation. That must not end the client's tasks.
-            is_cancelled = is_cancelled_by_asyncio() or anyio.current_effective_deadline() == -inf
-            if is_cancelled and not isinstance(error, Exception):
+            if is_own_cancellation(error):
                 raise
             if is_closed() or (isinstance(error, LockLost) and ended_block() is not None):
                 return

@@ -2,7 +2,7 @@
 
     None      the call waits without a limit
     above 0   the call ends after that many seconds, also if the server is silent
-    0         the call does not wait for other clients. It makes one attempt, and waits `REPLY_TIMEOUT` for the replies
+    0         the call does not wait for other clients. If it needs the server, it waits `REPLY_TIMEOUT` for it
 
 A call that has reached its timeout raises a `TimeoutError`. It may first take a little longer to finish or undo its own
 writes. Each such step has a limit of one or two seconds.

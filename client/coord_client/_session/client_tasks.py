@@ -18,6 +18,7 @@ from coord_client._runtime.event_loop import new_event, running_trio
 from coord_client._runtime.logs import log
 from coord_client._session.connection import Request
 from coord_client._session.session import Session
+from coord_client._session.session_state import SessionState
 from coord_protocol.dns import POLL
 from coord_protocol.errors import ConnectionLost, NoAuth, NoNode, NotReadOnly, OperationTimeout, SessionExpired
 from coord_protocol.requests import ExistsRequest, OpCode
@@ -100,13 +101,17 @@ class _TopTask:
             _, errors = group.split(anyio.get_cancelled_exc_class())
             self.failure = errors.exceptions[0] if errors is not None and len(errors.exceptions) == 1 else errors
             if self.failure is not None:
-                log.warning("the client is closed after an error: %r", self.failure)
+                log.error("the client is closed after an error: %r", self.failure)
         finally:
             self.ended.set()
 
     async def _run_session(self) -> None:
         with self._session_scope:
-            await self._session.run()
+            try:
+                await self._session.run()
+            except Exception:
+                self._session.states.set(SessionState.LOST)  # SUSPENDED would say that the client still tries
+                raise
 
     async def _close(self) -> None:
         try:

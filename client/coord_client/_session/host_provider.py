@@ -50,8 +50,9 @@ def parse_hosts(hosts: str) -> tuple[list[Address], str]:
 class HostProvider:
     """Decide which server to try next, and how long to wait before the attempt.
 
-    Servers are tried in one shuffled order, again and again. There are no pauses in the first round, as another server
-    is probably up. Later pauses grow and have jitter, so that thousands of clients do not reconnect at the same moment.
+    Servers are tried in turn: in a shuffled order, or in the order from `reorder`. There are no pauses in the first
+    round, as another server is probably up. Later pauses grow and have jitter, so that thousands of clients do not
+    reconnect at the same moment.
     """
 
     def __init__(

@@ -7,8 +7,9 @@ again when they have returned.
 A *probe* is a status-only handshake on a new connection. It gives the round-trip time, and tells whether the server can
 take the session. A client probes only the servers that rank before its current server. At home, it sends no probes.
 
-A *move* is a reconnect that loses nothing. The client holds back its new requests, and waits for the replies to the
-requests that it has sent. It moves only if its session and all its grants have far more time left than a move takes.
+A *move* is a reconnect that loses no request and no grant. The client holds back its new requests, and waits for the
+replies to the requests that it has sent. It moves only if its session and all its grants have far more time left than a
+move takes. As in each reconnect, the state is SUSPENDED for a moment, and plain watches report a gap.
 """
 
 from __future__ import annotations
@@ -146,7 +147,7 @@ class Placement:
         needed = MOVE_SECONDS + MOVE_ROUND_TRIPS * max(self._distances.values())
 
         def may_move() -> bool:
-            has_time = session.lifetime.next_loss() - anyio.current_time() > needed
+            has_time = min(session.lifetime.next_loss() - anyio.current_time(), session.options.retry_timeout) > needed
             return has_time and transport is session.transport and not session.needs_leader
 
         return may_move() and await transport.drain(needed / 2) and may_move()

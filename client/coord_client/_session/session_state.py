@@ -21,7 +21,8 @@ class SessionState(Enum):
     SUSPENDED = "suspended"
     """The client has no connection, and looks for a server. The session may still be alive."""
     LOST = "lost"
-    """The session has ended, with its ephemeral znodes, locks and watches. The client starts a new session."""
+    """The session has ended, with its ephemeral znodes, locks and watches. The client starts a new session, unless a
+    server has refused its credentials."""
 
 
 class StateBroadcast:

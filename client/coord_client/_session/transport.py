@@ -59,7 +59,7 @@ class Transport:
     async def drain(self, timeout: float) -> bool:
         """Hold back new requests until all sent requests are answered. Return False after `timeout` seconds.
 
-        The requests are sent again when the caller next waits. So to lose none, call `abort` directly after this call.
+        Sending resumes when the caller next waits. So to lose no request, call `abort` directly after this call.
         """
         self.connection.is_draining = True
         try:

@@ -49,12 +49,7 @@ from coord_client.recipes._common.background import in_background
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes._common.queueing import Contender
 from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import (
-    CoordError,
-    LocalProtocolError,
-    LockLost,
-    LockTimeout,
-)
+from coord_protocol.errors import CoordError, LocalProtocolError, LockLost, LockTimeout
 from coord_protocol.paths import parent_of
 
 # A ping is sent every third of the session timeout, so a healthy session is confirmed for more than 0.6 of the timeout.
@@ -63,6 +58,15 @@ NAMING_TIMEOUT: Final = 0.2  # seconds after a timeout in which the name of the 
 
 T = TypeVar("T")
 R = TypeVar("R")
+
+
+def require_margin(client: BaseClient, margin: float) -> None:
+    """Raise `LocalProtocolError` if the margin, in seconds, does not fit the client's session timeout."""
+    require_seconds(margin=margin)
+    if not 0 <= margin <= (longest := LONGEST_MARGIN * client.session.timeout):
+        raise LocalProtocolError(
+            f"invalid margin of {margin:g} s: with this session timeout it must be from 0 to {longest:g} s"
+        )
 
 
 class Claim:
@@ -78,12 +82,7 @@ class Claim:
     def __init__(
         self, client: BaseClient, path: str, node: ContenderNode, *, margin: float = 0.0, permits: int = 1
     ) -> None:
-        require_seconds(margin=margin)
-        if not 0 <= margin <= LONGEST_MARGIN * client.session.timeout:
-            longest = LONGEST_MARGIN * client.session.timeout
-            raise LocalProtocolError(
-                f"invalid margin of {margin:g} s: with this session timeout it must be from 0 to {longest:g} s"
-            )
+        require_margin(client, margin)
         self.path = path
         self.node = node
         self.lock = parent_of(node.path)
@@ -326,8 +325,9 @@ class Lockable(Generic[T]):
         """Acquire the grant, call `work` with it, and start again whenever the grant ends. Return the result of `work`.
 
         `work` is stopped like a `with` block if the grant is lost or given up, or if this call is cancelled. The call
-        continues through connection loss and session expiry, also if `work` raises these errors. So `work` must be able
-        to start again at any point, even after it has returned just when the grant was lost.
+        continues through connection loss and session expiry. It also starts again if `work` raises these errors,
+        `OperationTimeout`, or `LockLost` of any grant. So `work` must be able to start again at any point, even after
+        it has returned just when the grant was lost.
 
         Any other error of `work` is raised after the release. Raises `LockTimeout` and `ClientClosed`.
         """

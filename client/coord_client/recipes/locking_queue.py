@@ -14,9 +14,9 @@ keep the queue below a few thousand items there.
 
 Attempts: each take counts as an attempt, so an item that kills its consumers is counted too. The count is the data of
 the persistent znode `attempts/<item>`, which is deleted with the item. The item's own counters would not do,
-because a restore raises them. If the body raises an error, the consumer keeps the item for a growing delay, and other
-items are taken meanwhile. After the last attempt, the item moves to the queue at `dead`. kazoo's consumers neither
-count their attempts nor delete a count.
+because a restore raises them. If the body fails or is cancelled, the consumer keeps the item for a growing delay, and
+other items are taken meanwhile. After the last attempt, the item moves to the queue at `dead`. kazoo's consumers
+neither count their attempts nor delete a count.
 
 Delivery is at least once: an item stays in the queue until a consumer's body has ended without an error, or until its
 last attempt. No two consumers hold an item at the same time. The body is cancelled, and `LockLost` is raised after it,
@@ -35,8 +35,8 @@ expires, or no server is reached, before the outcome is known, the operation may
 item before the waiting consumers. kazoo's consumers do not use this queue.
 """
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import AbstractAsyncContextManager, ExitStack, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, suppress
 from functools import partial
 from math import inf
 from typing import Final, NoReturn
@@ -49,8 +49,14 @@ from coord_client._runtime.blocks import cleaning_up, ended_block, guarded
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import TEMPORARY, retry_forever, until_answered
-from coord_client._runtime.supervision import pause_if_interrupted, require_async, run_in_block, takes_work
-from coord_client._runtime.timeouts import within
+from coord_client._runtime.supervision import (
+    is_own_cancellation,
+    pause_if_interrupted,
+    require_async,
+    run_in_block,
+    takes_work,
+)
+from coord_client._runtime.timeouts import REPLY_TIMEOUT, within
 from coord_client._runtime.validity import ValidityScope, least_margin
 from coord_client.recipes._common.background import in_background
 from coord_client.recipes._common.contenders import ContenderNode
@@ -106,6 +112,7 @@ class Item:
         self._client = client
         self._node = node
         self._validity = validity
+        self._is_consumed = False
         self._is_definite = True
         """False while the item may have been consumed by a transaction whose reply was lost."""
 
@@ -163,16 +170,23 @@ class Item:
                     if error.op_index is not None:
                         error.op_index -= 2
                     raise
+        self._is_consumed = True
         self._node.forget()
 
     def give_back(self) -> None:
         """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`.
 
-        The take still counts as an attempt.
+        The take counts as an attempt. From the second attempt on, the item is free only after the delay that follows
+        a failure.
         """
         self._client.session.require_own_loop()
         self.is_over = True
         self._validity.give_up()
+
+    @property
+    def _is_returning(self) -> bool:
+        """Whether the end of the body returns the item to the queue, and we still hold it."""
+        return not self._is_consumed and self._validity.lost is None
 
     def _on_node_changed(self, what: str) -> None:
         """Report the loss of the item because our znode in `taken` has changed, unless `consume` may be the cause."""
@@ -196,10 +210,21 @@ def _count_of(entry: str) -> str:
 class _Search:
     """Intermediate results of a consumer that searches for an item."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeout: float | None) -> None:
+        self.limit = within(timeout)
         self.node: ContenderNode | None = None
         self.item: Item | None = None
         self.validity: ValidityScope | None = None
+
+    @contextmanager
+    def finishing(self) -> Iterator[None]:
+        """Let a take that has begun pass the timeout. An abandoned take would count as an attempt, without any work."""
+        deadline = self.limit.deadline
+        self.limit.deadline = max(deadline, min(deadline, anyio.current_time()) + REPLY_TIMEOUT)
+        try:
+            yield
+        finally:
+            self.limit.deadline = deadline
 
 
 class LockingQueue:
@@ -293,7 +318,9 @@ class LockingQueue:
             taken.clear()
             try:
                 await run_in_block(self.take(), note_and_work, Item.give_back)
-            except Exception as error:
+            except (Exception, anyio.get_cancelled_exc_class()) as error:
+                if is_own_cancellation(error):
+                    raise
                 if await pause_if_interrupted(self.path, error):
                     continue
                 if not taken or self._client.session.is_closed or ended_block() is not None:
@@ -316,8 +343,10 @@ class LockingQueue:
         Raises `WaitTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
         call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
         `LockLost` if we no longer hold the item.
+
+        If the call is just taking an item when its timeout ends, it waits up to one more second for the server.
         """
-        search = _Search()
+        search = _Search(timeout)
         lost = None
         try:
             item = await self._find(search, timeout)
@@ -332,22 +361,26 @@ class LockingQueue:
                 if not item.is_over:
                     lost = validity.lost
             except Exception:
-                if not item.is_over and validity.ended is None:
+                is_last = self.max_attempts is not None and item.attempt >= self.max_attempts
+                if is_last and not item.is_over and validity.ended is None:
                     validity.give_up()
-                    await self._after_failure(item, search)
+                    with cleaning_up(), suppress(CoordError):  # otherwise the next consumer moves the item
+                        await self._give_up(item, search)
                 raise
             finally:
                 validity.give_up()
             if lost is None and not item.is_over:
                 await item.consume()
         finally:
+            if search.item is not None and search.item._is_returning and search.node is not None:
+                await self._delay(search.item, search)
             if search.node is not None:
                 await search.node.leave()
         if lost is not None:
             raise item._loss_error(lost)
 
     async def _find(self, search: _Search, timeout: float | None) -> Item:
-        with within(timeout) as limit:
+        with search.limit:
             while timeout == 0 and search.item is None and (names := await self._free_items()):
                 await self._take_one_of(names, search)
             while search.item is None and timeout != 0:
@@ -359,7 +392,7 @@ class LockingQueue:
         if search.item is None:
             node, search.node = search.node, None
             if node is not None:
-                with anyio.CancelScope(deadline=limit.deadline):  # the timeout also applies to the clean-up
+                with anyio.CancelScope(deadline=search.limit.deadline):  # the timeout also applies to the clean-up
                     await node.leave()
             raise WaitTimeout(f"{self.path}: no item in {timeout:g} s")
         return search.item
@@ -412,9 +445,10 @@ class LockingQueue:
         for name in names:
             entry = join(self._entries, name)
             try:
-                node, attempt = await self._lock_and_count(name, search)
-                await self._delete_stale_fences(name, node)
-                value, _ = await self._client.get(entry)
+                with search.finishing():
+                    node, attempt = await self._lock_and_count(name, search)
+                    await self._delete_stale_fences(name, node)
+                    value, _ = await self._client.get(entry)
             except (NodeExists, NoNode, BadVersion):  # another consumer has taken the item meanwhile
                 assert search.node is not None, "`_lock_item` sets the node"
                 await search.node.leave()
@@ -473,14 +507,12 @@ class LockingQueue:
 
     # Failed attempts.
 
-    async def _after_failure(self, item: Item, search: _Search) -> None:
-        """Handle an error of the body. Never raises: the next consumer completes what is left."""
+    async def _delay(self, item: Item, search: _Search) -> None:
+        """Keep the item for a time that grows with its attempts, so that it does not use them up at once."""
         if self.max_attempts is not None and item.attempt >= self.max_attempts:
-            with cleaning_up(), suppress(CoordError):
-                await self._give_up(item, search)
-        elif delay := min(
-            self.retry_delay * (2 ** min(item.attempt - 1, 32) - 1), max(LONGEST_DELAY, self.retry_delay)
-        ):
+            return  # the next consumer moves the item
+        growing = self.retry_delay * (2 ** min(item.attempt - 1, 32) - 1)
+        if delay := min(growing, max(LONGEST_DELAY, self.retry_delay)):
             await self._keep_for(delay, search)
 
     async def _give_up(self, item: Item, search: _Search) -> None:

@@ -42,7 +42,7 @@ from coord_client.recipes._common.background import in_background
 from coord_client.recipes._common.contenders import ContenderNode
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes._common.recovery import children_and_watch
-from coord_client.recipes.holding import Claim, Held, Lockable
+from coord_client.recipes.holding import Claim, Held, Lockable, require_margin
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadVersion, LocalProtocolError, NodeExists, NoNode
 from coord_protocol.paths import SEQUENCE_DIGITS, is_valid_path, join, split, validate_path
@@ -93,6 +93,7 @@ class Partitioner(Generic[Id]):
         Continues through connection loss and session expiry. Raises `ClientClosed` and `NoAuth`.
         """
         require_async(self.path, work)
+        require_margin(self._client, self._margin)  # before this worker takes partitions from the other workers
         place = self._workers.new_contender(self.name)
         try:
             async with anyio.create_task_group() as tasks:

@@ -47,6 +47,7 @@ from coord_protocol.paths import OVERFLOW_SEQUENCE, SEQUENCE_DIGITS, join, paren
 
 DEFAULT_PRIORITY: Final = 100  # as in kazoo
 LAST_PRIORITY: Final = 999  # three digits, so that names sort in numeric order
+LAST_LOOK: Final = 0.2  # seconds before its timeout at which a consumer looks for an item, also out of turn
 _is_entry: Final = re.compile(r"entry-\d{3}-.+").fullmatch
 _sorts_by_name: Final = re.compile(r"entry-\d{3}-\d+").fullmatch  # a negative number does not
 
@@ -125,15 +126,15 @@ class Queue:
         """
         deadline = anyio.current_time() + seconds_of(timeout)
         names: list[str] = []
-        has_collided = False
+        has_tried = False
         async with Turn(self._client, self.path) as turn:
             while True:
                 with anyio.CancelScope(deadline=deadline) as search:
-                    wait = partial(self._wait_for_entries, turn, has_collided=has_collided)
+                    wait = partial(self._wait_for_entries, turn, deadline - LAST_LOOK, has_tried=has_tried)
                     names = names or await retry_forever(self._first_entries if timeout == 0 else wait)
                     if not names:
                         break
-                    path, has_collided = join(self.path, names.pop(0)), True
+                    path, has_tried = join(self.path, names.pop(0)), True
                     try:
                         value, _ = await retry_forever(partial(self._client.get, path))
                     except NoNode:
@@ -151,12 +152,14 @@ class Queue:
     async def _first_entries(self) -> list[str]:
         return in_order(await read_range(self._client, first_entry(self.path)))
 
-    async def _wait_for_entries(self, turn: Turn, *, has_collided: bool) -> list[str]:
-        while turn.is_available and not turn.is_first:
-            if not has_collided and (entries := await self._first_entries()):
-                return entries
-            await turn.wait()
-            has_collided = False
+    async def _wait_for_entries(self, turn: Turn, patient_until: float, *, has_tried: bool) -> list[str]:
+        """Wait for this call's turn, but not beyond `patient_until`, and then for an entry."""
+        with anyio.CancelScope(deadline=patient_until):
+            while turn.is_available and not turn.is_first:
+                if not has_tried and (entries := await self._first_entries()):
+                    return entries
+                await turn.wait()
+                has_tried = False
         while True:
             names, change = await read_range_and_watch(self._client, first_entry(self.path))
             try:

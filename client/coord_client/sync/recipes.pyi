@@ -308,7 +308,8 @@ class Item:
     def give_back(self) -> None:
         """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`.
 
-        The take still counts as an attempt."""
+        The take counts as an attempt. From the second attempt on, the item is free only after the delay that follows
+        a failure."""
 
 class KeyValueMap(Generic[V]):
     """A mapping that is stored in the children of a znode; see the module docstring.
@@ -489,7 +490,9 @@ class LockingQueue:
 
         Raises `WaitTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
         call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
-        `LockLost` if we no longer hold the item."""
+        `LockLost` if we no longer hold the item.
+
+        If the call is just taking an item when its timeout ends, it waits up to one more second for the server."""
 
 class Log:
     """A sequence of entries that all clients see in the same order; see `coord_client.recipes.log`.
@@ -905,8 +908,9 @@ class _Lockable(Generic[T]):
         """Acquire the grant, call `work` with it, and start again whenever the grant ends. Return the result of `work`.
 
         `work` is stopped like a `with` block if the grant is lost or given up, or if this call is cancelled. The call
-        continues through connection loss and session expiry, also if `work` raises these errors. So `work` must be able
-        to start again at any point, even after it has returned just when the grant was lost.
+        continues through connection loss and session expiry. It also starts again if `work` raises these errors,
+        `OperationTimeout`, or `LockLost` of any grant. So `work` must be able to start again at any point, even after
+        it has returned just when the grant was lost.
 
         Any other error of `work` is raised after the release. Raises `LockTimeout` and `ClientClosed`."""
 

@@ -101,7 +101,7 @@ class ServerFiles:
             )
         if not self._logs and logs is None:
             raise BootstrapError(
-                f"{self.directory} has no log: name the server's dataLogDir with --log-dir. To import only the "
+                f"{self.directory} has no log: name the server's dataLogDir with --log-dir. To migrate only the "
                 f"snapshot, give --log-dir {self.directory}"
             )
 

@@ -112,7 +112,8 @@ def errors_as_exit_codes(*others: type[Exception], writes: bool = False) -> Iter
         cause = first_leaf(error)
         if isinstance(cause, KeyboardInterrupt):
             raise SystemExit(ExitCode.INTERRUPTED) from None
-        is_client_timeout = isinstance(cause, CoordError) and isinstance(cause, TimeoutError)  # also an OSError
+        # A `TimeoutError` is an `OSError`, which commands expect only for their own files.
+        is_client_timeout = isinstance(cause, CoordError) and isinstance(cause, TimeoutError)
         if isinstance(cause, others) and not is_client_timeout:
             text = f"{cause.filename or 'the disk'}: {cause.strerror}" if isinstance(cause, OSError) else str(cause)
             raise Failure(text, ExitCode.NO) from None

@@ -43,7 +43,7 @@ _DIRECTORY: Final = click.Path(exists=True, file_okay=False, path_type=Path)
 )  # fmt: skip
 @click.option(
     "--force", is_flag=True,
-    help="Import although ZooKeeper runs, or without a majority of its servers. Acknowledged writes may be lost.",
+    help="Migrate although ZooKeeper runs, or without a majority of its servers. Acknowledged writes may be lost.",
 )  # fmt: skip
 @bootstrap_options
 def migrate(
@@ -97,7 +97,7 @@ def migrate(
             _read_running(ensemble)
         if len(ensemble.peers) > 1 and len(plan.new.members) == 1:
             click.echo(
-                f"Warning: ZooKeeper has {len(ensemble.peers)} servers, and this import makes a single server. Several"
+                f"Warning: ZooKeeper has {len(ensemble.peers)} servers, and this migration makes one server. Several"
                 " such servers would each grant the same locks: for a cluster, give --members",
                 err=True,
             )
@@ -106,7 +106,7 @@ def migrate(
             _prepare(plan, ensemble, prepare_until)
         own_ports = {Address.parse(address).port for address in plan.new.members.values() if address}
         if sign := next(signs_of_life(ensemble, own_ports), None):
-            _refuse(f"ZooKeeper still runs ({sign}): stop all its servers, then run the import again", force=force)
+            _refuse(f"ZooKeeper still runs ({sign}): stop all its servers, then migrate again", force=force)
         ensemble.read()  # only a reading after the check is complete: ZooKeeper may have stopped just now
         _refuse(ensemble.missing_majority(), force=force)
         options = [f"--log-dir={directory}" for directory in log_dirs] + (["--force"] if force else [])

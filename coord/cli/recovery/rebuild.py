@@ -22,7 +22,7 @@ from coord.server.storage.files import StoppedFiles
 from coord_protocol.printable import printable
 
 
-@click.command()
+@click.command(short_help="Create a new cluster after the loss of a majority.")
 @directories_argument
 @yes_option
 @bootstrap_options

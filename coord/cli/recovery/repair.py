@@ -18,7 +18,7 @@ from coord.server.storage.files import RealFiles, StoppedFiles
 from coord.server.storage.store import Store
 
 
-@click.command()
+@click.command(short_help="Start a single server without its damaged data.")
 @click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
 @click.option(
     "--id", "member", type=click.IntRange(1, MAX_MEMBER_ID), default=1, show_default=True, help="Id of the server."

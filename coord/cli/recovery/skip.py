@@ -17,7 +17,7 @@ from coord.server.storage.recovery import LogRecovery
 from coord.server.storage.skipped import command_of, read_skipped, write_skipped
 
 
-@click.command()
+@click.command(short_help="Skip a log entry that no member can apply.")
 @click.argument("index", type=click.IntRange(min=1))
 @directories_argument
 @yes_option

@@ -3,7 +3,7 @@
 A lock with 1,000 waiters, or a queue with a million items, reads a short range after each change. So a znode with many
 children gets an index when the first range is requested, and the tree updates that index. Other znodes cost nothing.
 
-The order of creation cannot replace the index. An import, a load and a failed multi all change that order.
+The order of creation cannot replace the index. A migration, an import and a failed multi all change that order.
 
 An index takes up to 130 bytes for each child, and a znode has at most two. The limit of the state does not count them.
 """

@@ -31,9 +31,9 @@ def require_import(settings: Settings, places: Sequence[Path]) -> None:
     if settings.members:
         command += " --members " + ",".join(f"{member}={address}" for member, address in settings.members.items())
     others = ", which prints the commands for other members" if len(settings.members) > 1 else ""
-    # A second import would lack the writes that coord has acknowledged since the first, so that case comes first.
+    # A second migration would lack the writes that coord has acknowledged since the first, so that case comes first.
     raise ConfigError(
-        f"{source} holds ZooKeeper's data, and this server would start without it. If the data is already imported,"
+        f"{source} holds ZooKeeper's data, and this server would start without it. If the data is already migrated,"
         f" name that directory with --data. Otherwise stop ZooKeeper and run `{command}`{others}; see"
         " coord/docs/guides/from-zookeeper.md. To start empty, move the directories version-2 away"
     )

@@ -4,7 +4,7 @@
     ├── DirectoryInUse      another process holds the lock
     ├── ForeignDirectory    the directory belongs to another member or cluster
     ├── DirectoryNotEmpty   a new directory was requested, but the path is not empty
-    ├── UnfinishedImport    an import has reserved the directory, and has not finished
+    ├── UnfinishedImport    a migration has reserved the directory, and has not finished
     ├── NewerFormat         written by a newer release
     ├── DamagedDirectory    acknowledged data is damaged or missing; a member of a cluster repairs it (`repair`)
     │   ├── CorruptIdentity the identity file
@@ -51,11 +51,11 @@ class DirectoryNotEmpty(StorageError):
 
 
 class UnfinishedImport(StorageError):
-    """An import has reserved the directory. An empty server would grant the locks that the imported sessions hold."""
+    """A migration has reserved the directory. An empty server would grant the locks that ZooKeeper's sessions hold."""
 
     def __init__(self, directory: str) -> None:
         super().__init__(
-            f"the import into {directory} has failed or still runs: wait for it, or delete the directory and run"
+            f"the migration into {directory} has failed or still runs: wait for it, or delete the directory and run"
             " `coord migrate` again"
         )
 

@@ -1,11 +1,13 @@
 """An item that always fails does not block a `LockingQueue`."""
 
+import asyncio
 from contextlib import suppress
 
 import anyio
 import pytest
 
-from coord_client import ACL, LockLost, NoNode, WaitTimeout
+import coord
+from coord_client import ACL, LockLost, NoNode, WaitTimeout, connect
 from coord_client.recipes import Item, LockingQueue
 from coord_protocol.records import READ_ACL_UNSAFE
 from tests.client.inline_server import InlineServer
@@ -124,3 +126,52 @@ async def test_item_that_cannot_move_is_kept_and_reported(
         assert [value for _, value, _ in takes] == [b"bad", b"good"]
         assert await queue.size() == 1
         assert "cannot move the item to /jobs/dead" in caplog.text
+
+
+@pytest.mark.parametrize("how", ["give_back", "cancellation"])
+async def test_item_that_returns_without_an_error_does_not_use_up_its_attempts_at_once(how: str) -> None:
+    attempts = []
+    async with coord.simulated() as world:
+        queue = LockingQueue(await world.connect(), "/queue")
+        await queue.put(b"job")
+
+        with anyio.move_on_after(10):
+            while True:
+                with anyio.CancelScope() as scope:
+                    async with queue.take() as item:
+                        attempts.append(item.attempt)
+                        (item.give_back if how == "give_back" else scope.cancel)()
+                        await anyio.sleep_forever()
+
+        assert attempts == [1, 2, 3, 4]
+        assert await queue.dead_letters.size() == 0
+
+
+async def test_take_that_has_locked_an_item_delivers_it_after_its_timeout() -> None:
+    async with coord.simulated() as world:
+        client = await world.connect()
+        queue = LockingQueue(client, "/queue", max_attempts=1)
+        await queue.put(b"job")
+        world.delay(client, 0.05)
+
+        async with queue.take(timeout=0.25) as item:
+            assert item.attempt == 1
+
+
+def test_work_that_awaits_a_cancelled_task_does_not_end_the_consumer() -> None:
+    async def main() -> bool:
+        async def work(item: Item) -> None:
+            if item.value == b"bad":
+                task = asyncio.create_task(asyncio.sleep(1))
+                task.cancel()
+                await task
+            until_good.cancel()
+
+        async with coord.embedded() as server, connect(server.address) as client:
+            queue = LockingQueue(client, "/queue", retry_delay=30)
+            await queue.put_all([b"bad", b"good"])
+            with anyio.fail_after(10), anyio.CancelScope() as until_good:
+                await queue.run(work)
+        return until_good.cancelled_caught
+
+    assert asyncio.run(main())

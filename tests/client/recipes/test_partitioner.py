@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+import coord
 from coord_client import Client, LocalProtocolError
 from coord_client.recipes import Partition, Partitioner
 from coord_client.recipes.partitioner import assign
@@ -170,3 +171,16 @@ async def test_new_worker_among_a_hundred_interrupts_about_ten_of_a_thousand_par
         await stack.enter_async_context(group.worker("new", range(1000)))
 
         assert (group.stops, len(group.owners)) == (9, 1000)
+
+
+async def test_worker_with_an_invalid_margin_does_not_join() -> None:
+    async def work(partition: Partition[int]) -> None:
+        raise AssertionError(partition)
+
+    async with coord.simulated() as world:
+        client = await world.connect(session_timeout=10)
+
+        with pytest.raises(LocalProtocolError, match="margin"):
+            await Partitioner(client, "/group", range(4), margin=6).run(work)
+
+        assert not await client.exists("/group")

@@ -6,13 +6,15 @@ from functools import partial
 import anyio
 import pytest
 
-from coord_client import ClientClosed, ConnectionLost, LockTimeout, NoAuth, connect
+import coord
+from coord_client import AuthFailed, ClientClosed, ConnectionLost, LockTimeout, NoAuth, SessionState, connect
 from coord_client.recipes import Held, Leadership
 from coord_protocol.address import Address
 from coord_protocol.records import READ_ACL_UNSAFE
 from tests.client.backends import on_asyncio, on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.opening import calm, client_of
+from tests.waiting import until
 
 PATH = "/leader"
 
@@ -168,3 +170,16 @@ async def test_plain_function_is_refused_at_once() -> None:
     async with client_of(InlineServer()) as client:
         with pytest.raises(TypeError, match=r"use coord_client\.sync"):
             client.election(PATH).running(print)  # type: ignore[arg-type]
+
+
+async def test_client_whose_login_is_refused_in_the_background_does_not_seem_to_reconnect() -> None:
+    async def wait_for_refusal() -> None:
+        async with coord.embedded() as server, connect(server.address, auth=[("unknown", "a")], wait=False) as client:
+            await until(lambda: client.session.is_closed)
+            states.append(client.state)
+
+    states: list[SessionState] = []
+    with pytest.raises(AuthFailed):
+        await wait_for_refusal()
+
+    assert states == [SessionState.LOST]

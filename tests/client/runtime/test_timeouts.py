@@ -11,9 +11,12 @@ import anyio.lowlevel
 import pytest
 import trio.testing
 
+import coord
 from coord_client import Client, ConnectionLost, LocalProtocolError, OperationTimeout, Stream, WaitTimeout, connect
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
 from coord_client.recipes import Barrier, DoubleBarrier, LockingQueue, Log, Queue
+from coord_protocol.errors import NoAuth
+from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
@@ -278,3 +281,33 @@ async def test_reply_to_a_keep_alive_counts_after_a_pause_of_the_client() -> Non
         block(0.2)
         await anyio.sleep(5)
         assert client.session.connections == 1
+
+
+async def test_stream_continues_after_an_error() -> None:
+    async with coord.simulated() as world:
+        client = await world.connect()
+        await client.create("/election", acl=[ACL(Permission.ADMIN, "world", "anyone")])
+
+        async with client.election("/election").watch_leader() as leaders:
+            with pytest.raises(NoAuth):
+                await leaders.next(5)
+            await client.set_acl("/election", OPEN_ACL_UNSAFE)
+
+            assert await leaders.next(5) is None
+
+
+async def test_consumer_gets_an_item_before_its_timeout_although_the_first_consumer_is_frozen() -> None:
+    async with coord.simulated() as world, trio.open_nursery() as tasks:
+        frozen, consumer, producer = [await world.connect() for _ in range(3)]
+        await producer.create("/queue")
+        tasks.start_soon(Queue(frozen, "/queue").get)
+        await trio.sleep(0.5)
+        world.partition({frozen}, world.servers)
+
+        async def put_later() -> None:
+            await trio.sleep(0.1)
+            await Queue(producer, "/queue").put(b"job")
+
+        tasks.start_soon(put_later)
+        assert await Queue(consumer, "/queue").get(timeout=0.9) == b"job"
+        tasks.cancel_scope.cancel()

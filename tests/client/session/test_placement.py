@@ -125,12 +125,13 @@ async def test_client_stays_while_a_lease_has_too_little_time_for_a_move() -> No
         assert server_of(client) == NEAR
 
 
-@pytest.mark.parametrize("reason", ["option", "reads at the leader"])
+@pytest.mark.parametrize("reason", ["option", "reads at the leader", "no retries"])
 async def test_client_stays_at_a_far_server(reason: str) -> None:
     async with regions() as world:
-        client = await far_client(world, prefer_near=reason != "option")
+        retry_timeout = 0 if reason == "no retries" else 10
+        client = await far_client(world, prefer_near=reason != "option", retry_timeout=retry_timeout)
         transport = client.session.transport
-        if reason != "option":
+        if reason == "reads at the leader":
             client.reads("leader")
 
         await trio.sleep(RETURN_TIME)

@@ -71,7 +71,7 @@ def test_server_without_data_mentions_an_earlier_import_before_a_new_one(tmp_pat
     """A second import would lack the writes since the first import."""
     (tmp_path / "version-2").mkdir()
 
-    with pytest.raises(ConfigError, match=r"already imported, .* --data\. Otherwise stop ZooKeeper .*/coord --id 1`;"):
+    with pytest.raises(ConfigError, match=r"already migrated, .* --data\. Otherwise stop ZooKeeper .*/coord --id 1`;"):
         require_import(settings_from(tmp_path, ""), [tmp_path])
 
 
