@@ -68,7 +68,7 @@ def main(*, rounds: int, duration: float, data: Path | None) -> None:
 
 def measure(who: str, what: str, ensemble: Ensemble, duration: float) -> float:
     """Run one measurement in its own process. Raises `LoadError`."""
-    with _ports_seen_from_a_follower(ensemble) as ports:
+    with ports_seen_from_a_follower(ensemble) as ports:
         servers = ",".join(f"{LOOPBACK}:{port}" for port in ports)
         command = [sys.executable, "-m", "tests.bench.pool_workers", who, what, servers, str(duration)]
         try:
@@ -82,7 +82,7 @@ def measure(who: str, what: str, ensemble: Ensemble, duration: float) -> float:
 
 
 @contextmanager
-def _ports_seen_from_a_follower(ensemble: Ensemble) -> Iterator[Sequence[int]]:
+def ports_seen_from_a_follower(ensemble: Ensemble) -> Iterator[Sequence[int]]:
     """Yield the client ports for a machine next to a follower. The links to the other servers are delayed."""
     far = list(ensemble.layout.client_ports)
     near = far.pop(ensemble.leader() - 1)

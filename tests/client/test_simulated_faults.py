@@ -8,7 +8,7 @@ import trio
 
 import coord
 from coord import SimulatedWorld
-from coord_client import Client
+from coord_client import Client, Create, Delete, NoNode
 from coord_client.recipes import (
     Barrier,
     Counter,
@@ -236,3 +236,23 @@ async def test_parent_of_a_lock_stays_if_the_application_uses_it(world: Simulate
     assert await client.exists("/protected")
     assert not await client.exists("/ids/lock")
     assert not await client.exists("/unused")
+
+
+async def test_long_list_of_children_skips_no_child_that_a_failed_multi_has_deleted() -> None:
+    names = [f"{number:04}" for number in range(2500)]
+    async with coord.simulated() as world, trio.open_nursery() as tasks:
+        reader, writer = await world.connect(), await world.connect()
+        await writer.multi([Create("/a"), *(Create(f"/a/{name}") for name in names)])
+        await reader.sync()
+        world.delay(reader, 0.05)
+
+        async def fail_to_delete() -> None:
+            for name in names:
+                with pytest.raises(NoNode):
+                    await writer.multi([Delete(f"/a/{name}"), Delete("/missing")])
+
+        tasks.start_soon(fail_to_delete)
+        listed = await reader.get_children("/a", in_pages=True)
+        tasks.cancel_scope.cancel()
+
+    assert sorted(listed) == names

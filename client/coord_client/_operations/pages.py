@@ -1,26 +1,31 @@
 """Lists that a server sends in pages, because the whole list may be too long for one reply.
 
 The pages may show different states. The list has each item that existed during the whole call, and no item twice. A
-znode may be missing if a client tried to delete it meanwhile, in a multi that failed.
+znode of a lease may be missing if a client tried to delete it meanwhile, in a multi that failed.
 """
 
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Self
+from typing import Final, Self
 
 from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_protocol.errors import NoLease
 from coord_protocol.extensions import (
+    ChildOrder,
     ChildrenPage,
     ChildrenPageRequest,
+    ChildrenRange,
+    ChildrenRangeRequest,
     LeaseInfo,
     LeaseInfoRequest,
     LeaseListRequest,
     LeaseListResponse,
 )
 from coord_protocol.requests import GetChildren2Response, GetChildrenRequest, OpCode
+
+_NO_LIMIT: Final = 2**31 - 1
 
 
 class ChildPages:
@@ -56,8 +61,31 @@ class ChildPages:
         return page.names
 
     async def read_all(self) -> list[str]:
-        """Return the names of all remaining pages, each once."""
-        return list({name async for names in self for name in names})
+        """Return the names of all children, each once. Call this instead of iterating.
+
+        A multi that deletes a child and then fails makes that child the newest, so later pages skip it. Therefore a
+        long list is read in the order of the names, although the server must build an index for that.
+        """
+        names = await anext(self)
+        if self._before is None:
+            return names
+        if (ordered := await self._read_by_name()) is not None:
+            return ordered
+        return list(dict.fromkeys([*names, *[name async for page in self for name in page]]))
+
+    async def _read_by_name(self) -> list[str] | None:
+        """Return None for a CRDT znode with unmerged children. It has no index, but no multi can change it."""
+        names: list[str] = []
+        while True:
+            start = f"{names[-1]}\0" if names else ""  # the first text after the last name
+            body = ChildrenRangeRequest(self._full, False, ChildOrder.NAME, False, start, _NO_LIMIT, "", "").encode()
+            answer = await self._session.call(Request(OpCode.CHILDREN_RANGE, body, self._full, is_repeatable=True))
+            found = ChildrenRange.decode(answer.frame, ANSWER_OFFSET)
+            names += found.names
+            if not found.is_cut:
+                return names
+            if not found.names:
+                return None
 
 
 async def read_leases(session: Session, kind: str, found: list[LeaseInfo], *, with_znodes: bool) -> None:

@@ -64,7 +64,7 @@ def test_all_members_get_the_longest_log_in_any_order(tmp_path: Path) -> None:
 def test_import_of_an_ensemble_without_members_warns(tmp_path: Path) -> None:
     directories = [server(tmp_path, number, last=1) for number in (1, 2)]
 
-    assert "makes a single server" in run_import(tmp_path / "a", *directories).stderr
+    assert "makes one server" in run_import(tmp_path / "a", *directories).stderr
     assert "Warning" not in run_import(tmp_path / "b", *directories, "--members", "1=a:1,2=b:1").stderr
 
 

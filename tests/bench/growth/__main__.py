@@ -29,8 +29,8 @@ def _points(text: str) -> list[tuple[str, int]]:
 def main(points: tuple[str, ...], rounds: int, duration: float, data: Path) -> None:
     """Measure how coord grows with clients, watches, znodes and members. Fail if a cost grows faster than linearly.
 
-    POINTS are axes such as `clients`, or single sizes such as `znodes=1000000`; by default all, which needs 16 GB of
-    memory and 16,000 open files per process. Results are added to the data file.
+    POINTS are axes such as `clients`, or single sizes such as `znodes=1000000`; by default all, which needs 16,000
+    open files per process. Results are added to the data file.
     `python -m tests.bench.recorded` plots the default file.
     """
     for axis, size in [point for text in points or AXES for point in _points(text)] * rounds:

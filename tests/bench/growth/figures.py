@@ -13,7 +13,7 @@ import msgspec
 AXES: Final = {
     "clients": (1000, 10_000, 30_000),
     "watches": (10**5, 10**6),
-    "znodes": (10**5, 10**6, 10**7),
+    "znodes": (10**5, 10**6),
     "members": (3, 5, 7),
 }
 

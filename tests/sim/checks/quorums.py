@@ -54,6 +54,8 @@ class Quorums:
         match message:
             case AppendReply(match_index=index):
                 sent.acknowledged = sent.acknowledged_intact = max(sent.acknowledged, index)
+                # A second loss can erase the record of the first loss. The member then replies as if it were intact.
+                sent.missing = {each: 0 if index >= goal else goal for each, goal in sent.missing.items()}
             case ReadIndex(_, read_batch) | RecoveringReply(reply=ReadIndex(_, read_batch)):
                 sent.reads[read_batch] = self._count
                 sent.committed[read_batch] = committed

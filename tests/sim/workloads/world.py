@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
+from typing import Final
 
 import trio
 
@@ -43,6 +44,8 @@ SET = "/s"
 
 SESSION_GONE = (Code.SESSION_EXPIRED, Code.SESSION_MOVED)
 """Errors that say nothing about the znode, because the request was not executed."""
+
+LONGEST_THINK: Final = 5.0  # seconds; a workload that sleeps several times as long must still end in time
 
 
 @dataclass(slots=True)
@@ -101,7 +104,7 @@ class WorkloadWorld:
     is_checked: trio.Event = field(default_factory=trio.Event)
 
     def think_time(self) -> float:
-        return self.rng.expovariate(1 / self.think)
+        return min(self.rng.expovariate(1 / self.think), LONGEST_THINK)
 
 
 def create(path: str, data: bytes, mode: CreateMode = CreateMode.PERSISTENT) -> CreateRequest:
