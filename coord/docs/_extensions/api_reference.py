@@ -96,7 +96,7 @@ def members_of(kind: type) -> dict[str, type]:
         for entry in sorted(analyzer.tagorder, key=analyzer.tagorder.__getitem__):
             owner, _, name = entry.rpartition(".")
             is_public = not name.startswith("_") and name not in INTERNAL.get(owner, ())
-            if owner == base.__name__ and is_public and not (is_error and hasattr(kind.__base__, name)):
+            if owner == base.__name__ and is_public and not (is_error and hasattr(kind.__bases__[0], name)):
                 members[name] = base
     return members
 
