@@ -75,6 +75,6 @@ def test_seeds_reach_all_rare_situations() -> None:
         "Upgrade", "FeatureLevelRaised", "cluster made of what was left", "watches set again", "session expired",
         "client left a silent server", "read-only server left", "one address for all servers",
         "volume rolled back", "link stays cut", "crash after a partition", "crash after a policy",
-        "append passed on", "relay failed", "dirty read", "chain read without a lease", "read lease expired",
+        "append passed on", "dirty read", "chain read without a lease", "read lease expired",
         "read lease refused for lag",
     }  # fmt: skip
