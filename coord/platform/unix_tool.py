@@ -13,6 +13,7 @@ import os
 import select
 import signal
 import sys
+import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from types import FrameType
@@ -89,6 +90,8 @@ def run_tool(main: Callable[[], object], ending_signals: Sequence[signal.Signals
     streams: list[_Stream] = []
     try:
         sys.unraisablehook = _on_unraisable
+        # A signal can arrive between the call of a coroutine function and its `await`. Python's option -W has priority.
+        warnings.filterwarnings("ignore", "coroutine .* was never awaited", RuntimeWarning, append=True)
         streams += _replace_streams()
         for number in ending_signals:
             if signal.getsignal(number) is not signal.SIG_IGN:

@@ -9,6 +9,8 @@ import re
 import resource
 import shlex
 import signal
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -232,6 +234,24 @@ def test_signal_ends_the_command(lab: Lab, row: Row, number: signal.Signals) -> 
     runs_until_stopped = row.stop_at and row.code == 0
     assert ended.code in ({0} if runs_until_stopped else {128 + number, -number}), ended.stderr
     assert not list(lab.directory.glob("coord-*")), "temporary directories are removed"
+
+
+INTERRUPTED_BEFORE_AWAIT: Final = """
+import signal
+from coord.platform.unix_tool import run_tool
+
+async def request(): ...
+
+run_tool(lambda: (request(), signal.raise_signal(signal.SIGTERM)), [signal.SIGTERM])
+"""
+
+
+def test_signal_between_a_call_and_its_await_is_silent() -> None:
+    command = [sys.executable, "-E", "-c", INTERRUPTED_BEFORE_AWAIT]
+
+    ended = subprocess.run(command, capture_output=True, check=False, timeout=TEST_TIMEOUT)
+
+    assert (ended.returncode, ended.stderr) == (-signal.SIGTERM, b"")
 
 
 @pytest.fixture
