@@ -7,6 +7,7 @@ import pytest
 from coord.core.raft import Configuration, HardState, Stored
 from coord.core.raft.types import Index, LogId, MemberId
 from coord.core.replica.events import FeatureLevelRaised
+from coord.core.replica.subsystem import SHORTEST_PAUSE
 from coord.core.state import commands
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL, NewerFeatureLevel
 from coord.core.state.restore import restore_cluster
@@ -126,6 +127,16 @@ def test_first_client_has_all_features(next_level: int) -> None:
 
     world.pass_time(1.0)
     assert active(world) == {next_level}
+
+
+def test_first_configuration_does_not_wait_for_a_heartbeat(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first clients wait for that configuration, and the announcements that it needs start no background task."""
+    monkeypatch.setattr(commands, "announce", lambda *_, **__: commands.keep_alive([]))
+
+    world = World(1)
+
+    assert not world.leader.machine.members.membership.index
+    assert world.leader.next_deadline() <= world.now + SHORTEST_PAUSE
 
 
 @pytest.mark.parametrize("newer", [(1,), (2,), (1, 3), (2, 3)])

@@ -138,6 +138,10 @@ class MembershipChanges:
             self._give_awaited_vote(present, now)
         return None
 
+    def next_deadline(self, now: float) -> float:
+        """Return `now` while the clients of a new cluster wait for its first configuration; otherwise infinity."""
+        return inf if self._raft.log.memberships[-1].index else now
+
     def _give_awaited_vote(self, present: Configuration, now: float) -> None:
         """Make a learner a voter if a `reconfig` has asked for that, and the learner has caught up."""
         awaiting = [info.member for info in present.infos if info.awaits_vote]

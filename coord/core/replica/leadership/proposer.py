@@ -102,7 +102,7 @@ class Proposer:
 
     def next_deadline(self, now: float) -> float:
         """Return the time of the next turn in which this leader has something to propose without any input."""
-        return min(self._lease_deadline(now), self._expiry.next_deadline())
+        return min(self._lease_deadline(now), self._expiry.next_deadline(), self._changes.next_deadline(now))
 
     def held_until(self, now: float) -> float:
         """Return the time of the turn that must propose the held blocks; infinity if none are held."""
