@@ -67,7 +67,4 @@ async def test_programs_run_twice(server: str, install: Callable[[str], Environm
 
     async with trio.open_nursery() as nursery:
         for program in (ROOT / "examples").glob("*.py"):
-            if (
-                program.name != "consistency_tour.py"
-            ):  # it needs the servers' package; see `tests/cli/demo/test_tour.py`
-                nursery.start_soon(run_twice, program)
+            nursery.start_soon(run_twice, program)

@@ -1,15 +1,14 @@
 """`coord tour`: the results that hold on every machine, and the examples that it plays."""
 
 import re
-import subprocess
-import sys
 from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
 
+from coord.cli.tour.histories import replay
+from coord.testing.local.cluster import running
 from tests.cli.processes import coord
-from tests.docs.reader import ROOT
 
 pytestmark = pytest.mark.e2e
 
@@ -32,9 +31,9 @@ ANSWER = re.compile(r"    server (\d) answers off \d+ times, then on after (\d+)
 
 
 @pytest.mark.ci
-def test_examples_show_what_they_are_named_for() -> None:
-    program = [sys.executable, str(ROOT / "examples" / "consistency_tour.py")]
-    printed = subprocess.run(program, capture_output=True, text=True, check=True, timeout=60).stdout
+async def test_examples_show_what_they_are_named_for(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster:
+        printed = "\n".join(["\n    ".join([title, *steps]) async for title, steps in replay(cluster)])
 
     assert printed.startswith(EXAMPLES)
     answers = [ANSWER.fullmatch(line) for line in printed.removeprefix(EXAMPLES).splitlines()]
