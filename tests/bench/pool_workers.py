@@ -30,6 +30,9 @@ from tests.waiting import wait_until
 
 SESSIONS: Final = 50  # the waiters and workers share them, because each session of kazoo needs three threads
 WAITERS: Final = 1000
+WAVES: Final = range(SESSIONS, WAITERS + 1, SESSIONS)
+"""Numbers of waiters after each session has added one. Neighbours in the queue thus have different sessions, as in a
+real pool. In one session, the next holder's read would wait for the previous holder's new write."""
 ITEMS: Final = 20_000
 WORKERS: Final = 100
 PARTITIONS: Final = 1000
@@ -58,10 +61,12 @@ async def lock(servers: str, seconds: float) -> float:
                     tasks.cancel_scope.cancel()
 
     async with clients_of(servers, SESSIONS) as clients, anyio.create_task_group() as tasks, clients[0].lock(PATH):
-        for number in range(WAITERS):
-            tasks.start_soon(contend, clients[number % SESSIONS])
-        while len(await clients[0].get_children(PATH)) <= WAITERS:
-            await anyio.sleep(POLL)
+        for waiters in WAVES:
+            for client in clients:
+                tasks.start_soon(contend, client)
+            while len(await clients[0].get_children(PATH)) <= waiters:
+                await anyio.sleep(POLL)
+        await anyio.sleep(SETTLING)
         stopwatch = Stopwatch(seconds)
     return stopwatch.work().per_second
 
@@ -168,11 +173,15 @@ def kazoo_lock(servers: str, seconds: float) -> float:
                 if not stopwatch.count(time.perf_counter_ns()):
                     is_over.set()
 
+    def has_waiters(count: int) -> bool:
+        return len(clients[0].get_children(PATH)) > count
+
     with kazoos_of(servers, SESSIONS) as clients:
         with clients[0].Lock(PATH):
-            for number in range(WAITERS):
-                start(contend, clients[number % SESSIONS])
-            wait_until(lambda: len(clients[0].get_children(PATH)) > WAITERS)
+            for waiters in WAVES:
+                for client in clients:
+                    start(contend, client)
+                wait_until(partial(has_waiters, waiters))
             time.sleep(SETTLING)  # each waiter still lists the queue
             stopwatch = Stopwatch(seconds)
         is_over.wait()
