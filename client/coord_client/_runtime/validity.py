@@ -99,8 +99,8 @@ class ValidityScope:
         if not self._is_reported:
             self._is_reported = True
             log.error(
-                "%s: %s, but its block has not ended in time; let cancellations pass, call check() in threads and "
-                "long computations, and fence the block's writes",
+                "%s: %s, but its block has not ended in time; unless this process was suspended, let cancellations "
+                "pass, call check() in threads and long computations, and fence the block's writes",
                 self.subject,
                 self.ended,
             )

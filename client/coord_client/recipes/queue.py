@@ -146,7 +146,7 @@ class Queue:
         raise WaitTimeout(f"{self.path}: no item in {timeout:g} s")
 
     async def size(self) -> int:
-        """Number of items in the queue."""
+        """Number of items in the queue. It is the number of children of the queue's znode, whatever their names."""
         return await count_entries(self._client, self.path)
 
     async def _first_entries(self) -> list[str]:

@@ -632,7 +632,7 @@ class Queue:
         `OperationTimeout`, and the item may be lost. `fence`: see `Held.fence`."""
 
     def size(self) -> int:
-        """Number of items in the queue."""
+        """Number of items in the queue. It is the number of children of the queue's znode, whatever their names."""
 
 class ReadWriteLock:
     """A lock for several readers or one writer; see the module docstring.
