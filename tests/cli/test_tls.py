@@ -216,3 +216,10 @@ def test_doctor_names_wrong_setting_of_server(coord_address: str, tmp_path: Path
         assert "renew the server's tls.cert" in diagnosis(expired.shell, *expired.options)
     assert "only plain text at this port; set tls.cert" in diagnosis(Shell(coord_address), *expired.options)
     assert diagnosis(expired.shell, *expired.options) == "", "a stopped server has no TLS problem"
+
+
+def test_plain_client_is_told_that_the_server_may_require_tls(secured: Secured) -> None:
+    ended = secured.shell.ask("ls", "/", "--timeout", "1")
+
+    assert ended.code != 0
+    assert "accept only TLS" in ended.stderr

@@ -67,9 +67,12 @@ class _Failure(NamedTuple):
     text: str
     may_lack_quorum: bool = False
     """True if the handshake got no answer. A server without a quorum keeps it waiting, or closes the connection."""
+    may_require_tls: bool = False
+    """True if the server has closed a plain connection without an answer."""
 
     def __str__(self) -> str:
-        return f"{self.text}; it may have no quorum" if self.may_lack_quorum else self.text
+        guess = "it may have no quorum, or accept only TLS" if self.may_require_tls else "it may have no quorum"
+        return f"{self.text}; {guess}" if self.may_lack_quorum else self.text
 
 
 _Handshake = Callable[[Address, ByteStream, OnAnswer], Awaitable[Transport]]
@@ -284,7 +287,8 @@ class Connector:
             if step is _Step.HANDSHAKE and awaits_ticket(address.host):
                 failure = _Failure("Kerberos has no ticket yet: its name server or KDC is slow")
         except anyio.EndOfStream:
-            failure = _Failure(f"{step.value}it closed the connection during the handshake", step is _Step.HANDSHAKE)
+            text = f"{step.value}it closed the connection during the handshake"
+            failure = _Failure(text, step is _Step.HANDSHAKE, may_require_tls=self._options.tls is None)
         except anyio.BrokenResourceError:
             failure = _Failure(f"{step.value}the connection broke during the handshake")
         except (OSError, ValueError, ConnectionLost) as error:
