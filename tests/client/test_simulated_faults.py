@@ -256,3 +256,26 @@ async def test_long_list_of_children_skips_no_child_that_a_failed_multi_has_dele
         tasks.cancel_scope.cancel()
 
     assert sorted(listed) == names
+
+
+async def test_long_list_of_children_ends_although_a_producer_is_faster() -> None:
+    items = [Create(f"/a/{'job' * 200}-", sequence=True)] * 250
+    async with coord.simulated() as world, trio.open_nursery() as tasks:
+        reader, writer = await world.connect(), await world.connect()
+        await writer.create("/a")
+        for _ in range(5):
+            await writer.multi(items)
+        await reader.sync()
+        world.delay(reader, 0.1)
+
+        async def produce() -> None:
+            for _ in range(40):
+                await writer.multi(items)
+                await trio.sleep(0.15)
+            pytest.fail("the list does not end")
+
+        tasks.start_soon(produce)
+        listed = await reader.get_children("/a", in_pages=True)
+        tasks.cancel_scope.cancel()
+
+    assert len(listed) >= 1250

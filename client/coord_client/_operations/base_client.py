@@ -319,7 +319,7 @@ class BaseClient:
         """
         return Transaction(self.multi, *first)
 
-    async def multi(self, operations: list[Op]) -> list[OpResult]:
+    async def multi(self, operations: Sequence[Op]) -> list[OpResult]:
         """Apply all `operations` or none, and return one result for each.
 
         Raises the error of the operation that was refused, with its `op_index`.

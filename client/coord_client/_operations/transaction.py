@@ -287,7 +287,7 @@ def missing_parent(path: str, chroot: Chroot, remedy: str) -> NoNode:
     return NoNode(path, remedy, summary=f"{named} does not exist")
 
 
-def failure_of(operations: list[Op], results: list[Result], chroot: Chroot) -> CoordError | None:
+def failure_of(operations: Sequence[Op], results: list[Result], chroot: Chroot) -> CoordError | None:
     """Return the error of a refused transaction; None if it was applied."""
     failure = find_failure(results)
     if failure is None:

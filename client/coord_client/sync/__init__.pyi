@@ -861,7 +861,7 @@ class _BaseClient:
 
         `first`: operations with which the transaction begins, such as `held.fence()`."""
 
-    def multi(self, operations: list[Op]) -> list[OpResult]:
+    def multi(self, operations: Sequence[Op]) -> list[OpResult]:
         """Apply all `operations` or none, and return one result for each.
 
         Raises the error of the operation that was refused, with its `op_index`."""
