@@ -12,11 +12,11 @@ Items with lower priority numbers are taken first, and items of one priority in 
 that is returned keeps its place. Curator's queues have other layouts. On ZooKeeper, each take lists the whole queue, so
 keep the queue below a few thousand items there.
 
-Attempts: each take counts as an attempt, so an item that kills its consumers is counted too. The count is the data of
-the persistent znode `attempts/<item>`, which is deleted with the item. The item's own counters would not do,
-because a restore raises them. If the body fails or is cancelled, the consumer keeps the item for a growing delay, and
-other items are taken meanwhile. After the last attempt, the item moves to the queue at `dead`. kazoo's consumers
-neither count their attempts nor delete a count.
+Attempts: a consumer counts an attempt when it locks an item, so an item that kills its consumers is counted too. A take
+that ends before its body takes the attempt back. The count is the data of the persistent znode `attempts/<item>`, which
+is deleted with the item. The item's own counters would not do, because a restore raises them. If the body fails or is
+cancelled, the consumer keeps the item for a growing delay, and other items are taken meanwhile. After the last attempt,
+the item moves to the queue at `dead`. kazoo's consumers neither count their attempts nor delete a count.
 
 Delivery is at least once: an item stays in the queue until a consumer's body has ended without an error, or until its
 last attempt. No two consumers hold an item at the same time. The body is cancelled, and `LockLost` is raised after it,
@@ -36,16 +36,16 @@ item before the waiting consumers. kazoo's consumers do not use this queue.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
 from functools import partial
 from math import inf
-from typing import Final, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, Create, Delete, Op, Set, fencing
-from coord_client._runtime.blocks import cleaning_up, ended_block, guarded
+from coord_client._runtime.blocks import ended_block, guarded
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import TEMPORARY, retry_forever, until_answered
@@ -72,7 +72,6 @@ from coord_protocol.errors import (
     BadVersion,
     ClientClosed,
     ConnectionLost,
-    CoordError,
     LocalProtocolError,
     LockLost,
     NodeExists,
@@ -207,18 +206,26 @@ def _count_of(entry: str) -> str:
     return join(parent_of(entries), f"attempts/{name}")
 
 
+class _ItemLock(NamedTuple):
+    """Our znodes in `taken` for one item. They may not exist yet."""
+
+    node: ContenderNode
+    undo_attempt: tuple[Check, Set]
+    """Transaction that restores the item's number of attempts, if we hold the item."""
+
+
 class _Search:
     """Intermediate results of a consumer that searches for an item."""
 
     def __init__(self, timeout: float | None) -> None:
         self.limit = within(timeout)
-        self.node: ContenderNode | None = None
+        self.lock: _ItemLock | None = None
+        """The lock that this search has requested last; None after its release."""
         self.item: Item | None = None
-        self.validity: ValidityScope | None = None
 
     @contextmanager
     def finishing(self) -> Iterator[None]:
-        """Let a take that has begun pass the timeout. An abandoned take would count as an attempt, without any work."""
+        """Let a take that has begun pass the timeout. Otherwise a short timeout would never yield an item."""
         deadline = self.limit.deadline
         self.limit.deadline = max(deadline, min(deadline, anyio.current_time()) + REPLY_TIMEOUT)
         try:
@@ -233,8 +240,8 @@ class LockingQueue:
     `client` is an open client, and `path` is the queue's znode. Two arguments apply to this object's takes:
 
     - `max_attempts`: number of attempts after which an item moves to `dead_letters`; None: no limit.
-    - `retry_delay`: seconds between the second and the third attempt, if the body has raised an error. The second
-      attempt has no delay. Later delays are 3, 7, 15, … times as long, up to a minute.
+    - `retry_delay`: seconds between the second and the third attempt. The second attempt has no delay. Later delays
+      are 3, 7, 15, … times as long, up to a minute.
     """
 
     def __init__(
@@ -344,15 +351,13 @@ class LockingQueue:
         call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
         `LockLost` if we no longer hold the item.
 
-        If the call is just taking an item when its timeout ends, it waits up to one more second for the server.
+        A call that has found an item gets one second to lock it, even if its timeout ends meanwhile.
         """
         search = _Search(timeout)
         lost = None
         try:
             item = await self._find(search, timeout)
-            validity, node = search.validity, search.node
-            assert validity is not None, "a taken item has a validity scope"
-            assert node is not None, "a taken item has a znode in `taken`"
+            validity, node = item._validity, item._node
             try:
                 with self._client.session.lifetime.guarding(validity, node.session_id):
                     node.add_callback(item._on_node_changed)
@@ -364,18 +369,17 @@ class LockingQueue:
                 is_last = self.max_attempts is not None and item.attempt >= self.max_attempts
                 if is_last and not item.is_over and validity.ended is None:
                     validity.give_up()
-                    with cleaning_up(), suppress(CoordError):  # otherwise the next consumer moves the item
-                        await self._give_up(item, search)
+                    await self._give_up(item, search)
                 raise
             finally:
                 validity.give_up()
             if lost is None and not item.is_over:
                 await item.consume()
         finally:
-            if search.item is not None and search.item._is_returning and search.node is not None:
-                await self._delay(search.item, search)
-            if search.node is not None:
-                await search.node.leave()
+            if search.item is None:
+                await self._abandon(search)
+            elif search.lock is not None:
+                await self._release(search.item)
         if lost is not None:
             raise item._loss_error(lost)
 
@@ -390,17 +394,15 @@ class LockingQueue:
                     if ended_block() is not None:
                         raise
         if search.item is None:
-            node, search.node = search.node, None
-            if node is not None:
-                with anyio.CancelScope(deadline=search.limit.deadline):  # the timeout also applies to the clean-up
-                    await node.leave()
+            with anyio.CancelScope(deadline=search.limit.deadline):  # the timeout also applies to the clean-up
+                await self._abandon(search)
             raise WaitTimeout(f"{self.path}: no item in {timeout:g} s")
         return search.item
 
     async def _search(self, search: _Search) -> None:
         """Take a free item, or else wait for one."""
-        if search.node is not None:  # an interrupted attempt may have locked an item
-            await search.node.try_leave()
+        if search.lock is not None:  # an interrupted call may have locked an item
+            await self._try_to_abandon(search.lock)
         await self._take_one_of(await self._free_items(), search)
         if search.item is None:
             await self._wait_in_queue(search)
@@ -450,16 +452,14 @@ class LockingQueue:
                     await self._delete_stale_fences(name, node)
                     value, _ = await self._client.get(entry)
             except (NodeExists, NoNode, BadVersion):  # another consumer has taken the item meanwhile
-                assert search.node is not None, "`_lock_item` sets the node"
-                await search.node.leave()
-                search.node = None
+                await self._abandon(search)
                 continue
             validity = ValidityScope(
                 entry, self._client.session.deadline, margin=least_margin(self._client.session.timeout)
             )
             item = Item(self._client, entry, value, attempt, node, validity)
             if self.max_attempts is None or item.attempt <= self.max_attempts:
-                search.item, search.validity = item, validity
+                search.item = item
                 return
             await self._give_up(item, search)
 
@@ -467,7 +467,7 @@ class LockingQueue:
         """Lock an item, and return the number of this attempt too. Raises `NodeExists`, `NoNode` and `BadVersion`."""
         count = _count_of(join(self._entries, name))
         try:
-            return await self._lock_item(name, search, Create(count, b"1")), 1
+            return await self._lock_item(name, search, 1, Create(count, b"1")), 1
         except NoNode as error:
             if error.path == count:  # kazoo has created the queue
                 await self._make_paths()
@@ -477,18 +477,19 @@ class LockingQueue:
                 raise
         data, stat = await self._client.get(count)
         attempt = 1 + (int(data[:9]) if data.isdigit() else 0)
-        return await self._lock_item(name, search, Set(count, b"%d" % attempt, stat.version)), attempt
+        return await self._lock_item(name, search, attempt, Set(count, b"%d" % attempt, stat.version)), attempt
 
-    async def _lock_item(self, name: str, search: _Search, count: Op) -> ContenderNode:
-        """Create our znodes in `taken`, in one transaction with `count`."""
+    async def _lock_item(self, name: str, search: _Search, attempt: int, count: Op) -> ContenderNode:
+        """Create our znodes in `taken`, in one transaction with `count`, which stores the number `attempt`."""
         # Unique data for each attempt, so that we recognize our znode if the reply to its create is lost.
         unique = self._client.session.unique_name()
         entry, fence = join(self._entries, name), join(self._taken, f"{name}.{unique}")
-        search.node = ContenderNode(
+        node = ContenderNode(
             self._client, self._taken, name, unique, sequence=False, needed=entry, also=(count,), fence_path=fence
         )
-        await search.node.ensure_created()
-        return search.node
+        search.lock = _ItemLock(node, (Check(fence), Set(_count_of(entry), b"%d" % (attempt - 1))))
+        await node.ensure_created()
+        return node
 
     async def _delete_stale_fences(self, name: str, node: ContenderNode) -> None:
         """Delete the fences of former consumers. A fence remains if another client deletes the znode in `taken`."""
@@ -505,18 +506,46 @@ class LockingQueue:
                 if error.op_index == 0:
                     raise
 
-    # Failed attempts.
+    # The end of a take.
 
-    async def _delay(self, item: Item, search: _Search) -> None:
-        """Keep the item for a time that grows with its attempts, so that it does not use them up at once."""
-        if self.max_attempts is not None and item.attempt >= self.max_attempts:
-            return  # the next consumer moves the item
+    async def _abandon(self, search: _Search) -> None:
+        """Free the item of a take that ends before its body. That take does not count as an attempt."""
+        lock, search.lock = search.lock, None
+        if lock is not None and lock.node.session_id:
+            await clean_up(self._client, partial(self._try_to_abandon, lock))
+
+    async def _try_to_abandon(self, lock: _ItemLock) -> None:
+        node = lock.node
+        try:
+            if node.znode is None and node.session_id:
+                await node.find()
+            if node.znode is not None:
+                await self._client.multi(lock.undo_attempt)
+        except TEMPORARY:
+            raise
+        except ApiError:
+            pass  # usually, we no longer hold the item
+        node.unwatch()
+        await node.try_leave()
+
+    async def _release(self, item: Item) -> None:
+        """Free an item after its body. A delay that grows with the attempts keeps it from using them up at once."""
+        is_last = self.max_attempts is not None and item.attempt >= self.max_attempts  # the next consumer moves it
         growing = self.retry_delay * (2 ** min(item.attempt - 1, 32) - 1)
-        if delay := min(growing, max(LONGEST_DELAY, self.retry_delay)):
-            await self._keep_for(delay, search)
+        if item._is_returning and growing and not is_last:
+            await self._keep_for(min(growing, max(LONGEST_DELAY, self.retry_delay)), item)
+        else:
+            await item._node.leave()
 
     async def _give_up(self, item: Item, search: _Search) -> None:
-        """Move an item that we hold to the dead-letter queue."""
+        """Move an item that we hold to the dead-letter queue.
+
+        The move continues after the caller's timeout. Otherwise the item would block all takes with that timeout.
+        """
+        search.lock = None
+        await clean_up(self._client, partial(self._try_to_move, item))
+
+    async def _try_to_move(self, item: Item) -> None:
         dead = self.dead_letters
         prefix = join(dead._entries, item.name[: len(entry_prefix(0))])
         try:
@@ -527,27 +556,28 @@ class LockingQueue:
             await item.consume(Create(prefix, item.value, acl=acl, sequence=True))
         except TEMPORARY:
             raise
+        except LockLost:
+            await item._node.leave()
         except ApiError as error:
+            if isinstance(error, NoNode) and error.path == item.path:  # an interrupted call may have moved the item
+                await item._node.leave()
+                return
             log.error(
                 "%s: cannot move the item to %s: %s; the item is kept, so delete it or remove the cause",
                 item.path,
                 dead.path,
                 error,
             )
-            await self._keep_for(LONGEST_DELAY, search)
+            await self._keep_for(LONGEST_DELAY, item)
         else:
             log.warning("%s: moved to %s after %d attempts", item.path, dead.path, self.max_attempts)
-            search.node = None
 
-    async def _keep_for(self, seconds: float, search: _Search) -> None:
+    async def _keep_for(self, seconds: float, item: Item) -> None:
         """End our fence now, and free the item later. Consumers take other items meanwhile."""
-        node, search.node = search.node, None
-        assert node is not None, "a taken item has a znode in `taken`"
-        assert node.fence_path is not None, "a taken item has a fence"
 
         async def leave_later() -> None:
             await anyio.sleep(seconds)
-            await node.leave()
+            await item._node.leave()
 
         self._client.session.start_soon(leave_later)
-        await clean_up(self._client, partial(self._client.delete, node.fence_path))
+        await clean_up(self._client, partial(self._client.delete, item.fence().path))

@@ -447,8 +447,8 @@ class LockingQueue:
     `client` is an open client, and `path` is the queue's znode. Two arguments apply to this object's takes:
 
     - `max_attempts`: number of attempts after which an item moves to `dead_letters`; None: no limit.
-    - `retry_delay`: seconds between the second and the third attempt, if the body has raised an error. The second
-      attempt has no delay. Later delays are 3, 7, 15, … times as long, up to a minute."""
+    - `retry_delay`: seconds between the second and the third attempt. The second attempt has no delay. Later delays
+      are 3, 7, 15, … times as long, up to a minute."""
 
     path: str
     max_attempts: int | None
@@ -492,7 +492,7 @@ class LockingQueue:
         call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
         `LockLost` if we no longer hold the item.
 
-        If the call is just taking an item when its timeout ends, it waits up to one more second for the server."""
+        A call that has found an item gets one second to lock it, even if its timeout ends meanwhile."""
 
 class Log:
     """A sequence of entries that all clients see in the same order; see `coord_client.recipes.log`.

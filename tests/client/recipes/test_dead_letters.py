@@ -158,6 +158,43 @@ async def test_take_that_has_locked_an_item_delivers_it_after_its_timeout() -> N
             assert item.attempt == 1
 
 
+@pytest.mark.parametrize("delay", [0.01, 0.3], ids=["near", "far"])
+async def test_take_that_ends_before_its_body_is_no_attempt(delay: float) -> None:
+    async with coord.simulated() as world:
+        client = await world.connect()
+        queue = LockingQueue(client, "/queue", max_attempts=1)
+        await queue.put(b"job")
+        world.delay(client, delay)
+
+        for one_way_trips in range(1, 10):  # a take needs five round trips
+            with anyio.move_on_after((one_way_trips + 0.5) * delay):
+                async with queue.take():
+                    pytest.fail("the take had too little time")
+            await anyio.sleep(5)
+
+        async with queue.take(timeout=10) as item:
+            assert item.attempt == 1
+
+
+@pytest.mark.parametrize("timeout", [0, 0.5])
+async def test_item_without_attempts_does_not_block_takes_with_a_short_timeout(timeout: float) -> None:
+    taken = []
+    async with coord.simulated() as world:
+        client = await world.connect()
+        queue = LockingQueue(client, "/queue", max_attempts=1)
+        await queue.put_all([b"bad", b"good"])
+        async with queue.take() as item:
+            item.give_back()
+        world.delay(client, 0.08)
+
+        for _ in range(3):
+            with suppress(WaitTimeout):
+                async with queue.take(timeout=timeout) as item:
+                    taken.append(item.value)
+
+        assert (taken, await queue.dead_letters.size()) == ([b"good"], 1)
+
+
 def test_work_that_awaits_a_cancelled_task_does_not_end_the_consumer() -> None:
     async def main() -> bool:
         async def work(item: Item) -> None:
