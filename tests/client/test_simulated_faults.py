@@ -262,7 +262,7 @@ async def test_long_list_of_children_ends_although_a_producer_is_faster() -> Non
     items = [Create(f"/a/{'job' * 200}-", sequence=True)] * 250
     async with coord.simulated() as world, trio.open_nursery() as tasks:
         reader, writer = await world.connect(), await world.connect()
-        await writer.create("/a")
+        await writer.multi([Create("/a"), Create("/a/first"), Create("/a/last")])
         for _ in range(5):
             await writer.multi(items)
         await reader.sync()

@@ -74,25 +74,19 @@ class ChildPages:
         return list(dict.fromkeys([*names, *[name async for page in self for name in page]]))
 
     async def _read_by_name(self) -> list[str] | None:
-        """Return None for a CRDT znode. It has no index, but no multi can change it."""
-        # Without an end, the list would follow a producer of sequential znodes for ever.
-        end = await self._read_range("", 1, is_descending=True)
-        if not end.names:
-            return None if end.is_cut else []
+        """Return None for a CRDT znode whose children have no index. No multi can change such a znode."""
         names: list[str] = []
-        while not names or names[-1] < end.names[0]:
-            found = await self._read_range(f"{names[-1]}\0" if names else "")  # the first text after the last name
-            names += found.names
+        while True:
+            # In ascending order, the list would follow a producer of sequential znodes for ever.
+            start = names[-1] if names else ""
+            body = ChildrenRangeRequest(self._full, False, ChildOrder.NAME, True, start, _NO_LIMIT, "", "").encode()
+            answer = await self._session.call(Request(OpCode.CHILDREN_RANGE, body, self._full, is_repeatable=True))
+            found = ChildrenRange.decode(answer.frame, ANSWER_OFFSET)
+            names += [name for name in found.names if name != start]
             if not found.is_cut:
-                break
+                return names[::-1]
             if not found.names:
                 return None
-        return names
-
-    async def _read_range(self, start: str, limit: int = _NO_LIMIT, *, is_descending: bool = False) -> ChildrenRange:
-        body = ChildrenRangeRequest(self._full, False, ChildOrder.NAME, is_descending, start, limit, "", "").encode()
-        answer = await self._session.call(Request(OpCode.CHILDREN_RANGE, body, self._full, is_repeatable=True))
-        return ChildrenRange.decode(answer.frame, ANSWER_OFFSET)
 
 
 async def read_leases(session: Session, kind: str, found: list[LeaseInfo], *, with_znodes: bool) -> None:

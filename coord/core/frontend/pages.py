@@ -103,7 +103,8 @@ class Page:
 def range_of(children: SortedChildren, request: ChildrenRangeRequest, excluded: Znode | None) -> ChildrenRange:
     """Return a range of sorted children. `excluded` is the znode at `request.unless_in`.
 
-    The limits of work do not apply to the first child, so that a client can read a long list in several ranges.
+    The limits of work do not apply to the first two children, so that a client can read a long list in several ranges,
+    however small the limits are. Each range begins with the last child of the previous range.
     """
     below, other_below = join(request.path or ROOT, ""), join(request.unless_in or ROOT, "")
     others, texts = (excluded and excluded.children) or (), request.containing.split("/", _MAX_TEXTS)
@@ -117,11 +118,11 @@ def range_of(children: SortedChildren, request: ChildrenRangeRequest, excluded: 
             break
         name = path[len(below) :]
         work += (len(name) + _WORK_PER_NAME) * (len(texts) + 1) + len(other_below)
-        if examined and (work > MAX_RANGE_WORK or len(names) >= MAX_PAGE_ITEMS):
+        if examined > 1 and (work > MAX_RANGE_WORK or len(names) >= MAX_PAGE_ITEMS):
             return ChildrenRange(names, is_cut=True)
         if other_below + name not in others and any(text in name for text in texts):
             work += _WORK_PER_LISTED_CHARACTER * len(name)
-            if examined and work > MAX_RANGE_WORK:
+            if examined > 1 and work > MAX_RANGE_WORK:
                 return ChildrenRange(names, is_cut=True)
             names.append(name)
     return ChildrenRange(names, is_cut=False)
