@@ -53,7 +53,8 @@ class ValidityScope:
         self._now = current_clock()
         self._unconfirmed = f"the {'lease' if is_lease else 'session'} could not be confirmed in time"
         self._lost: str | None = None
-        self._is_given_up = False
+        self.is_given_up = False
+        """Whether `give_up` was called, also after a loss."""
         self._is_reported = False
         self._over = new_event()
         self._scope: anyio.CancelScope | AsyncioScope | None = None
@@ -135,7 +136,7 @@ class ValidityScope:
     def give_up(self) -> None:
         """Cancel the work because its owner wants to end it. This is not a loss."""
         self._lost = self.lost
-        self._is_given_up = True
+        self.is_given_up = True
         self._stop()
 
     def _stop(self) -> None:
@@ -156,7 +157,7 @@ class ValidityScope:
     @property
     def ended(self) -> str | None:
         """Reason why the work must stop; None while the work may continue. Unlike `lost`, it includes `give_up`."""
-        return GIVEN_UP if self._is_given_up and self._lost is None else self.lost
+        return GIVEN_UP if self.is_given_up and self._lost is None else self.lost
 
     def check(self) -> None:
         """Raise `LockLost` or `LeaseLost` if the work must stop."""

@@ -72,6 +72,7 @@ from coord_protocol.errors import (
     BadVersion,
     ClientClosed,
     ConnectionLost,
+    CoordError,
     LocalProtocolError,
     LockLost,
     NodeExists,
@@ -106,14 +107,18 @@ class Item:
         """Number of times that the item was taken, including this time."""
         self.token = node.token
         """Fencing token: the zxid at which we took the item. It is higher than every earlier holder's token."""
-        self.is_over = False
-        """Whether the item was consumed or returned."""
         self._client = client
         self._node = node
         self._validity = validity
         self._is_consumed = False
+        self._is_given_back = False
         self._is_definite = True
         """False while the item may have been consumed by a transaction whose reply was lost."""
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the item was consumed or given back."""
+        return self._is_consumed or self._is_given_back
 
     def check(self) -> None:
         """Raise `LockLost` if work on the item must stop. Use it in code that cancellation does not reach."""
@@ -138,7 +143,7 @@ class Item:
         transaction: list[Op] = [Delete(self.path), Delete(self._node.path), *operations, *fencing(fence)]
         # The fence comes last, because `operations` may check it.
         transaction += [Delete(_count_of(self.path)), Delete(self.fence().path)]
-        while not self.is_over:
+        while not self._is_consumed:
             # Send this only in the session that took the item. In a later session, the znode in `taken` may be another
             # client's.
             if not self._node.session_id or self._client.session_id != self._node.session_id:
@@ -146,7 +151,7 @@ class Item:
             was_definite, self._is_definite = self._is_definite, False
             try:
                 await self._client.multi(transaction)
-                self.is_over = True
+                self._is_consumed = True
             except (ConnectionLost, RequestTimeout) as error:
                 self._is_definite = was_definite and error.definite
                 if error.definite:
@@ -160,7 +165,7 @@ class Item:
             except ApiError as error:
                 self._is_definite = was_definite and error.definite
                 if isinstance(error, NoNode) and error.op_index == 0 and not was_definite:
-                    self.is_over = True  # an earlier attempt succeeded: only the holder may consume the item
+                    self._is_consumed = True  # an earlier attempt succeeded: only the holder may consume the item
                 elif isinstance(error, NoNode) and error.op_index in (0, 1, len(transaction) - 2, len(transaction) - 1):
                     reason = "another client deleted the item or our znode in `taken`"
                     self._validity.end(reason)  # `_on_node_changed` has ignored a deletion during the transaction
@@ -169,18 +174,18 @@ class Item:
                     if error.op_index is not None:
                         error.op_index -= 2
                     raise
-        self._is_consumed = True
         self._node.forget()
 
     def give_back(self) -> None:
         """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`.
 
         The take counts as an attempt. From the second attempt on, the item is free only after the delay that follows
-        a failure.
+        a failure. After the end of the body, the call does nothing.
         """
         self._client.session.require_own_loop()
-        self.is_over = True
-        self._validity.give_up()
+        if not self._validity.is_given_up:
+            self._is_given_back = True
+            self._validity.give_up()
 
     @property
     def _is_returning(self) -> bool:
@@ -210,7 +215,7 @@ class _ItemLock(NamedTuple):
     """Our znodes in `taken` for one item. They may not exist yet."""
 
     node: ContenderNode
-    undo_attempt: tuple[Check, Set]
+    undo_attempt: tuple[Check, Set | Delete]
     """Transaction that restores the item's number of attempts, if we hold the item."""
 
 
@@ -220,18 +225,21 @@ class _Search:
     def __init__(self, timeout: float | None) -> None:
         self.limit = within(timeout)
         self.lock: _ItemLock | None = None
-        """The lock that this search has requested last; None after its release."""
+        """The lock that this search has requested last; None after `_abandon` or `_give_up` has taken it over."""
         self.item: Item | None = None
+        self._deadline = self.limit.deadline
 
     @contextmanager
     def finishing(self) -> Iterator[None]:
-        """Let a take that has begun pass the timeout. Otherwise a short timeout would never yield an item."""
-        deadline = self.limit.deadline
-        self.limit.deadline = max(deadline, min(deadline, anyio.current_time()) + REPLY_TIMEOUT)
+        """Let `extend` postpone the timeout until the end of the block."""
         try:
             yield
         finally:
-            self.limit.deadline = deadline
+            self.limit.deadline = self._deadline
+
+    def extend(self) -> None:
+        """Allow time for the next replies. Otherwise a short timeout would never yield an item."""
+        self.limit.deadline = max(self._deadline, min(self._deadline, anyio.current_time()) + REPLY_TIMEOUT)
 
 
 class LockingQueue:
@@ -351,7 +359,7 @@ class LockingQueue:
         call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
         `LockLost` if we no longer hold the item.
 
-        A call that has found an item gets one second to lock it, even if its timeout ends meanwhile.
+        If the call is just taking an item when its timeout ends, it waits up to one more second for the server.
         """
         search = _Search(timeout)
         lost = None
@@ -467,7 +475,7 @@ class LockingQueue:
         """Lock an item, and return the number of this attempt too. Raises `NodeExists`, `NoNode` and `BadVersion`."""
         count = _count_of(join(self._entries, name))
         try:
-            return await self._lock_item(name, search, 1, Create(count, b"1")), 1
+            return await self._lock_item(name, search, Create(count, b"1"), Delete(count, 0)), 1
         except NoNode as error:
             if error.path == count:  # kazoo has created the queue
                 await self._make_paths()
@@ -477,17 +485,19 @@ class LockingQueue:
                 raise
         data, stat = await self._client.get(count)
         attempt = 1 + (int(data[:9]) if data.isdigit() else 0)
-        return await self._lock_item(name, search, attempt, Set(count, b"%d" % attempt, stat.version)), attempt
+        increment, undo = Set(count, b"%d" % attempt, stat.version), Set(count, data, stat.version + 1)
+        return await self._lock_item(name, search, increment, undo), attempt
 
-    async def _lock_item(self, name: str, search: _Search, attempt: int, count: Op) -> ContenderNode:
-        """Create our znodes in `taken`, in one transaction with `count`, which stores the number `attempt`."""
+    async def _lock_item(self, name: str, search: _Search, count: Op, undo: Set | Delete) -> ContenderNode:
+        """Create our znodes in `taken`, in one transaction with `count`. `undo` would revert `count`."""
+        search.extend()
         # Unique data for each attempt, so that we recognize our znode if the reply to its create is lost.
         unique = self._client.session.unique_name()
         entry, fence = join(self._entries, name), join(self._taken, f"{name}.{unique}")
         node = ContenderNode(
             self._client, self._taken, name, unique, sequence=False, needed=entry, also=(count,), fence_path=fence
         )
-        search.lock = _ItemLock(node, (Check(fence), Set(_count_of(entry), b"%d" % (attempt - 1))))
+        search.lock = _ItemLock(node, (Check(fence), undo))
         await node.ensure_created()
         return node
 
@@ -556,10 +566,9 @@ class LockingQueue:
             await item.consume(Create(prefix, item.value, acl=acl, sequence=True))
         except TEMPORARY:
             raise
-        except LockLost:
-            await item._node.leave()
-        except ApiError as error:
-            if isinstance(error, NoNode) and error.path == item.path:  # an interrupted call may have moved the item
+        except CoordError as error:
+            is_gone = isinstance(error, NoNode) and error.path == item.path  # an interrupted call may have moved it
+            if is_gone or not isinstance(error, ApiError):
                 await item._node.leave()
                 return
             log.error(

@@ -291,7 +291,10 @@ class Item:
     value: bytes
     attempt: int
     token: Any
-    is_over: bool
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the item was consumed or given back."""
 
     def check(self) -> None:
         """Raise `LockLost` if work on the item must stop. Use it in code that cancellation does not reach."""
@@ -309,7 +312,7 @@ class Item:
         """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`.
 
         The take counts as an attempt. From the second attempt on, the item is free only after the delay that follows
-        a failure."""
+        a failure. After the end of the body, the call does nothing."""
 
 class KeyValueMap(Generic[V]):
     """A mapping that is stored in the children of a znode; see the module docstring.
@@ -492,7 +495,7 @@ class LockingQueue:
         call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
         `LockLost` if we no longer hold the item.
 
-        A call that has found an item gets one second to lock it, even if its timeout ends meanwhile."""
+        If the call is just taking an item when its timeout ends, it waits up to one more second for the server."""
 
 class Log:
     """A sequence of entries that all clients see in the same order; see `coord_client.recipes.log`.

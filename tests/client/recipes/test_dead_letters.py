@@ -10,7 +10,8 @@ import coord
 from coord_client import ACL, LockLost, NoNode, WaitTimeout, connect
 from coord_client.recipes import Item, LockingQueue
 from coord_protocol.records import READ_ACL_UNSAFE
-from tests.client.inline_server import InlineServer
+from coord_protocol.requests import OpCode
+from tests.client.inline_server import Action, InlineServer
 from tests.client.opening import client_of
 
 
@@ -185,7 +186,7 @@ async def test_item_without_attempts_does_not_block_takes_with_a_short_timeout(t
         await queue.put_all([b"bad", b"good"])
         async with queue.take() as item:
             item.give_back()
-        world.delay(client, 0.08)
+        world.delay(client, 0.095)
 
         for _ in range(3):
             with suppress(WaitTimeout):
@@ -193,6 +194,44 @@ async def test_item_without_attempts_does_not_block_takes_with_a_short_timeout(t
                     taken.append(item.value)
 
         assert (taken, await queue.dead_letters.size()) == ([b"good"], 1)
+
+
+async def test_slow_move_to_the_dead_letters_ends_in_the_background_of_run() -> None:
+    async def fail(item: Item) -> None:
+        world.delay(client, 0.2)
+        raise KeyError("bug")
+
+    async with coord.simulated() as world:
+        client = await world.connect()
+        queue = LockingQueue(client, "/queue", max_attempts=1)
+        await queue.put(b"bad")
+
+        with anyio.move_on_after(10):
+            await queue.run(fail)
+
+        assert (await queue.size(), await queue.dead_letters.size()) == (0, 1)
+
+
+async def test_run_that_is_stopped_during_a_lost_consume_leaves_no_lock(autojump_clock: object) -> None:
+    def stop_and_cut(opcode: OpCode, _: object) -> Action:
+        if opcode is not OpCode.MULTI or running.cancel_called:
+            return Action.SERVE
+        running.cancel()
+        return Action.CUT_BEFORE
+
+    async def work(item: Item) -> None:
+        server.on_request = stop_and_cut
+
+    server = InlineServer()
+    async with client_of(server) as client:
+        queue = LockingQueue(client, "/jobs")
+        await queue.put(b"job")
+
+        with anyio.CancelScope() as running:
+            await queue.run(work)
+        await anyio.sleep(60)
+
+        assert not server.children("/jobs/taken")
 
 
 def test_work_that_awaits_a_cancelled_task_does_not_end_the_consumer() -> None:
