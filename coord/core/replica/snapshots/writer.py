@@ -47,8 +47,10 @@ PIECES_UNDER_WAY: Final[Annotated[int, Limit(smallest=1)]] = 8
 """Pieces that the disk has not written yet; limits the memory that a snapshot needs."""
 
 TRANSFER_TIMEOUT = 2.0  # seconds after a member's last request for a chunk until the transfer counts as aborted
-MAX_LOG_GROWTH_FACTOR: Final[Annotated[int, Limit(smallest=1)]] = 4
-"""Multiple of the usual log size at which a snapshot begins even while a member fetches the newest snapshot."""
+MAX_LOG_GROWTH_FACTOR: Final[Annotated[int, Limit(smallest=2)]] = 4
+"""Multiple of the usual log size at which a snapshot begins even while a member fetches the newest snapshot.
+
+With 1, no snapshot would wait for a transfer, and a member on a slow link would fetch one snapshot after another."""
 RETRY_AFTER = 5.0  # seconds until the next attempt, after a snapshot did not fit on the disk
 
 CLIENTS = MemberId(0)
