@@ -127,13 +127,13 @@ class FaultInjector:
 
     def _copy_disk(self, fault: PutBack) -> None:
         server = self._server(fault.member)
-        was_alone = self._cluster.configuration.members == (server.member,)
+        was_alone = self._cluster.configuration.voters == (server.member,)
         backup = self._cluster.back_up(server)
         self._timeline.after(fault.lasts, server.start)
         self._timeline.after(fault.lasts + fault.age, self._put_back, server, backup, fault.lasts, was_alone)
 
     def _put_back(self, server: Server, backup: Backup, lasts: float, was_alone: bool) -> None:
-        # If the cluster has grown since, the member does not know the others, and leads alone until they find it.
+        # The copy of an only voter needs no other vote, and would lead beside the cluster. The guide on recovery warns.
         has_grown = was_alone and self._cluster.configuration.members != (server.member,)
         if self.is_healed or has_grown or not self._cluster.may_lose(server.member):
             return
