@@ -65,6 +65,9 @@ MOVING_SHARE = 0.5
 UNHINDERED_SHARE = 0.2
 """Share of the seeds with membership changes that have no other faults."""
 
+SLOWEST_SINGLE_APPEND = 0.008
+"""Seconds for a round trip and a sync, above which no run limits its leaders to one append in flight. Keep-alives and
+read leases alone add about 100 entries per second, so a follower could never catch up."""
 
 NEVER = 1 << 40
 """Number of bytes that no run of the simulator writes."""
@@ -217,6 +220,8 @@ def _add_limits(profile: Profile, rng: Random) -> Profile:
     if scale == max(SCALES) and rng.random() < 0.1:
         limits[REQUEST_BYTES] = limits["core.config.LARGEST_FRAME_BYTES"]
     window = rng.choice((1, profile.inflight_bytes, profile.inflight_bytes))
+    if profile.hardware.disk + 2 * max(profile.network.delay, profile.network.slowest) > SLOWEST_SINGLE_APPEND:
+        window = profile.inflight_bytes
     profile = with_limits(replace(profile, inflight_bytes=window), limits)
     if len(limits) > len(scaled(scale)):
         # A turn of small steps does little. If it took long, the servers could not even keep up with idle clients.
