@@ -160,21 +160,50 @@ async def test_take_that_has_locked_an_item_delivers_it_after_its_timeout() -> N
 
 
 @pytest.mark.parametrize("delay", [0.01, 0.3], ids=["near", "far"])
-async def test_take_that_ends_before_its_body_is_no_attempt(delay: float) -> None:
+@pytest.mark.parametrize("earlier_attempts", [0, 1])
+async def test_take_that_ends_before_its_body_is_no_attempt(delay: float, earlier_attempts: int) -> None:
     async with coord.simulated() as world:
         client = await world.connect()
-        queue = LockingQueue(client, "/queue", max_attempts=1)
+        queue = LockingQueue(client, "/queue", max_attempts=earlier_attempts + 1)
         await queue.put(b"job")
+        for _ in range(earlier_attempts):
+            async with queue.take() as item:
+                item.give_back()
         world.delay(client, delay)
 
-        for one_way_trips in range(1, 10):  # a take needs five round trips
+        for one_way_trips in range(1, 10):  # a take needs at least five round trips
             with anyio.move_on_after((one_way_trips + 0.5) * delay):
                 async with queue.take():
                     pytest.fail("the take had too little time")
             await anyio.sleep(5)
 
         async with queue.take(timeout=10) as item:
-            assert item.attempt == 1
+            assert item.attempt == earlier_attempts + 1
+
+
+async def test_cancelled_take_keeps_a_count_that_another_client_has_written() -> None:
+    async def count_and_cancel() -> None:
+        while not (names := await other.get_children("/queue/taken")):
+            await anyio.sleep(0.01)
+        await other.set(f"/queue/attempts/{min(names)}", b"5")
+        tasks.cancel_scope.cancel()
+
+    async with coord.simulated() as world:
+        client, other = await world.connect(), await world.connect()
+        queue = LockingQueue(client, "/queue")
+        await queue.put(b"job")
+        async with queue.take() as item:
+            item.give_back()
+        await other.sync()
+        world.delay(client, 0.1)
+
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(count_and_cancel)
+            async with queue.take():
+                pytest.fail("the take was not cancelled")
+
+        async with queue.take(timeout=10) as item:
+            assert item.attempt == 6
 
 
 @pytest.mark.parametrize("timeout", [0, 0.5])
