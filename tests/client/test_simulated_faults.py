@@ -279,3 +279,15 @@ async def test_long_list_of_children_ends_although_a_producer_is_faster() -> Non
         tasks.cancel_scope.cancel()
 
     assert len(listed) >= 1250
+
+
+async def test_long_list_of_children_ends_with_the_smallest_pages(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("coord.core.frontend.pages.MAX_PAGE_ITEMS", 1)
+    names = [f"job-{number}" for number in range(5)]
+    async with coord.simulated() as world:
+        client = await world.connect()
+        await client.multi([Create("/a"), *(Create(f"/a/{name}") for name in names)])
+        world.delay(client, 0.05)
+
+        with trio.fail_after(5):
+            assert await client.get_children("/a", in_pages=True) == names
