@@ -13,7 +13,7 @@ What happens once, and what may be repeated:
 
 * Each job gets exactly one result, because one transaction removes the job from the queue and writes its result.
 * The work on a job may be repeated. If a worker dies before that transaction, another worker starts the job again.
-* A job that has failed ten times gets no result. It moves to the queue /pool/jobs/dead.
+* A job that has failed ten times gets no result. It becomes a dead letter in /pool/jobs/dead.
 * Only the present leader can write the report. The fence refuses a write of a former leader, however late it arrives.
 """
 
@@ -24,12 +24,12 @@ from functools import partial
 import anyio
 
 from coord_client import Client, Create, connect
-from coord_client.recipes import Item, Leadership, LockingQueue
+from coord_client.recipes import Item, Leadership, Queue
 
 JOBS, RESULTS, REPORT, LEADER = "/pool/jobs", "/pool/results", "/pool/report", "/pool/leader"
 
 
-async def do_job(client: Client, job: Item) -> None:
+async def do_job(client: Client, job: Item[bytes]) -> None:
     """Do one job. This function is cancelled before another worker can get the job."""
     await anyio.sleep(0.4)  # your work goes here
     await job.consume(Create(f"{RESULTS}/result-", job.value, sequence=True))
@@ -40,7 +40,7 @@ async def report_progress(client: Client, leadership: Leadership) -> None:
     """Write the report each second. This function is cancelled before another worker can lead."""
     print(client.name, "leads with token", leadership.token, flush=True)
     while True:
-        done, left = await client.count_descendants(RESULTS), await LockingQueue(client, JOBS).size()
+        done, left = await client.count_descendants(RESULTS), await Queue(client, JOBS).size()
         await client.transaction(leadership.fence()).set(REPORT, f"{done} done, {left} left".encode()).commit()
         await anyio.sleep(1)
 
@@ -49,7 +49,7 @@ async def main(servers: str, name: str, new_jobs: int, session_timeout: float) -
     async with connect(servers, name=name, session_timeout=session_timeout) as client:
         await client.ensure_path(RESULTS)
         await client.ensure_path(REPORT)
-        jobs = LockingQueue(client, JOBS)
+        jobs = Queue(client, JOBS)
         await jobs.put_all(f"image-{number}.jpg".encode() for number in range(new_jobs))
 
         # Both calls continue by themselves after a lost connection or an expired session.

@@ -28,7 +28,7 @@ from contextlib import nullcontext, suppress
 from typing import Final, NamedTuple
 
 from coord_client._operations.pages import ChildPages
-from coord_client._session.connection import ANSWER_OFFSET, Request, RequestState
+from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.session import Session
 from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import (

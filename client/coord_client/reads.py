@@ -19,7 +19,7 @@ from typing import Final, Generic, Literal, NamedTuple, TypeVar, get_args
 
 import anyio
 
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
 from coord_client._znode import Znode
@@ -140,7 +140,7 @@ class Reads:
         """
         session, listed = self._session, self._session.connector.host_provider.addresses
         leader = Address.parse(error.leader_hint) if error.leader_hint else None
-        if leader is not None and (leader in listed or not session.credentials):
+        if leader is not None and (leader in listed or not session.handshake.credentials):
             await session.move_to(leader)
             return
         if leader is not None and (len(left_members) < SAME_MEMBER_LIMIT or len(set(left_members)) > 1):

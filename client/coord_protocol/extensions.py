@@ -28,6 +28,14 @@ read-only znode EXTENSIONS_PATH.
     1029 readHistory       ReadHistoryRequest       HistoryPage
     1030 eraseHistory      EraseHistoryRequest      no body
     1031 childrenRange     ChildrenRangeRequest     ChildrenRange
+    1032 recall            RecallRequest            RecallResponse
+    1033 ensurePath        EnsurePathRequest        no body; only in a multi
+    1034 add               AddRequest               AddResponse; only in a multi
+    1035 claim             ClaimRequest             ClaimResponse
+    1036 settle            SettleRequest            no body; only in a multi
+    1037 createDelayed     CreateDelayedRequest     CreateResponse; only in a multi
+
+The records of recall are in `numbering.py`, and the records of the last three requests are in `queues.py`.
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 """
@@ -200,23 +208,20 @@ class ChildOrder(IntEnum):
 
 
 class ChildrenRangeRequest(Record):
-    """List the first `limit` children of a znode in an `order`, which is a `ChildOrder`. `watch` is as in getChildren.
+    """List the first `limit` children of a znode in an `order`, which is a `ChildOrder`.
 
     `start`: name at whose place the range begins, in the direction of `is_descending`. That child is included, and need
     not exist. With "", the range begins at an end.
 
-    `containing`: texts with slashes between them; only names that contain one of the texts are listed. `unless_in`:
-    path of a znode whose children's names are left out, or "". That znode need not exist.
+    `containing`: texts with slashes between them; only names that contain one of the texts are listed.
     """
 
     path: pathname
-    watch: boolean
     order: int32
     is_descending: boolean
     start: ustring
     limit: int32
     containing: ustring
-    unless_in: pathname
 
 
 class ChildrenRange(Record):
@@ -271,6 +276,44 @@ class RaiseCountersRequest(Record):
     path: pathname
     version: int32
     creates: int64
+
+
+class EnsurePathRequest(Record):
+    """Create a znode and its missing ancestors, unless the znode exists. This is an operation of a multi.
+
+    `flags` is the `CreateMode` PERSISTENT, AUTOMATIC or PERSISTENT_WITH_TTL, which uses `ttl_ms`. The ancestors get the
+    same `acl` and no data. They are automatic if the znode is automatic, and otherwise persistent.
+    """
+
+    path: pathname
+    data: buffer
+    acl: RequestAclsField
+    flags: int32
+    ttl_ms: int64
+
+
+MAX_NUMBER_LENGTH: Final = 64
+"""Maximum length of a number in an `AddRequest`, and of the sum."""
+
+
+class AddRequest(Record):
+    """Add `amount` to the number in a znode's data. This is an operation of a multi, and needs READ and WRITE.
+
+    All numbers are decimal texts. They are integers, or floating-point numbers if `is_float`. A znode without data has
+    the value `default`. The error is MarshallingError if the data is no such number, and BadArguments if the sum is
+    too long.
+    """
+
+    path: pathname
+    amount: ustring
+    default: ustring
+    is_float: boolean
+
+
+class AddResponse(Record):
+    """The number before the addition."""
+
+    previous: ustring
 
 
 class ChangeRecord(Record):

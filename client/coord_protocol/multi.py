@@ -16,8 +16,9 @@ from struct import Struct
 from typing import Final
 
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import RaiseCountersRequest
+from coord_protocol.extensions import AddRequest, AddResponse, EnsurePathRequest, RaiseCountersRequest
 from coord_protocol.jute import Record
+from coord_protocol.queues import CreateDelayedRequest, SettleRequest
 from coord_protocol.requests import (
     CheckVersionRequest,
     Create2Response,
@@ -51,6 +52,10 @@ _WRITES: Final[dict[int, tuple[OpCode, type[Record]]]] = {
         (OpCode.SET_DATA, SetDataRequest),
         (OpCode.CHECK, CheckVersionRequest),
         (OpCode.RAISE_COUNTERS, RaiseCountersRequest),
+        (OpCode.ENSURE_PATH, EnsurePathRequest),
+        (OpCode.ADD, AddRequest),
+        (OpCode.SETTLE, SettleRequest),
+        (OpCode.CREATE_DELAYED, CreateDelayedRequest),
     )
 }
 _READS: Final[dict[int, tuple[OpCode, type[Record]]]] = {
@@ -65,6 +70,9 @@ _RESULTS: Final[dict[int, type[Record] | None]] = {
     OpCode.SET_DATA: SetDataResponse,
     OpCode.CHECK: None,
     OpCode.RAISE_COUNTERS: None,
+    OpCode.ENSURE_PATH: None,
+    OpCode.ADD: AddResponse,
+    OpCode.SETTLE: None,
     OpCode.GET_DATA: GetDataResponse,
     OpCode.GET_CHILDREN: GetChildrenResponse,
 }

@@ -159,6 +159,7 @@ class EventType(IntEnum):
     - `NONE`, `DATA_WATCH_REMOVED`, `CHILD_WATCH_REMOVED`, `PERSISTENT_WATCH_REMOVED`: created only by clients; servers
       never send them.
     - `HISTORY_GREW`: coord's own type, for the watch that a `ReadChangesRequest` sets.
+    - `ITEM_FREE`: coord's own type, for the watch that a `ClaimRequest` sets on a queue without a free item.
     """
 
     NONE = -1
@@ -170,6 +171,7 @@ class EventType(IntEnum):
     CHILD_WATCH_REMOVED = 6
     PERSISTENT_WATCH_REMOVED = 7
     HISTORY_GREW = 1000
+    ITEM_FREE = 1001
 
 
 class KeeperState(IntEnum):

@@ -70,6 +70,12 @@ class OpCode(IntEnum):
     READ_HISTORY = 1029
     ERASE_HISTORY = 1030
     CHILDREN_RANGE = 1031
+    RECALL = 1032
+    ENSURE_PATH = 1033
+    ADD = 1034
+    CLAIM = 1035
+    SETTLE = 1036
+    CREATE_DELAYED = 1037
 
 
 class CreateMode(IntEnum):

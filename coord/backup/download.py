@@ -19,7 +19,7 @@ from coord.backup.manifest import Manifest
 from coord.core.raft.types import EntryBatch, Index, LogId, Term
 from coord_client import Client
 from coord_client._admin.operators import as_operator
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.errors import ConnectionLost
 from coord_protocol.extensions import (
     LoggedBatch,

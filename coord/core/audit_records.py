@@ -22,6 +22,7 @@ from coord_protocol.frames import LENGTH, REPLY_HEADER
 from coord_protocol.jute import Record
 from coord_protocol.multi import iterate_multi_request, iterate_multi_response
 from coord_protocol.paths import MAX_PATH_LENGTH
+from coord_protocol.queues import ClaimResponse, Settlement, SettleRequest
 from coord_protocol.records import ACL, Permission
 from coord_protocol.requests import CreateMode, CreateResponse, ErrorResponse, OpCode
 
@@ -48,13 +49,14 @@ such a request with 250,000 members."""
 
 _PUBLIC_SCHEMES: Final = ("world", "ip", "sasl", "x509")
 
-_COPIED: Final = ("path", "ttl_ms", "name", "joining", "leaving", "new_members")
+_COPIED: Final = ("path", "ttl_ms", "name", "joining", "leaving", "new_members", "delay_ms")
 """Fields of requests that are recorded as they are, up to the length of a path."""
 
 _NAMES: Final = {int(op): "create" if op.name.startswith("CREATE") else op.name.lower() for op in OpCode}
 _NAMES[OpCode.CRDT] = "crdt_write"
 _RESULTS: Final = {int(code): code.name.lower() for code in Code}
 _MODES: Final = {int(mode): mode.name.lower() for mode in CreateMode}
+_SETTLEMENTS: Final = {int(how): how.name.lower() for how in Settlement}
 _LETTERS: Final = {int(Permission[name]): name[0].lower() for name in ("CREATE", "DELETE", "READ", "WRITE", "ADMIN")}
 
 
@@ -111,6 +113,8 @@ def _with_arguments(fields: Fields, request: AuditedRequest, success: bytes | No
         fields |= _arguments(decoded)
     if success and fields["operation"] == "create":
         fields["path"] = CreateResponse.decode_from(success, _REPLY_BODY)[0].path  # with its sequence number
+    elif success and request.opcode == OpCode.CLAIM:
+        fields["claim"] = ClaimResponse.decode(success, _REPLY_BODY).path
     elif success and request.opcode == OpCode.LEASE_GRANT:
         fields["lease"] = hex(LeaseGrantResponse.decode(success, _REPLY_BODY).lease_id)
     return fields
@@ -186,6 +190,8 @@ def _arguments(request: Record) -> Fields:
         fields["lease"] = hex(request.lease_id)
     if hasattr(request, "member"):
         fields["target"] = request.member
+    if isinstance(request, SettleRequest):
+        fields["how"] = _SETTLEMENTS.get(request.how, "invalid")
     if isinstance(request, RaiseCountersRequest):
         fields |= {"version": request.version, "creates": request.creates}
     if isinstance(request, ChangeMembersRequest):  # recorded as text, like the members of a reconfig

@@ -18,7 +18,8 @@ from typing import Any, Final, NamedTuple, Protocol
 from coord.cli.bench.load import SESSION_TIMEOUT_MS, LoadError
 from coord.cli.bench.workloads import create_request
 from coord_client._admin.four_letter_words import open_socket
-from coord_client._session.connection import ANSWER_OFFSET, Connection, Hello, Notified, Phase, Request, RequestState
+from coord_client._session.connection import Connection, Hello, Notified, Phase
+from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.frames import PING_XID, REQUEST_HEADER, frame

@@ -24,7 +24,7 @@ from typing import Any, Final
 import anyio
 
 from coord_client import Client, connect
-from coord_client.recipes import LockingQueue, Partition, Partitioner
+from coord_client.recipes import Partition, Partitioner, Queue
 from tests.bench.callers import SESSION_TIMEOUT, VALUE, Stopwatch, open_kazoo
 from tests.waiting import wait_until
 
@@ -71,22 +71,17 @@ async def lock(servers: str, seconds: float) -> float:
     return stopwatch.work().per_second
 
 
-async def fill(servers: str) -> None:
-    async with connect(servers) as client:
-        for _ in range(ITEMS // 1000):
-            await LockingQueue(client, PATH).put_all([VALUE] * 1000)
-
-
 async def queue(servers: str, seconds: float) -> float:
     async def consume(client: Client) -> None:
-        items = LockingQueue(client, PATH)
+        items = Queue(client, PATH)
         while stopwatch.count(time.perf_counter_ns()):
             async with items.take():
                 pass
         tasks.cancel_scope.cancel()
 
-    await fill(servers)
     async with clients_of(servers, SESSIONS) as clients, anyio.create_task_group() as tasks:
+        for _ in range(ITEMS // 1000):
+            await Queue(clients[0], PATH).put_all([VALUE] * 1000)
         stopwatch = Stopwatch(seconds)
         for client in clients:
             tasks.start_soon(consume, client)
@@ -198,8 +193,9 @@ def kazoo_queue(servers: str, seconds: float) -> float:
             items.consume()
         is_over.set()
 
-    anyio.run(fill, servers)  # both libraries use the same znodes
     with kazoos_of(servers, SESSIONS) as clients:
+        for _ in range(ITEMS // 1000):
+            clients[0].LockingQueue(PATH).put_all([VALUE] * 1000)
         stopwatch = Stopwatch(seconds)
         for client in clients:
             start(consume, client)

@@ -34,14 +34,8 @@ async def mapped(recipes: Any, client: Client, path: str) -> AsyncIterator[None]
 
 
 @asynccontextmanager
-async def queued(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
-    await recipes.Queue(client, path).put(b"1")
-    yield
-
-
-@asynccontextmanager
 async def taken(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
-    queue = recipes.LockingQueue(client, path)
+    queue = recipes.Queue(client, path)
     await queue.put(b"1")
     async with queue.take():
         yield
@@ -79,15 +73,13 @@ async def submitted(recipes: Any, client: Client, path: str) -> AsyncIterator[No
 USES: Final[dict[str, Use]] = {
     "Barrier": barred,
     "Counter": counted,
-    "DoubleBarrier": lambda recipes, client, path: recipes.DoubleBarrier(client, path, 1),
     "Election": lambda recipes, client, path: recipes.Election(client, path),
     "KeyValueMap": mapped,
     "Lock": lambda recipes, client, path: recipes.Lock(client, path),
-    "LockingQueue": taken,
     "Log": appended,
     "Partitioner": partitioned,
     "Party": lambda recipes, client, path: recipes.Party(client, path).join(),
-    "Queue": queued,
+    "Queue": taken,
     "ReadWriteLock": lambda recipes, client, path: recipes.ReadWriteLock(client, path).write(),
     "Replicated": submitted,
     "Semaphore": lambda recipes, client, path: recipes.Semaphore(client, path, 1),
@@ -95,6 +87,9 @@ USES: Final[dict[str, Use]] = {
         recipes.Service("mail")
     ),
 }
+NEED_COORD: Final = {"Counter", "Log", "Queue", "Replicated"}
+"""The uses that raise `ExtensionUnavailable` on ZooKeeper."""
+
 READERS: Final = {"ConfigCache", "TreeCache"}
 VALUES: Final = {
     "Added",

@@ -5,7 +5,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Any
 
 from coord_client import Client, LeaseLost, LockLost
-from coord_client.recipes import DoubleBarrier, LockingQueue, ReadWriteLock, Semaphore
+from coord_client.recipes import Queue, ReadWriteLock, Semaphore
 
 GRANTS: list[Callable[[Client], AbstractAsyncContextManager[Any]]] = [
     lambda client: client.lock("/lock"),
@@ -13,8 +13,7 @@ GRANTS: list[Callable[[Client], AbstractAsyncContextManager[Any]]] = [
     lambda client: ReadWriteLock(client, "/files").read(),
     lambda client: Semaphore(client, "/permits", 2),
     lambda client: client.once_per("/job", 60),
-    lambda client: LockingQueue(client, "/queue").take(),
-    lambda client: DoubleBarrier(client, "/round", 1),
+    lambda client: Queue(client, "/queue").take(),
     lambda client: client.lease(ttl=10),
 ]
 LOST = (LockLost, LeaseLost)

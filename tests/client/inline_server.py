@@ -9,7 +9,7 @@ So it works on trio and on asyncio, in real and in virtual time.
     server.is_silent = True      delays all traffic, as a partition does; `cut_off` names single clients; `heal` ends it
     server.expire(session)       ends a session or lease, and deletes its znodes
 
-The server's clock stands still, so that nothing expires, except within `expiring_in_time`.
+The server's clock stands still, so that nothing expires and no delay ends, except within `expiring_in_time`.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -29,6 +29,7 @@ from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION, EndLeaseRequest
 from coord_protocol.frames import NOTIFICATION_XID, REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
 from coord_protocol.jute import Record
+from coord_protocol.numbering import FIRST_NUMBERED_XID, NUMBERED_WRITES, split_numbered
 from coord_protocol.paths import parent_of, split
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import (
@@ -381,7 +382,8 @@ class InlineServer:
     def _on_request(self, link: Link, body: bytes) -> None:
         xid, number = REQUEST_HEADER.unpack_from(body)
         opcode = OpCode(number)
-        record = REQUESTS[opcode].decode(body, REQUEST_HEADER.size) if opcode in REQUESTS else None
+        plain = split_numbered(body)[0] if xid >= FIRST_NUMBERED_XID and opcode in NUMBERED_WRITES else body
+        record = REQUESTS[opcode].decode(plain, REQUEST_HEADER.size) if opcode in REQUESTS else None
         self.seen.append((opcode, record))
         action = self.on_request(opcode, record)
         if isinstance(action, Reply):

@@ -7,11 +7,12 @@ import anyio
 import pytest
 
 from coord_protocol.jute import Record
+from coord_protocol.numbering import NUMBERED_WRITES
 from coord_protocol.requests import OpCode
 from tests.client.backends import backend_of, on_both_backends
 from tests.client.inline_server import Action, InlineServer
 
-WRITES: Final = {OpCode.CREATE, OpCode.CREATE2, OpCode.DELETE, OpCode.SET_DATA, OpCode.MULTI}
+WRITES: Final = NUMBERED_WRITES
 MOST_WRITES: Final = 60  # per scenario
 CUTS: Final = (Action.CUT_BEFORE, Action.CUT_AFTER)
 

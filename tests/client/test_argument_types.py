@@ -36,7 +36,6 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "limit must be int, not str": lambda client: client.history.changes("/a", limit="5"),
     "size must be int, not str": lambda client: client.watch("/a", size="5").__aenter__(),
     "permits must be int, not float": lambda client: recipes.Semaphore(client, "/a", 2.0),
-    "count must be int, not str": lambda client: recipes.DoubleBarrier(client, "/a", "2"),
     "depth must be int, not str": lambda client: recipes.TreeCache(client, "/a", depth="2"),
     "priority must be int, not str": lambda client: recipes.Queue(client, "/a").put(b"", "2"),
     "default must be int or float, not str": lambda client: recipes.Counter(client, "/a", default="0"),
@@ -86,10 +85,8 @@ async def test_recipes_name_a_wrong_timeout() -> None:
     async with client_of(InlineServer()) as client:
         calls: list[Callable[[], Any]] = [
             lambda: recipes.Barrier(client, "/a").wait("5"),
-            lambda: recipes.DoubleBarrier(client, "/a", 2, timeout="5"),
             lambda: recipes.Semaphore(client, "/a", 2, timeout="5"),
-            lambda: recipes.Queue(client, "/a").get("5"),
-            lambda: recipes.LockingQueue(client, "/a").take(timeout="5").__aenter__(),
+            lambda: recipes.Queue(client, "/a").take(timeout="5").__aenter__(),
         ]
         for call in calls:
             with pytest.raises(TypeError, match="timeout must be a number of seconds"):

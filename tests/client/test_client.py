@@ -317,8 +317,8 @@ async def test_extensions_raise_clear_error_on_zookeeper() -> None:
 
 
 @on_both_backends
-async def test_unanswered_transaction_has_unknown_outcome() -> None:
-    server = InlineServer()
+async def test_unanswered_transaction_at_zookeeper_has_unknown_outcome() -> None:
+    server = InlineServer(extensions=False)
     server.on_request = lambda opcode, _: Action.CUT_AFTER if opcode == OpCode.MULTI else Action.SERVE
     async with client_of(server) as client:
         with pytest.raises(ConnectionLost) as lost:

@@ -12,8 +12,8 @@ from coord_client import connect
 from coord_client._session.dialing import ByteStream
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError, OperationTimeout
-from tests.client.backends import on_both_backends
-from tests.client.inline_server import InlineServer
+from tests.client.backends import JumpingLoop, on_both_backends
+from tests.client.inline_server import InlineServer, Link
 from tests.client.opening import calm, client_of
 
 
@@ -29,10 +29,17 @@ async def test_each_address_of_a_name_is_tried_within_connect_timeout() -> None:
         """The name is then resolved in the event loop. Virtual time would not wait for a thread."""
         raise RuntimeError("can't start new thread")
 
+    async def connect_tcp(host: str, port: int) -> Link:
+        return await server.dialler(host)(Address(host, port))
+
+    async def create_connection(_loop: object, _protocol: object, host: str, port: int) -> tuple[None, Link]:
+        return None, await connect_tcp(host, port)
+
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(socket, "getaddrinfo", resolve)
         patch.setattr(threading.Thread, "start", refuse)
-        patch.setattr(anyio, "connect_tcp", lambda host, port: server.dialler(host)(Address(host, port)))
+        patch.setattr(anyio, "connect_tcp", connect_tcp)
+        patch.setattr(JumpingLoop, "create_connection", create_connection)
         for seed in range(5):
             async with connect("name", connect_timeout=2, rng=random.Random(seed)) as client:
                 assert await client.exists("/")

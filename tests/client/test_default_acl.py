@@ -17,10 +17,11 @@ from coord_client import (
     Client,
     connect,
 )
-from coord_client._operations.receipts import PROTECTED_RECEIPTS
 from coord_protocol.errors import InvalidAcl, LocalProtocolError, NoAuth
 from coord_protocol.paths import join, parent_of
-from tests.client.every_recipe import READERS, USES, VALUES
+from tests.client.backends import on_both_backends
+from tests.client.every_recipe import NEED_COORD, READERS, USES, VALUES
+from tests.client.inline_server import InlineServer
 from tests.client.ways import ClientWorld, in_every_way
 
 PATH: Final = "/parent/mine"
@@ -44,9 +45,8 @@ async def assert_protected(owner: Client, stranger: Client, top: str) -> None:
             await stranger.delete(path)
         with pytest.raises(NoAuth):
             await stranger.set_acl(path, OPEN_ACL_UNSAFE)
-        if path != PROTECTED_RECEIPTS:
-            with pytest.raises(NoAuth):
-                await stranger.create(join(path, "0"), sequence=True)
+        with pytest.raises(NoAuth):
+            await stranger.create(join(path, "0"), sequence=True)
 
 
 def test_each_recipe_is_in_one_list() -> None:
@@ -59,11 +59,29 @@ async def test_clients_without_credentials_cannot_change_recipe_znodes(world: Cl
     options = {"auth": IDENTITY, "default_acl": CREATOR_ALL_ACL}
     async with world.connect(**options) as owner, world.connect(**options) as friend, world.connect() as stranger:
         for name, use in USES.items():
+            if name in NEED_COORD and not world.is_coord:
+                continue
             for client in (owner, friend):
                 async with use(world.recipes, client, f"/{name}/mine"):
                     await assert_protected(owner, stranger, f"/{name}")
-        await assert_protected(owner, stranger, PROTECTED_RECEIPTS)
-        await stranger.create(join(PROTECTED_RECEIPTS, "0"))  # receipts of clients with other identities
+
+
+@on_both_backends
+async def test_recipes_of_a_tenant_create_nothing_outside_their_paths_or_with_a_wider_acl() -> None:
+    server = InlineServer()
+    options: dict[str, Any] = {"auth": IDENTITY, "default_acl": CREATOR_ALL_ACL, "dial": server.dial}
+    async with connect("a/tenant", **options) as tenant:
+        await tenant.ensure_path("/")
+        acl = server.znodes["/tenant"].acl
+        for name, use in USES.items():
+            before = set(server.znodes)
+            async with use(coord_client.recipes, tenant, f"/{name}/mine"):
+                created = {path: znode for path, znode in server.znodes.items() if path not in before}
+
+            assert created
+            for path, znode in created.items():
+                assert path == f"/tenant/{name}" or path.startswith(f"/tenant/{name}/mine"), path
+                assert znode.acl == acl, path
 
 
 async def first_of(scope: AbstractAsyncContextManager[Any]) -> object:
@@ -80,14 +98,12 @@ async def entered(scope: AbstractAsyncContextManager[object]) -> None:
 LOOKS: Final[dict[str, Callable[[Any, Client], Awaitable[object]]]] = {
     "ConfigCache": lambda recipes, client: entered(recipes.ConfigCache(client, PATH, default=b"")),
     "Counter.value": lambda recipes, client: recipes.Counter(client, PATH).value(),
-    "DoubleBarrier": lambda recipes, client: entered(recipes.DoubleBarrier(client, PATH, 1)),
     "Election.watch_leader": lambda recipes, client: first_of(recipes.Election(client, PATH).watch_leader()),
     "KeyValueMap": lambda recipes, client: entered(recipes.KeyValueMap(client, PATH)),
     "Lock": lambda recipes, client: entered(recipes.Lock(client, PATH)),
     "Lock.holder": lambda recipes, client: recipes.Lock(client, PATH).holder(),
-    "LockingQueue.size": lambda recipes, client: recipes.LockingQueue(client, parent_of(PATH)).size(),
     "Party.members": lambda recipes, client: recipes.Party(client, PATH).members(),
-    "Queue.get": lambda recipes, client: recipes.Queue(client, PATH).get(timeout=0),
+    "Queue.size": lambda recipes, client: recipes.Queue(client, parent_of(PATH)).size(),
     "Semaphore.holders": lambda recipes, client: recipes.Semaphore(client, PATH, 1).holders(),
     "ServiceRegistry.instances": lambda recipes, client: recipes.ServiceRegistry(client, "/parent").instances("mine"),
     "ServiceRegistry.watch": lambda recipes, client: first_of(recipes.ServiceRegistry(client, "/parent").watch("mine")),
@@ -100,7 +116,7 @@ async def test_read_without_rights_raises_no_auth(world: ClientWorld) -> None:
     """A protected znode must not be reported as missing: "the lock is free" would be wrong."""
     async with world.connect(auth=IDENTITY, default_acl=CREATOR_ALL_ACL) as owner, world.connect() as stranger:
         await owner.create(PATH, make_parents=True)
-        await owner.create("/parent/entries")
+        await owner.create("/parent/items")
         for name, look in LOOKS.items():
             with pytest.raises(NoAuth):
                 pytest.fail(f"{name} says {await look(world.recipes, stranger)!r}")

@@ -7,8 +7,7 @@ import pytest
 
 import coord
 from coord_client import connect
-from coord_client.recipes import Queue
-from coord_protocol.errors import ConnectionLost, RequestTooLarge
+from coord_protocol.errors import ConnectionLost, ConnectTimeout, RequestTooLarge
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
@@ -20,7 +19,7 @@ async def test_oversized_requests_are_not_sent() -> None:
     server = InlineServer(extensions=False)  # like a ZooKeeper, it announces no limit
     large = "x" * 1000
     async with connect("a", dial=server.dial, max_request_bytes=1000) as client:
-        for call in (client.get(f"/{large}"), client.add_auth("digest", large), Queue(client, "/q").put(bytes(1000))):
+        for call in (client.get(f"/{large}"), client.add_auth("digest", large), client.set("/", bytes(1000))):
             with pytest.raises(RequestTooLarge, match="limit is 1000"):
                 await call
         assert client.session.connections == 1
@@ -55,22 +54,29 @@ async def test_watches_are_set_again_within_the_limit() -> None:
 
 
 @on_both_backends
-async def test_request_that_breaks_each_connection_ends() -> None:
+async def test_read_that_breaks_each_connection_ends() -> None:
     server = InlineServer()
     async with connect("a", dial=server.dial, rng=random.Random(1)) as client, anyio.create_task_group() as tasks:
-        queue = Queue(client, "/q")
-        await queue.put(b"")
-        fatal = (OpCode.MULTI, OpCode.GET_DATA)
-        server.on_request = lambda opcode, _: Action.CUT_BEFORE if opcode in fatal else Action.SERVE
-        for call, is_definite in ((client.get("/"), True), (queue.put(b""), False)):
-            tasks.start_soon(client.exists, "/")
-            with anyio.fail_after(60), pytest.raises(ConnectionLost, match="5 connections") as caught:
-                await call
-            assert caught.value.definite is is_definite
+        server.on_request = lambda opcode, _: Action.CUT_BEFORE if opcode == OpCode.GET_DATA else Action.SERVE
+        tasks.start_soon(client.exists, "/")
+        with anyio.fail_after(60), pytest.raises(ConnectionLost, match="5 connections") as caught:
+            await client.get("/")
+        assert caught.value.definite
 
         server.on_request = lambda *_: Action.SERVE
         await anyio.sleep(5)
         await client.get("/")
+
+
+@on_both_backends
+async def test_write_that_breaks_each_connection_ends_with_the_retry_timeout() -> None:
+    server = InlineServer()
+    async with client_of(server, retry_timeout=5) as client:
+        server.on_request = lambda opcode, _: Action.CUT_BEFORE if opcode == OpCode.SET_DATA else Action.SERVE
+        with anyio.fail_after(10), pytest.raises(ConnectTimeout):
+            await client.set("/", b"")
+
+        await client.create("/later")
 
 
 @on_both_backends

@@ -12,10 +12,9 @@ from coord_client import BadArguments, LocalProtocolError, NoNode, connect, sync
 from coord_client._session.host_provider import parse_hosts
 from coord_client.recipes import (
     ConfigCache,
-    DoubleBarrier,
     KeyValueMap,
-    LockingQueue,
     Party,
+    Queue,
     Service,
     ServiceRegistry,
     TreeCache,
@@ -71,7 +70,7 @@ SCOPES: dict[str, Callable[[Any], Any]] = {
     "join": lambda client: Party(client, "/a").join(),
     "watch_members": lambda client: Party(client, "/a").watch_members(),
     "register": lambda client: ServiceRegistry(client, "/a").register(Service("mail")),
-    "take": lambda client: LockingQueue(client, "/a").take(),
+    "take": lambda client: Queue(client, "/a").take(),
     "changes": lambda client: TreeCache(client, "/a").changes(),
 }
 
@@ -177,7 +176,7 @@ async def test_create_names_the_missing_parent() -> None:
 
 async def test_object_in_a_plain_with_names_the_remedy() -> None:
     async with client_of(InlineServer()) as client:
-        objects: list[Any] = [client.lock("/a"), client.election("/a"), DoubleBarrier(client, "/a", 1)]
+        objects: list[Any] = [client.lock("/a"), client.election("/a")]
         for each in (*objects, client.transaction().create("/a"), *(make(client) for make in READS)):
             with pytest.raises(TypeError, match=f"`{type(each).__name__}` needs `async with`"), each:
                 pass
@@ -200,7 +199,7 @@ async def test_cancelled_watch_does_not_wait_forever() -> None:
 
 async def test_release_in_another_thread_is_refused_and_changes_nothing() -> None:
     async with client_of(InlineServer()) as client:
-        lock, queue = client.lock("/lock"), LockingQueue(client, "/queue")
+        lock, queue = client.lock("/lock"), Queue(client, "/queue")
         held = await lock.acquire()
         await queue.put(b"")
         async with queue.take() as item:

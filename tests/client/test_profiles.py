@@ -67,7 +67,7 @@ async def test_default_server_is_on_this_machine(profiles: Path) -> None:
 async def test_credentials_of_a_profile_are_withheld_from_other_servers() -> None:
     with pytest.warns(RuntimeWarning, match="meant for a:1/app, and are not sent to c:3"):
         async with connect("c:3", profile="default", dial=InlineServer().dial) as client:
-            assert client.session.credentials == []
+            assert client.session.handshake.credentials == []
 
 
 async def test_invalid_source_is_named(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,7 +5,7 @@ round trip. The clients are connected to the leader, so the way of a write from 
 """
 
 import re
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,17 +13,16 @@ from typing import Any
 
 import pytest
 import trio
+import trio.testing
 
 import coord
+import coord_client
 from coord import SimulatedWorld
 from coord_client import Client
-from coord_client._operations.receipts import RECEIPTS
 from coord_client.recipes import (
     Barrier,
     Counter,
-    DoubleBarrier,
     KeyValueMap,
-    LockingQueue,
     Log,
     Party,
     Queue,
@@ -32,8 +31,10 @@ from coord_client.recipes import (
     Service,
     ServiceRegistry,
 )
-from coord_client.recipes.holding import Lockable
+from coord_client.recipes.holding import Held, Lockable
+from coord_protocol.address import Address
 from coord_protocol.records import ACL, Permission
+from tests.client.inline_server import InlineServer, Link
 
 ROUND_TRIP = 0.2
 """Seconds from the leader to a follower and back."""
@@ -100,8 +101,7 @@ async def test_free_lock(world: SimulatedWorld) -> None:
         await lock.acquire()
 
 
-async def test_contenders_that_all_find_no_parents_create_them_once(world: SimulatedWorld) -> None:
-    """The loser of the race reads which parents exist now, instead of trying each shorter list of parents."""
+async def test_contenders_that_all_find_no_parents_need_no_second_attempt(world: SimulatedWorld) -> None:
     first, second = await connect(world), await connect(world)
     started = trio.current_time()
 
@@ -109,7 +109,7 @@ async def test_contenders_that_all_find_no_parents_create_them_once(world: Simul
         for client in (first, second):
             nursery.start_soon(ReadWriteLock(client, "/app/locks/report").read().acquire)
 
-    assert (trio.current_time() - started) // ROUND_TRIP == 3
+    assert (trio.current_time() - started) // ROUND_TRIP == 1
 
 
 async def test_missing_parents_are_found_below_a_znode_that_the_client_may_not_read(world: SimulatedWorld) -> None:
@@ -155,20 +155,76 @@ async def test_hand_off_does_not_wait_for_a_ping_of_either_session(world: Simula
         assert (trio.current_time() - started) // ROUND_TRIP == 1
 
 
-async def test_hand_off_takes_two_round_trips_between_clients_and_server() -> None:
-    """The round trips are the release with its watch event, and the next holder's read of the queue."""
+async def test_hand_off_takes_one_round_trip_between_clients_and_server() -> None:
+    """The release travels to the server, and its watch event to the next holder. Further waiters change nothing."""
     async with coord.simulated(servers=1) as world, trio.open_nursery() as nursery:
-        first, second = await connect(world), await connect(world)
-        held = await first.lock("/lock").acquire()
-        has_entered = await start_waiting(nursery, second.lock("/lock"))
-        for client in (first, second):
+        clients, holders = [await connect(world) for _ in range(5)], list[Held]()
+
+        async def acquire(client: Client) -> None:
+            holders.append(await client.lock("/lock").acquire())
+
+        for client in clients:
             world.delay(client, ROUND_TRIP / 2)
+            nursery.start_soon(acquire, client)
+            await trio.sleep(4 * ROUND_TRIP)
+
+        for count in range(1, len(clients)):
+            assert len(holders) == count
+            holders[-1].release()
+            await trio.sleep(1.5 * ROUND_TRIP)
+            assert len(holders) == count + 1
+            await trio.sleep(2 * ROUND_TRIP)
+
+
+@pytest.mark.parametrize("chroot", ["", "/new/chroot"])
+async def test_common_calls_take_few_round_trips_between_client_and_server(
+    chroot: str, autojump_clock: trio.testing.MockClock
+) -> None:
+    """These round trips include reads. Each call is made twice: its first call also creates the parents."""
+    server = InlineServer()
+
+    async def dial(address: Address) -> SlowLink:
+        return SlowLink(await server.dial(address))
+
+    @contextmanager
+    def taking(round_trips: int) -> Iterator[None]:
         started = trio.current_time()
+        yield
+        assert round((trio.current_time() - started) / ROUND_TRIP) == round_trips
 
-        held.release()
-        await has_entered.wait()
+    async with coord_client.connect(f"a{chroot}", dial=dial, session_timeout=40) as client:
+        queue = Queue(client, "/queues/a")
+        scopes: list[tuple[Callable[[], AbstractAsyncContextManager[object]], int]] = [
+            (lambda: client.lock("/locks/a/b"), 1),
+            (lambda: client.election("/elections/a"), 1),
+            (lambda: ReadWriteLock(client, "/files/a").read(), 1),
+            (lambda: Semaphore(client, "/permits/a", 2), 2),
+            (queue.take, 1),
+        ]
+        for _ in range(2):
+            with taking(1):
+                await queue.put(b"")
+            with taking(1):
+                await Counter(client, "/counters/a").add(1)
+            for scope, round_trips in scopes:
+                async with AsyncExitStack() as stack:
+                    with taking(round_trips):
+                        await stack.enter_async_context(scope())
+                    await trio.sleep(2 * ROUND_TRIP)  # the holder's watch uses the link
+                    with taking(1):
+                        await stack.aclose()
 
-        assert (trio.current_time() - started) // ROUND_TRIP == 2
+
+class SlowLink:
+    """A connection that delays all sent data by a round trip."""
+
+    def __init__(self, link: Link) -> None:
+        self.receive, self.aclose = link.receive, link.aclose
+        self._link = link
+
+    async def send(self, item: bytes) -> None:
+        await trio.sleep(ROUND_TRIP)
+        await self._link.send(item)
 
 
 async def test_hand_over_of_a_leadership(world: SimulatedWorld) -> None:
@@ -209,7 +265,7 @@ async def test_periodic_job(world: SimulatedWorld) -> None:
             assert run is None
 
 
-async def test_barriers(world: SimulatedWorld) -> None:
+async def test_barrier(world: SimulatedWorld) -> None:
     client = await connect(world)
     barrier = Barrier(client, "/barrier")
 
@@ -219,24 +275,11 @@ async def test_barriers(world: SimulatedWorld) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(barrier.wait)
             nursery.start_soon(barrier.remove)
-    await client.create("/round")
-    async with trio.open_nursery() as nursery:
-        await start_waiting(nursery, DoubleBarrier(client, "/round", 2))
-        last = DoubleBarrier(client, "/round", 2)
-        async with AsyncExitStack() as stack:
-            with as_promised("Double barrier: from the last entry to the start"):
-                await stack.enter_async_context(last)
-            with as_promised("Double barrier: leave together"):
-                await stack.aclose()
 
 
 async def test_counter(world: SimulatedWorld) -> None:
     client = await connect(world)
-    await client.create("/counter")
-    await client.create(RECEIPTS)
 
-    with as_promised("Counter: first `add` of a session"):
-        await Counter(client, "/counter").add(1)
     with as_promised("Counter: `add`"):
         await Counter(client, "/counter").add(1)
     with as_promised("Counter: `add` with `ttl`"):
@@ -245,22 +288,13 @@ async def test_counter(world: SimulatedWorld) -> None:
 
 async def test_queue(world: SimulatedWorld) -> None:
     queue = Queue(await connect(world), "/queue")
-    await queue.put(b"")
 
     with as_promised("Queue: `put`"):
         await queue.put(b"")
-    with as_promised("Queue: `get`"):
-        await queue.get()
-
-
-async def test_locking_queue(world: SimulatedWorld) -> None:
-    queue = LockingQueue(await connect(world), "/queue")
-    await queue.put(b"")
-
-    await enter_and_leave(queue.take(), "Locking queue: take an item", "Locking queue: consume an item")
+    await enter_and_leave(queue.take(), "Queue: take an item", "Queue: consume an item")
     async with trio.open_nursery() as nursery:
         has_entered = await start_waiting(nursery, queue.take())
-        with as_promised("Locking queue: from `put` to a waiting consumer"):
+        with as_promised("Queue: from `put` to a waiting consumer"):
             nursery.start_soon(queue.put, b"")
             await has_entered.wait()
 
@@ -292,10 +326,9 @@ async def test_log(world: SimulatedWorld) -> None:
     await Log(client, "/log").append(b"")
     log = Log(client, "/log")
 
-    with as_promised("Log: first `append` of an object"):
-        await log.append(b"")
-    with as_promised("Log: `append`"):
-        await log.append(b"")
+    for _ in range(2):  # the first append of an object also reads the end of the log
+        with as_promised("Log: `append`"):
+            await log.append(b"")
 
 
 @dataclass

@@ -30,7 +30,7 @@ on_asyncio = in_every_way(extensions=True, ways=["asyncio"])
 
 async def all_scopes(world: ClientWorld, client: Client) -> list[Any]:
     recipes = world.recipes
-    await recipes.LockingQueue(client, "/queue").put(b"job")
+    await recipes.Queue(client, "/queue").put(b"job")
     return [
         *await other_scopes(world, client),
         client.lock("/lock", timeout=0),
@@ -38,8 +38,7 @@ async def all_scopes(world: ClientWorld, client: Client) -> list[Any]:
         recipes.Semaphore(client, "/permits", 1, timeout=WAIT_TIMEOUT),
         client.election("/election", timeout=0),
         client.lease(ttl=10),
-        recipes.LockingQueue(client, "/queue").take(timeout=WAIT_TIMEOUT),
-        recipes.DoubleBarrier(client, "/round", 1),
+        recipes.Queue(client, "/queue").take(timeout=WAIT_TIMEOUT),
     ]
 
 

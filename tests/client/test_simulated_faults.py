@@ -12,9 +12,8 @@ from coord_client import Client, Create, Delete, NoNode
 from coord_client.recipes import (
     Barrier,
     Counter,
-    DoubleBarrier,
     Item,
-    LockingQueue,
+    Queue,
     Semaphore,
     Service,
     ServiceRegistry,
@@ -45,10 +44,9 @@ async def slow_client(world: SimulatedWorld) -> Client:
     [
         lambda client: client.lock("/lock"),
         lambda client: client.lease(2.0),
-        lambda client: DoubleBarrier(client, "/lock", 1),
-        lambda client: LockingQueue(client, "/jobs").take(),
+        lambda client: Queue(client, "/jobs").take(),
     ],
-    ids=["lock", "lease", "double barrier", "item"],
+    ids=["lock", "lease", "item"],
 )
 async def test_body_does_not_begin_if_its_grant_has_ended_during_a_pause(
     world: SimulatedWorld, grant: Callable[[Client], AbstractAsyncContextManager[object]]
@@ -56,7 +54,7 @@ async def test_body_does_not_begin_if_its_grant_has_ended_during_a_pause(
     """The reply that grants the lock waits in the socket. A body would run until its first `await`."""
     client, began = await slow_client(world), list[float]()
     await client.ensure_path("/lock")
-    await LockingQueue(client, "/jobs").put_all([b""] * 40)
+    await Queue(client, "/jobs").put_all([b""] * 40)
 
     async def enter() -> None:
         with suppress(CoordError):
@@ -150,11 +148,11 @@ async def test_error_names_a_server_without_a_quorum(coord_world: SimulatedWorld
 @pytest.mark.parametrize("write", ["add", "put", "create", "consume"])
 async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, write: str) -> None:
     client = await crdt_client(world, "counter")
-    queue = LockingQueue(client, "/jobs")
+    queue = Queue(client, "/jobs")
     await queue.put(b"")
     is_over = trio.Event()
 
-    async def hold_item(task_status: trio.TaskStatus[Item]) -> None:
+    async def hold_item(task_status: trio.TaskStatus[Item[bytes]]) -> None:
         """The item's block is in another task, because the close cancels that block."""
         with suppress(LockLost):
             async with queue.take() as item:
@@ -186,40 +184,37 @@ async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, w
 
 
 async def test_semaphore_notices_another_number_in_a_new_container(world: SimulatedWorld) -> None:
-    late, other = await world.connect(session_timeout=40.0), await world.connect()
-    world.delay(late, ONE_WAY)
+    """The number is replaced while the client waits in the queue."""
+    late, other = await world.connect(), await world.connect()
+    await other.create("/permits", b"5")
 
     async def enter() -> None:
         with pytest.raises(PermitsDiffer):
-            async with Semaphore(late, "/permits", 5):
-                pass
+            await Semaphore(late, "/permits", 5).acquire()
 
-    async with trio.open_nursery() as nursery:
+    async with trio.open_nursery() as nursery, other.lock("/permits-__lock__"):
         nursery.start_soon(enter)
-        await trio.sleep(3.5 * ONE_WAY)
-        world.pause(late)
-        _, deleted = await other.get_and_watch("/permits")
-        await deleted.wait()
-        async with Semaphore(other, "/permits", 1):
-            world.resume(late)
-            await trio.sleep(5)
+        await trio.sleep(1)
+        await other.multi([Delete("/permits"), Create("/permits", b"1")])
 
 
 async def test_consumer_that_lost_an_item_leaves_its_next_holder_alone(
     world: SimulatedWorld, nursery: trio.Nursery
 ) -> None:
     slow, other = await slow_client(world), await world.connect()
-    await LockingQueue(other, "/jobs").put(b"")
+    await Queue(other, "/jobs").put(b"")
 
     async def hold(task_status: trio.TaskStatus[str]) -> None:
         with suppress(LockLost):
-            async with LockingQueue(slow, "/jobs").take() as item:
-                task_status.started(item.name)
+            async with Queue(slow, "/jobs").take() as item:
+                task_status.started(item.path)
                 await trio.sleep_forever()
 
-    await other.delete(f"/jobs/taken/{await nursery.start(hold)}")
+    path = await nursery.start(hold)
+    [claim] = await other.get_children(path)
+    await other.delete(f"{path}/{claim}")
 
-    async with LockingQueue(other, "/jobs").take() as item:
+    async with Queue(other, "/jobs").take() as item:
         await trio.sleep(2)
         item.check()
 

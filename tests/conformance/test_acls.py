@@ -1,12 +1,9 @@
 """ACLs decide which clients may read and write, and which clients learn of a change."""
 
-from typing import Final
-
-from coord.core.state.acl import digest_of
 from coord_protocol.errors import Code
 from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.policies import policy_path
-from coord_protocol.records import ACL, EventType, Permission
+from coord_protocol.records import EventType, Permission
 from coord_protocol.requests import (
     ANY_VERSION,
     AddWatchMode,
@@ -17,23 +14,10 @@ from coord_protocol.requests import (
     SetACLRequest,
     SetDataRequest,
 )
+from tests.conformance.conditions import OWNER, PASSWORD, without
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
-from tests.conformance.stage import Session, Stage
-
-PASSWORD: Final = b"alice:secret"
-OWNER: Final = ACL(Permission.ALL, "digest", digest_of(PASSWORD))
-
-
-def without(permission: int, kind: Kind) -> tuple[Stage, Session, Session]:
-    """Return a stage whose root and znode deny a permission to all clients but their owner; the owner; a stranger."""
-    acl = OWNER, ACL(Permission.ALL & ~permission & ~Permission.ADMIN, "world", "anyone")
-    stage = Stage(kind, acl)
-    owner = stage.session(password=PASSWORD)
-    code = owner.create(stage.znode) if Exemption.OWN_ACL.covers(kind) else owner.create(stage.znode, acl)
-    assert code == Code.OK
-    stage.pass_time()
-    return stage, owner, stage.session(stage.other_follower)
+from tests.conformance.stage import Stage
 
 
 def test_read_needs_its_permission(kind: Kind) -> None:

@@ -4,7 +4,10 @@ import pytest
 import trio
 
 from coord_client import connect
+from coord_client.recipes import Counter, Queue
+from coord_protocol.errors import ExtensionError
 from coord_protocol.records import EventType
+from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.e2e.clusters import TEST_TIMEOUT
 
@@ -30,3 +33,23 @@ async def test_chroot_above_or_at_the_subtree_changes_only_the_paths(coord_addre
             assert (await inside.get("/a")).data == (await client.get(f"{kind.root}/a")).data == kind.shown(2)
         policies = {subtree.path: subtree.policy for subtree in (await client.admin.status()).subtrees}
         assert policies == ({kind.root: kind.policy} if kind.policy else {})
+
+
+async def test_queue_and_counter_work_below_a_chroot(coord_address: str, kind: Kind) -> None:
+    async with connect(coord_address) as client:
+        await kind.prepare(client)
+        async with connect(coord_address + kind.root) as inside:
+            queue = Queue(inside, "/jobs")
+            if Exemption.MULTI.covers(kind):
+                with pytest.raises(ExtensionError):
+                    await queue.put(b"job", delay=0.01)
+                return
+            await queue.put(b"job", delay=0.01)
+            await Counter(inside, "/a/n").add(5)
+
+            with trio.fail_after(TEST_TIMEOUT):
+                async with queue.take() as item:
+                    assert item.data == b"job"
+
+        assert await client.get_children(f"{kind.root}/jobs/items") == []
+        assert (await client.get(f"{kind.root}/a/n")).data == b"5"

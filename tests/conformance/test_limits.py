@@ -3,12 +3,12 @@
 import pytest
 
 from coord.core.config import MAX_FRAME_BYTES
-from coord.core.replica.inputs import DiskSpaceChanged
 from coord.core.state.acl import OPEN
 from coord.core.state.watches import WATCH_BYTES
 from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH
 from coord_protocol.requests import ANY_VERSION, CreateRequest, ExistsRequest, ExistsResponse, OpCode, SetDataRequest
+from tests.conformance.conditions import set_room
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
@@ -81,13 +81,6 @@ def test_memory_of_watches_is_limited(kind: Kind) -> None:
     codes = [client.ask(OpCode.EXISTS, ExistsRequest(f"{stage.root}/{number}", True))[0] for number in range(4)]
 
     assert codes == [Code.NO_NODE] * 3 + [Code.BAD_ARGUMENTS]
-
-
-def set_room(stage: Stage, *members: int, has_room: bool) -> None:
-    for member in stage.world.replicas:
-        if member in members:
-            stage.world.give(member, DiskSpaceChanged(has_room))
-    stage.pass_time()
 
 
 def test_full_disks_refuse_writes_and_serve_reads_until_they_have_room(stage: Stage, kind: Kind) -> None:

@@ -3,18 +3,13 @@
 import pytest
 
 from coord.core.state.acl import OPEN
-from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
+from coord.core.state.quotas import QUOTA_PATH, STATS
 from coord_protocol.errors import Code
 from coord_protocol.requests import CreateRequest, OpCode
+from tests.conformance.conditions import set_quota
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import Kind
 from tests.conformance.stage import Stage
-
-
-def set_quota(stage: Stage, path: str, limits: str) -> None:
-    stage.operator.put(f"{QUOTA_PATH}{path}{LIMITS}", limits.encode())
-    stage.operator.put(f"{QUOTA_PATH}{path}{STATS}", b"")
-    stage.pass_time()
 
 
 @pytest.mark.parametrize("is_above", [False, True], ids=["at the root", "above the root"])

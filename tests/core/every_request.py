@@ -18,15 +18,15 @@ from coord_protocol.jute import Counted, Fixed, Record
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import AclsField, RequestAclsField
 from coord_protocol.requests import OpCode, OptionalFlag
-from tests.protocol.records import REQUESTS
+from tests.protocol.records import IN_MULTI, REQUESTS
 
 _PARTS = {
-    OpCode.MULTI: (OpCode.CREATE, OpCode.DELETE, OpCode.SET_DATA, OpCode.CHECK, OpCode.RAISE_COUNTERS),
+    OpCode.MULTI: IN_MULTI,
     OpCode.MULTI_READ: (OpCode.GET_DATA, OpCode.GET_CHILDREN),
 }
 
 _FIXED_VALUES: dict[type[Record], dict[str, object]] = {
-    ChildrenRangeRequest: {"start": "", "limit": 1000, "containing": "", "unless_in": ""},
+    ChildrenRangeRequest: {"start": "", "limit": 1000, "containing": ""},
     LeaseInfoRequest: {"before": 0, "omits_znodes": False},
     LeaseListRequest: {"after": 0, "omits_znodes": False},
     ReadHistoryRequest: {

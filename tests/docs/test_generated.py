@@ -8,7 +8,7 @@ import pytest
 from coord.server.configuration.loading import load_settings
 from tests.docs.reader import GENERATED, examples_in
 from tests.docs.reference import PAGES, PARTS, regenerated
-from tests.docs.reference.protocol import opcodes, records
+from tests.docs.reference.protocol import opcodes, operations_of_a_multi, records
 
 
 @pytest.mark.needs("ci group")
@@ -27,9 +27,9 @@ def test_each_request_and_reply_belongs_to_an_opcode() -> None:
     """A new reply with an unusual name needs an entry in `REPLIES`."""
     names = set(re.findall(r"^### (\w+(?:Request|Response))$", "\n".join(records()), re.MULTILINE))
 
-    without_opcode = names - set(re.findall(r"\w+", "".join(opcodes())))
+    without_opcode = names - set(re.findall(r"\w+", "".join([*opcodes(), *operations_of_a_multi()])))
 
-    assert without_opcode == {"ConnectRequest", "ConnectResponse", "CheckVersionRequest", "RaiseCountersRequest"}
+    assert without_opcode == {"ConnectRequest", "ConnectResponse", "CheckVersionRequest"}
 
 
 def test_example_of_settings_is_valid(tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
 """The page "Performance" shows the recorded results."""
 
-from tests.bench import clients, pools
+from tests.bench import clients, pools, queues
 from tests.bench.figures import CONSENSUS, RESOURCES
 from tests.bench.places import PLACES
 from tests.bench.recorded.__main__ import PASSAGE, growth_tables, pages, passages, pictures, recorded
@@ -25,5 +25,6 @@ def test_plots_show_the_recorded_results() -> None:
 def test_each_figure_of_the_benchmarks_is_recorded() -> None:
     files = {f"consensus-{place}": CONSENSUS for place in PLACES}
     files |= {"resources-loopback": RESOURCES, "clients": clients.FIGURES, "pools": pools.FIGURES}
+    files |= {"queues": queues.FIGURES}
     for name, figures in files.items():
         assert [row.figure for row in recorded(name).rows if row.ratio is not None] == list(figures.values())

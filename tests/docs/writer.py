@@ -4,17 +4,15 @@ import itertools
 import ssl
 import sys
 import time
-from contextlib import suppress
 from pathlib import Path
 
-from coord_client import ConnectionLost
 from coord_client.sync import connect
 
 PAUSE = 0.02  # seconds between two writes
 
 
 def write(servers: str) -> None:
-    """Write until the file `finished` exists. Raises `LockLost` if the client loses its session."""
+    """Write until the file `finished` exists. Raises an error if a write fails, or if the session is lost."""
     tls = ssl.create_default_context(cafile="clients-ca.pem")
     tls.load_cert_chain("operator.pem", "operator.key")
     auth = [("digest", f"super:{Path('password').read_text().strip()}")]
@@ -24,9 +22,8 @@ def write(servers: str) -> None:
         for number in itertools.count():
             if Path("finished").exists():
                 return
-            with suppress(ConnectionLost):
-                client.create(f"/writes/{number}")
-                print(number, flush=True)  # noqa: T201
+            client.create(f"/writes/{number}")
+            print(number, flush=True)  # noqa: T201
             time.sleep(PAUSE)
 
 

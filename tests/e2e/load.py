@@ -7,7 +7,6 @@ from itertools import count
 import trio
 
 from coord_client import Client, connect
-from coord_protocol.errors import CoordError
 from tests.waiting import until
 
 
@@ -22,11 +21,7 @@ class Load:
 
     async def write(self, client: Client) -> None:
         for number in count():
-            try:
-                self.acknowledged.append(await client.create(f"/w-{number:06}"))
-            except CoordError as error:
-                if error.definite:
-                    raise
+            self.acknowledged.append(await client.create(f"/w-{number:06}"))
 
     async def take_turns(self, client: Client, name: str) -> None:
         while True:

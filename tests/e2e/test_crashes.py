@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from signal import SIGTERM
 
@@ -18,6 +19,8 @@ from tests.e2e.clusters import TEST_TIMEOUT, paused
 from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
+
+WRITERS = 12
 
 
 class Writer:
@@ -70,6 +73,39 @@ async def test_killed_leader_is_replaced_within_a_second(tmp_path: Path) -> None
             assert client.session_id == session
             nursery.cancel_scope.cancel()
         assert writer.longest_gap < 2.0, "0.1 s on an idle machine; other tests share it"
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("end", [LocalCluster.stop, LocalCluster.kill], ids=["SIGTERM", "SIGKILL"])
+async def test_writers_see_no_error_and_no_repeated_write_while_each_member_restarts(
+    end: Callable[[LocalCluster, int], Awaitable[None]], tmp_path: Path
+) -> None:
+    """Each writer has its own parent. A repeated or missing create would shift the sequence numbers."""
+    counts = [0] * WRITERS
+    is_over = False
+
+    async def write(writer: int) -> None:
+        async with connect(cluster.servers, session_timeout=30, prefer_near=False) as client:
+            parent = await client.create(f"/{writer}")
+            while not is_over:
+                assert await client.create(f"{parent}/", sequence=True) == f"{parent}/{counts[writer]:010}"
+                counts[writer] += 1
+            assert (await client.get(parent)).stat.num_children == counts[writer]
+
+    async def until_each_has_written() -> None:
+        before = list(counts)
+        await until(lambda: all(now > then + 5 for now, then in zip(counts, before, strict=True)))
+
+    async with running(tmp_path) as cluster, trio.open_nursery() as nursery:
+        for writer in range(WRITERS):
+            nursery.start_soon(write, writer)
+        await until_each_has_written()
+        leader = await cluster.leader()
+        for member in sorted(cluster.members, key=lambda each: each != leader):
+            await end(cluster, member)
+            await until_each_has_written()
+            await cluster.start(member)
+        is_over = True
 
 
 @pytest.mark.ci

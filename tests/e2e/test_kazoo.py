@@ -165,6 +165,47 @@ def test_kazoo_queue_loses_no_item(coord_cluster: Cluster) -> None:
     assert len(taken) == len(set(taken))
 
 
+@pytest.mark.ci
+def test_kazoo_queues_deliver_by_priority(coord_cluster: Cluster) -> None:
+    with client_of(coord_cluster) as client:
+        plain, locking = client.Queue("/plain"), client.LockingQueue("/locking")
+        for queue in plain, locking:
+            queue.put(b"later")
+            queue.put(b"urgent", priority=7)
+
+        assert [plain.get() for _ in range(3)] == [b"urgent", b"later", None]
+        assert locking.get(TEST_TIMEOUT) == b"urgent"
+        assert locking.release()
+        for expected in b"urgent", b"later":
+            assert locking.get(TEST_TIMEOUT) == expected
+            assert locking.consume()
+        assert len(locking) == 0
+
+
+@pytest.mark.ci
+def test_kazoo_barriers_hold_their_participants(coord_cluster: Cluster) -> None:
+    with client_of(coord_cluster) as first, client_of(coord_cluster) as second, ThreadPoolExecutor(1) as pool:
+        gate = first.Barrier("/gate")
+        gate.create()
+        assert not gate.wait(0.01)
+        waiting = pool.submit(gate.wait, TEST_TIMEOUT)
+        second.sync("/gate")
+        assert second.Barrier("/gate").remove()
+        assert waiting.result()
+
+        one, two = first.DoubleBarrier("/round", 2), second.DoubleBarrier("/round", 2)
+        entering = pool.submit(one.enter)
+        wait_until(lambda: bool(second.exists(one.create_path)))
+        assert not entering.done()
+        two.enter()
+        entering.result(TEST_TIMEOUT)
+        assert one.participating
+        assert two.participating
+        leaving = pool.submit(one.leave)
+        two.leave()
+        leaving.result(TEST_TIMEOUT)
+
+
 @pytest.mark.slow
 def test_kazoo_counter_loses_no_acknowledged_increment(coord_cluster: Cluster) -> None:
     added = unsure = 0

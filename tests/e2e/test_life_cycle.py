@@ -266,13 +266,11 @@ async def replicated(client: Client, path: str) -> AsyncIterator[Store]:
         yield Store(add, read)
 
 
-async def queueing(kind: type[recipes.Queue | recipes.LockingQueue], life: Life) -> None:
+async def queueing(life: Life) -> None:
     """Items keep their order, also if earlier items were consumed."""
-    queue, expected = kind(life.client, life.path), list(life.event.kept)
+    queue, expected = recipes.Queue(life.client, life.path), list(life.event.kept)
 
     async def take() -> int:
-        if isinstance(queue, recipes.Queue):
-            return int(await queue.get())
         async with queue.take() as item:
             await item.consume()
         return int(item.value)
@@ -289,6 +287,45 @@ async def queueing(kind: type[recipes.Queue | recipes.LockingQueue], life: Life)
     await life.wait_for("repair")
     await queue.put(b"5")
     assert [await take() for _ in range(await queue.size())] == [*expected, 5]
+
+
+async def unfinished_items(life: Life) -> None:
+    """A held item returns, a dead letter keeps its error, and a delay lasts. An export drops attempts and delays."""
+    queue = recipes.Queue(life.client, life.path)
+    is_exported = life.event.cause is Operator.export_and_load
+
+    async def hold(task_status: trio.TaskStatus[None]) -> None:
+        with suppress(LockLost):
+            async with queue.take():
+                task_status.started()
+                await trio.sleep_forever()
+
+    async def take_all(source: recipes.Queue[bytes]) -> list[tuple[bytes, int, str | None]]:
+        found = []
+        with suppress(WaitTimeout):
+            while True:
+                async with source.take(timeout=1) as item:
+                    found.append((item.value, item.attempt, item.last_error))
+        return found
+
+    await queue.put_all([b"dead", b"held"])
+    await queue.put(b"delayed", delay=3600)
+    with suppress(KeyError):
+        async with recipes.Queue(life.client, life.path, max_attempts=1).take():
+            raise KeyError("bug")
+    async with trio.open_nursery() as nursery:
+        await nursery.start(hold)
+        await life.wait_for("backup")
+        await life.wait_for("event")
+        nursery.cancel_scope.cancel()
+    await life.wait_for("repair")
+
+    later = recipes.Queue(life.other, life.path)
+    if life.event.kept:
+        due = [(b"held", 1, None), (b"delayed", 1, None)] if is_exported else [(b"held", 2, None)]
+        assert await take_all(later) == due
+        assert await take_all(later.dead_letters) == [(b"dead", 1, "KeyError: 'bug'")]
+    assert await later.size() == (1 if life.event.kept and not is_exported else 0)
 
 
 async def holding(make: Callable[[Client, str], Lockable[Any]], life: Life) -> None:
@@ -364,27 +401,6 @@ async def service_registry(life: Life) -> None:
     assert await ports() == []
 
 
-async def double_barrier(life: Life) -> None:
-    """A participant that waits during the event passes only together with its partner."""
-    passed = []
-
-    async def take_part(client: Client) -> None:
-        while client not in passed:
-            with suppress(SessionExpired):
-                async with recipes.DoubleBarrier(client, life.path, 2):
-                    passed.append(client)
-
-    await life.client.ensure_path(life.path)
-    await life.wait_for("backup")
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(take_part, life.client)
-        await eventually(partial(life.client.count_descendants, life.path), 1)
-        await life.wait_for("event")
-        await life.wait_for("repair")
-        assert not passed
-        await take_part(life.other)
-
-
 async def once_per(life: Life) -> None:
     """A period stays used, unless its record is lost."""
     async with life.client.once_per(life.path, 3600) as run:
@@ -399,28 +415,27 @@ STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
     "Barrier": partial(storing, barriers),
     "ConfigCache": partial(storing, config_cache),
     "Counter": partial(storing, counter),
-    "DoubleBarrier": double_barrier,
     "Election": partial(holding, recipes.Election),
     "KeyValueMap": partial(storing, key_value_map),
     "Lock": partial(holding, recipes.Lock),
-    "LockingQueue": partial(queueing, recipes.LockingQueue),
     "Log": partial(storing, log),
     "Partitioner": partitioner,
     "Party": party,
-    "Queue": partial(queueing, recipes.Queue),
+    "Queue": queueing,
     "ReadWriteLock": partial(holding, lambda client, path: recipes.ReadWriteLock(client, path).write()),
     "Replicated": partial(storing, replicated),
     "Semaphore": partial(holding, lambda client, path: recipes.Semaphore(client, path, 1)),
     "ServiceRegistry": service_registry,
     "TreeCache": partial(storing, tree_cache),
     "once_per": once_per,
+    "unfinished items": unfinished_items,
 }
 
 STEPS: Final = ("backup", "event", "repair")
 
 
 def test_each_recipe_has_a_story() -> None:
-    assert STORIES.keys() - {"once_per"} == set(recipes.__all__) - VALUES
+    assert STORIES.keys() - {"once_per", "unfinished items"} == set(recipes.__all__) - VALUES
 
 
 @pytest.mark.ci

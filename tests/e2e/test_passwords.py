@@ -19,7 +19,7 @@ from coord.server.monitoring.four_letter_words import WORDS
 from coord.testing.local.ports import free_ports
 from coord_client import ACL, Client, CoordError, connect
 from coord_client._admin.four_letter_words import ask
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.extensions import LeaseGrantRequest, LeaseGrantResponse
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
@@ -59,7 +59,7 @@ def requests_with(acl: list[ACL], parent: str, lease: LeaseGrantResponse) -> Ite
     """Yield each request with an ACL alone, in a multi, and cut off. Other requests read the result and delete it."""
     path = f"{parent}/a"
     values: dict[str, Any] = {"path": path, "data": b"", "acl": acl, "version": -1, "ttl_ms": 60_000}
-    values |= {"lease_id": lease.lease_id, "secret": lease.secret}
+    values |= {"lease_id": lease.lease_id, "secret": lease.secret, "delay_ms": 60_000}
 
     def record_of(opcode: OpCode) -> Record:
         known = values | {"flags": MODES.get(opcode, 0)}

@@ -1,10 +1,10 @@
 """Hostile values in every field of every command.
 
-Each seed creates a machine with some znodes, quotas, sessions and leases, and applies 40 commands. Some are made by the
-functions of `coord.core.state.commands` with values that a client may choose; others are valid commands with damaged
-bytes or with a changed msgpack structure, as a member may forward them. Every command that the leader admits must be
-applied without an error and within MAX_SECONDS. A second machine, which restarts from a snapshot, must reach the same
-state.
+Each seed creates a machine with some znodes, quotas, items, sessions and leases, and applies 40 commands. Some are made
+by the functions of `coord.core.state.commands` with values that a client may choose; others are valid commands with
+damaged bytes or with a changed msgpack structure, as a member may forward them. Every command that the leader admits
+must be applied without an error and within MAX_SECONDS. A second machine, which restarts from a snapshot, must reach
+the same state.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -20,15 +20,18 @@ from coord.core.raft.types import EntryBatch, Index, MemberId, Term
 from coord.core.state import commands
 from coord.core.state.admission import InvalidCommand, admit
 from coord.core.state.chain import LeaseRequest
-from coord.core.state.commands import BODIES, HEAD, CommandKind
+from coord.core.state.command_bodies import Add, Claim, Settle
+from coord.core.state.commands import BODIES, HEAD, LIKE_CREATE, ONLY_IN_MULTI, OPCODE, CommandKind
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.machine import Machine, Origin
 from coord.core.state.members import Joining, MembersChange
+from coord.core.state.origins import CLUSTER_SENDER
 from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.watches import Watches
 from coord_protocol.errors import MarshallingError
+from coord_protocol.queues import Settlement
 from tests.core.state.invariants import check_invariants
-from tests.core.state.world import batch_of
+from tests.core.state.world import ANYONE, batch_of
 
 MEMBER: Final = MemberId(1)
 ROUNDS: Final = 40
@@ -36,12 +39,7 @@ MAX_SECONDS: Final = 0.5
 """Processor time allowed for one command, in seconds. Most take milliseconds; quadratic behaviour would take
 minutes."""
 
-OF_NO_CLIENT: Final = (
-    CommandKind.CHECK,
-    CommandKind.RAISE_COUNTERS,
-    CommandKind.ANNOUNCE,
-    CommandKind.RAISE_FEATURE_LEVEL,
-)
+OF_NO_CLIENT: Final = *ONLY_IN_MULTI, CommandKind.ANNOUNCE, CommandKind.RAISE_FEATURE_LEVEL
 """Commands that do not result from a client's request, except within a multi. Any other command that a server makes
 must be admitted: a refused block would make all clients of its member wait for ever."""
 
@@ -75,7 +73,12 @@ SCHEMES: Final = ("world", "ip", "digest", "sasl", "x509", "auth", "super", "")
 NUMBERS: Final = (0, 1, -1, 2, 5, 255, 256, 2**31 - 1, -(2**31), 2**40, 2**62, 2**63 - 1, -(2**63))
 VALUES: Final[Sequence[object]] = (*NUMBERS, 2**32, 2**63, 2**64 - 1, None, True, 1.0, "", "a" * 1025, b"", [[]], {})
 """Values of all of msgpack's common types, and numbers just beyond the ranges of fields."""
+ITEMS: Final = "/a/item-100-0000000000", "/a/item-100-0000000001"
+CLAIM: Final = f"{ITEMS[0]}/claim-1"
+"""The session of `TwoMachines` holds this claim. The other item is free."""
 PATHS: Final = (
+    *(CLAIM, CLAIM, *ITEMS, f"{ITEMS[1]}/delay", "/a/item-100-"),
+    "/a",
     "/a",
     "/a/b",
     "/new",
@@ -138,6 +141,31 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
         hostile.acl,
     )
 
+    def word() -> str:
+        return pick(["1", "-0", "1e999", "nan", "9" * 64, "é" * 64, text()])  # type: ignore[no-any-return]
+
+    def delay() -> int:
+        return pick([0, 1000, number()])  # type: ignore[no-any-return]
+
+    def like_create() -> bytes:
+        kind, mode = pick(sorted(LIKE_CREATE)), pick([*range(8), commands.AUTOMATIC])
+        return commands.create(*issuer, path(), data(), acl(), mode, ttl_ms=delay(), kind=kind)
+
+    def numbered() -> bytes:
+        return commands.numbered(pick([many, many, claim, set_acl, grant, revoke])(), number(), number())
+
+    def claim() -> bytes:
+        return commands.claim(*issuer, pick(["/a", path()]), Claim(word(), delay()))
+
+    def set_acl() -> bytes:
+        return commands.set_acl(*issuer, path(), acl(), version())
+
+    def grant() -> bytes:
+        return commands.lease_grant(*issuer, number(), text(), data())
+
+    def revoke() -> bytes:
+        return commands.lease_revoke(*issuer, number())
+
     def operation() -> bytes:
         return pick(  # type: ignore[no-any-return]
             [
@@ -146,6 +174,9 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
                 lambda: commands.set_data(*issuer, path(), data(), version()),
                 lambda: commands.check(*issuer, path(), version()),
                 lambda: commands.raise_counters(*issuer, path(), version(), number()),
+                lambda: commands.add(*issuer, path(), Add(word(), word(), pick([False, True]))),
+                lambda: commands.settle(*issuer, pick([CLAIM, path()]), Settle(pick([*Settlement]), delay(), word())),
+                like_create,
             ]
         )()
 
@@ -156,13 +187,15 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
     kinds: Sequence[Callable[[], bytes]] = [
         operation,
         operation,
-        many,
-        lambda: commands.set_acl(*issuer, path(), acl(), version()),
+        *[many, numbered] * 3,
+        claim,
+        set_acl,
+        lambda: commands.recall(*issuer, number()),
         lambda: commands.add_auth(*issuer, pick(SCHEMES), text()),
         lambda: commands.name_session(*issuer, text()),
-        lambda: commands.lease_grant(*issuer, number(), text(), data()),
+        grant,
         lambda: commands.lease_keep_alive(*issuer, [number()] * pick([0, 1, 50_000])),
-        lambda: commands.lease_revoke(*issuer, number()),
+        revoke,
         lambda: commands.end_lease(*issuer, number()),
         lambda: commands.erase_history(*issuer),
         lambda: commands.create_session(number(), text()),
@@ -198,14 +231,27 @@ def damaged(random: Random, command: bytes) -> bytes:
 
 
 def with_body(command: bytes, body: bytes) -> bytes:
-    """Return the command with another body, and with the correct length."""
-    kind, _, *rest = HEAD.unpack_from(command)
-    return HEAD.pack(kind, HEAD.size + len(body), *rest) + body
+    """Return the command with another body after its path, and with the correct length."""
+    kind, _, *rest, path_length = HEAD.unpack_from(command)
+    path = command[HEAD.size : HEAD.size + path_length]
+    return HEAD.pack(kind, HEAD.size + len(path + body), *rest, path_length) + path + body
+
+
+def body_of(command: bytes) -> Any:
+    """Return the decoded body of a rare command."""
+    return msgspec.msgpack.decode(command[HEAD.size + HEAD.unpack_from(command)[-1] :])
+
+
+def as_sent(command: bytes) -> bytes:
+    """Return a multi with the command if the command is only an operation of a multi; otherwise the command."""
+    kind, length, session, epoch, _, _ = HEAD.unpack_from(command)
+    head = HEAD.pack(CommandKind.MULTI, HEAD.size + OPCODE.size + length, session, epoch, 0, 0)
+    return head + OPCODE.pack(0) + command if kind in ONLY_IN_MULTI else command
 
 
 def mutations(command: bytes) -> Iterator[bytes]:
     """Yield copies of a rare command in which one part of the body is replaced, removed or added."""
-    for body in _variants(msgspec.msgpack.decode(command[HEAD.size :])):
+    for body in _variants(body_of(command)):
         yield with_body(command, msgspec.msgpack.encode(body))
 
 
@@ -231,12 +277,15 @@ class TwoMachines:
         self._sequence = 1
         configuration = encode_configuration(Configuration((MEMBER,)))
         self._apply(EntryBatch(Index(1), 1, Term(1), configuration, is_configuration=True))
+        identity = commands.block(CLUSTER_SENDER, 1, 1, [commands.init_cluster(1, b"secret")])
+        self._apply(batch_of(2, 1, 1000, 1_700_000_000_000, [identity]))
         self.forward(commands.create_session(10_000, "10.0.0.1"))
         self.session = session = self.machine.applied_index
         self.forward(commands.lease_grant(session, session, 10_000, "", b""))
         self.lease = self.machine.applied_index
-        for path in ("/a", "/a/b", "/zookeeper/quota/a/zookeeper_limits"):
-            self.forward(commands.create(session, session, path, b"count=10,bytes=10", [(31, "world", "anyone")], 0))
+        for path in ("/a", "/a/b", *ITEMS, CLAIM, "/zookeeper/quota/a/zookeeper_limits"):
+            mode = commands.EPHEMERAL if path == CLAIM else commands.PERSISTENT
+            self.forward(commands.create(session, session, path, b"count=10,bytes=10", ANYONE, mode))
 
     def forward(self, command: bytes) -> str:
         """Check a command as the leader does, and apply the result. Return why it was not admitted, or ""."""

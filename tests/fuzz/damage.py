@@ -7,8 +7,9 @@ from hypothesis import strategies as st
 
 from coord_protocol.frames import REQUEST_HEADER, frame
 from coord_protocol.multi import encode_multi_request
+from coord_protocol.numbering import FIRST_NUMBERED_XID, TRAILER
 from coord_protocol.requests import ConnectRequest, OpCode
-from tests.protocol.records import REQUESTS
+from tests.protocol.records import IN_MULTI, REQUESTS
 from tests.protocol.strategies import NUMBERS, TEXTS, records_of
 
 NOISE = st.binary(max_size=60)
@@ -35,17 +36,11 @@ def damaged(draw: st.DrawFn, whole: st.SearchStrategy[bytes]) -> bytes:
     return bytes(data)
 
 
+_TRAILERS = st.builds(TRAILER.pack, *(NUMBERS[code] for code in "qqi?"))
+
 OPCODES = st.sampled_from([int(opcode) for opcode in OpCode]) | NUMBERS["i"]
 
-_WRITES_OF_A_MULTI = [
-    OpCode.CREATE,
-    OpCode.CREATE2,
-    OpCode.DELETE,
-    OpCode.SET_DATA,
-    OpCode.CHECK,
-    OpCode.RAISE_COUNTERS,
-    OpCode.CREATE_TTL,
-]
+_WRITES_OF_A_MULTI = [*IN_MULTI, OpCode.CREATE2, OpCode.CREATE_TTL]
 
 
 @st.composite
@@ -61,10 +56,10 @@ def bodies(draw: st.DrawFn, opcode: int) -> bytes:
 
 @st.composite
 def requests(draw: st.DrawFn) -> bytes:
-    """A complete request frame with an arbitrary body."""
-    opcode = draw(OPCODES)
-    body = draw(damaged(bodies(opcode)))
-    return frame(REQUEST_HEADER.pack(draw(NUMBERS["i"]), opcode) + body)
+    """A complete request frame with an arbitrary body, which may be numbered."""
+    opcode, is_numbered = draw(OPCODES), draw(st.booleans())
+    body = draw(damaged(st.tuples(bodies(opcode), _TRAILERS if is_numbered else st.just(b"")).map(b"".join)))
+    return frame(REQUEST_HEADER.pack(FIRST_NUMBERED_XID if is_numbered else draw(NUMBERS["i"]), opcode) + body)
 
 
 HANDSHAKES = damaged(

@@ -8,17 +8,19 @@ from random import Random
 from time import thread_time
 from typing import Any, Final, get_args, get_origin
 
+from coord.core.state.acl import OPEN
 from coord_protocol.errors import MarshallingError
-from coord_protocol.extensions import EXTENSIONS_VERSION, OptionalAcls, OptionalDataType
+from coord_protocol.extensions import EXTENSIONS_VERSION, EnsurePathRequest, OptionalAcls, OptionalDataType
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.jute import Counted, Fixed, Record
 from coord_protocol.multi import encode_multi_request
+from coord_protocol.numbering import FIRST_NUMBERED_XID, NUMBERED_WRITES, TRAILER
 from coord_protocol.policies import DataType
 from coord_protocol.records import ACL, AclsField, RequestAclsField
 from coord_protocol.requests import AuthPacket, ExistsRequest, OpCode, OptionalFlag
 from tests.core.world import Client, World
-from tests.fuzz.commands import Hostile
-from tests.protocol.records import REQUESTS
+from tests.fuzz.commands import ITEMS, Hostile
+from tests.protocol.records import IN_MULTI, REQUESTS
 
 ROUNDS: Final = 40
 MAX_SECONDS: Final = 0.5
@@ -26,7 +28,6 @@ MAX_SECONDS: Final = 0.5
 
 SUPER_DIGEST: Final = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="  # digest of super:admin
 
-_PARTS: Final = (OpCode.CREATE, OpCode.DELETE, OpCode.SET_DATA, OpCode.CHECK, OpCode.RAISE_COUNTERS)
 _OPCODES: Final = [opcode for opcode in OpCode if opcode is not OpCode.CLOSE_SESSION]
 
 
@@ -65,7 +66,7 @@ def record_of(hostile: Hostile, record: type[Record]) -> Record:
 def body_of(hostile: Hostile, opcode: OpCode) -> bytes:
     """Encode a request body. Raises `MarshallingError` if the values do not fit."""
     if opcode in (OpCode.MULTI, OpCode.MULTI_READ):
-        parts = _PARTS if opcode is OpCode.MULTI else (OpCode.GET_DATA, OpCode.GET_CHILDREN)
+        parts = IN_MULTI if opcode is OpCode.MULTI else (OpCode.GET_DATA, OpCode.GET_CHILDREN)
         part = hostile.pick(parts)
         return encode_multi_request([(part, record_of(hostile, REQUESTS[part]))] * hostile.pick([1, 2, 500]))
     record = REQUESTS.get(opcode)
@@ -85,6 +86,8 @@ def serve_hostile_requests(seed: int) -> int:
     world = World(super_digest=SUPER_DIGEST, sasl_users={"a": "b"})
     bystander = _connected(world, is_operator=False)
     client = _connected(world, is_operator=True)
+    for path in ITEMS:
+        client.ask(OpCode.MULTI, encode_multi_request([(OpCode.ENSURE_PATH, EnsurePathRequest(path, b"", OPEN, 0, 0))]))
     sent = 0
     for _ in range(ROUNDS):
         opcode = hostile.pick(_OPCODES)
@@ -92,6 +95,9 @@ def serve_hostile_requests(seed: int) -> int:
             body = body_of(hostile, opcode)
         except MarshallingError:
             continue
+        xid = hostile.pick([1, FIRST_NUMBERED_XID])
+        if xid >= FIRST_NUMBERED_XID and opcode in NUMBERED_WRITES:
+            body += TRAILER.pack(hostile.number(), hostile.number(), hostile.version(), hostile.pick([False, True]))
         if len(body) > MAX_FRAME_BYTES - 8:
             continue
         if client.is_closed:
@@ -99,7 +105,7 @@ def serve_hostile_requests(seed: int) -> int:
         if bystander.is_closed:  # an operator may end any session
             bystander = _connected(world, is_operator=False)
         began = thread_time()
-        client.request(opcode, body)
+        client.request(opcode, body, xid)
         bystander.ask(OpCode.EXISTS, ExistsRequest("/", False))
         seconds = thread_time() - began
         assert seconds < MAX_SECONDS, f"{opcode.name} of {len(body)} bytes took {seconds:.2f} s"

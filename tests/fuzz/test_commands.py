@@ -11,13 +11,27 @@ from coord.core.state import commands
 from coord.core.state.acl import MAX_ID_LENGTH
 from coord.core.state.admission import InvalidCommand
 from coord.core.state.chain import MAX_DURATION_MS, LeaseRequest
-from coord.core.state.command_bodies import MAX_LEASE_TTL_MS, MAX_META_BYTES, MAX_NAME_LENGTH
+from coord.core.state.command_bodies import MAX_LEASE_TTL_MS, MAX_META_BYTES, MAX_NAME_LENGTH, Add, Claim, Settle
 from coord.core.state.commands import BODIES, HEAD, CommandKind
 from coord.core.state.members import Joining, MembersChange
+from coord.core.state.znode import MAX_ZNODE_TTL_MS
 from coord_protocol.errors import MarshallingError
+from coord_protocol.extensions import MAX_NUMBER_LENGTH
+from coord_protocol.queues import MAX_TEXT_LENGTH, Settlement
 from tests.core.state.history import History, encoded
 from tests.core.state.model import Model
-from tests.fuzz.commands import MEMBER, TwoMachines, admit_at_once, apply_hostile_commands, mutations, with_body
+from tests.core.state.world import adding, ensuring, settling
+from tests.fuzz.commands import (
+    CLAIM,
+    MEMBER,
+    TwoMachines,
+    admit_at_once,
+    apply_hostile_commands,
+    as_sent,
+    body_of,
+    mutations,
+    with_body,
+)
 from tests.fuzz.requests import serve_hostile_requests
 
 
@@ -40,7 +54,7 @@ def test_leader_admits_all_commands_that_servers_make() -> None:
         command = history.command()
         model.do(zxid, command)
 
-        block = commands.block(3, 1, 1, [encoded(command)])
+        block = commands.block(3, 1, 1, [encoded(command), numbered(CLAIM_ITEM), numbered(DELETE)])
         assert admit_at_once(block, 3) == (block, "")
 
 
@@ -58,6 +72,14 @@ def test_leader_admits_all_commands_that_servers_make() -> None:
 def test_leader_refuses_invalid_blocks(block: bytes) -> None:
     with pytest.raises(InvalidCommand, match="member 3"):
         admit_at_once(block, 3)
+
+
+DELETE = commands.delete(9, 9, "/a", -1)
+CLAIM_ITEM = commands.claim(9, 9, "/a", Claim("holder", 0))
+
+
+def numbered(command: bytes) -> bytes:
+    return commands.numbered(command, 2, 1)
 
 
 def with_path_length(command: bytes, length: int) -> bytes:
@@ -87,6 +109,24 @@ def with_path_length(command: bytes, length: int) -> bytes:
             id="wrong length of a list without a limit",
         ),
         pytest.param(commands.prune(["/x"]).replace(b"/x", b"/\xff"), id="text that is not UTF-8"),
+        pytest.param(numbered(numbered(DELETE)), id="numbered twice"),
+        pytest.param(numbered(commands.recall(9, 9, 0)), id="numbered recall"),
+        pytest.param(numbered(commands.close_session(9, 9)), id="numbered end of a session"),
+        pytest.param(numbered(commands.change_members(9, 9, MembersChange())), id="numbered change of members"),
+        pytest.param(numbered(commands.limit_state(1)), id="numbered command without a session"),
+        pytest.param(numbered(with_path_length(DELETE, 3)), id="numbered invalid command"),
+        pytest.param(with_path_length(numbered(DELETE), 1), id="number with a path length"),
+        pytest.param(with_body(numbered(DELETE), bytes(16)), id="number without a command"),
+        pytest.param(with_body(numbered(DELETE), bytes(16) + DELETE * 2), id="number with two commands"),
+        pytest.param(with_body(numbered(DELETE), bytes(16) + DELETE[:-1]), id="number with a part of a command"),
+        pytest.param(with_body(commands.multi(9, 9, []), bytes(4) + numbered(DELETE)), id="number in a multi"),
+        pytest.param(with_body(commands.multi(9, 9, []), bytes(4) + CLAIM_ITEM), id="claim in a multi"),
+        pytest.param(numbered(settling("/a")), id="settlement outside a multi"),
+        pytest.param(adding("/a"), id="addition outside a multi"),
+        pytest.param(ensuring("/a"), id="ensurePath outside a multi"),
+        pytest.param(with_path_length(CLAIM_ITEM, -3), id="claim with null data"),
+        pytest.param(with_path_length(CLAIM_ITEM, 100), id="claim with a path beyond its end"),
+        pytest.param(CLAIM_ITEM.replace(b"/a", b"/\xff"), id="claim with a path that is no text"),
     ],
 )
 def test_invalid_command_is_replaced_and_rest_of_block_is_served(command: bytes) -> None:
@@ -111,6 +151,10 @@ def example_of(kind: int) -> bytes:
         commands.lease_revoke(*issuer, machines.lease),
         commands.end_lease(*issuer, machines.lease),
         commands.erase_history(*issuer),
+        commands.recall(*issuer, 1),
+        commands.add(*issuer, CLAIM, Add("1", "0", is_float=False)),
+        commands.claim(*issuer, "/a", Claim("holder", 1000)),
+        commands.settle(*issuer, CLAIM, Settle(Settlement.RETRY, 1000, "error")),
         commands.change_members(*issuer, MembersChange((Joining(MemberId(2), "b:1"),), (MEMBER,))),
         commands.create_session(1000, "10.0.0.1"),
         commands.attach_session(machines.session, 1000, "10.0.0.1"),
@@ -130,7 +174,7 @@ def test_each_mutation_of_a_body_is_refused_or_applied_equally(kind: int) -> Non
     reasons = []
     for command in mutations(example_of(kind)):
         machines = TwoMachines()
-        reasons.append(machines.forward(command))
+        reasons.append(machines.forward(as_sent(command)))
         machines.check()
 
     assert any(reasons)
@@ -142,6 +186,9 @@ INT64 = [(2**63 - 1, 2**63), (-(2**63), 2**64 - 1)]
 TTL = [(0, -1), (MAX_LEASE_TTL_MS, MAX_LEASE_TTL_MS + 1)]
 NAME = [("é" * MAX_NAME_LENGTH, "a" * (MAX_NAME_LENGTH + 1))]
 IDENTITY = [("é" * MAX_ID_LENGTH, "a" * (MAX_ID_LENGTH + 1))]
+DELAY = [(0, -1), (MAX_ZNODE_TTL_MS, MAX_ZNODE_TTL_MS + 1)]
+TEXT = [("é" * MAX_TEXT_LENGTH, "a" * (MAX_TEXT_LENGTH + 1))]
+NUMBER = [("9" * MAX_NUMBER_LENGTH, "9" * (MAX_NUMBER_LENGTH + 1))]
 BOUNDS: dict[CommandKind, dict[str, Sequence[tuple[object, object]]]] = {
     CommandKind.ADD_AUTH: {"scheme": IDENTITY, "name": IDENTITY},
     CommandKind.NAME_SESSION: {"name": NAME},
@@ -153,6 +200,10 @@ BOUNDS: dict[CommandKind, dict[str, Sequence[tuple[object, object]]]] = {
     CommandKind.LEASE_REVOKE: {"lease": INT64},
     CommandKind.END_LEASE: {"lease": INT64},
     CommandKind.CHANGE_MEMBERS: {"version": INT64},
+    CommandKind.RECALL: {"acknowledged": INT64},
+    CommandKind.ADD: {"amount": NUMBER, "default": NUMBER},
+    CommandKind.CLAIM: {"holder": TEXT, "retry_delay_ms": DELAY},
+    CommandKind.SETTLE: {"how": [(0, -1), (4, 5)], "delay_ms": DELAY, "error": TEXT},
     CommandKind.CREATE_SESSION: {"timeout_ms": TTL, "address": NAME, "name": NAME},
     CommandKind.ATTACH_SESSION: {"session": INT64, "timeout_ms": TTL, "address": NAME},
     CommandKind.ANNOUNCE: {"directory": [(2**64 - 1, -1)], "level": [(0, -1), (2**32 - 1, 2**32)]},
@@ -174,8 +225,9 @@ def test_leader_admits_only_values_within_their_range(kind: CommandKind, field: 
     example = example_of(kind)
 
     def is_admitted(value: object) -> bool:
-        body = {**msgspec.msgpack.decode(example[HEAD.size :]), field: value}
-        return not TwoMachines().forward(with_body(example, msgspec.msgpack.encode(body)))
+        body = body_of(example)
+        body[field if isinstance(body, dict) else BODIES[kind].__struct_fields__.index(field)] = value
+        return not TwoMachines().forward(as_sent(with_body(example, msgspec.msgpack.encode(body))))
 
     for valid, invalid in BOUNDS[kind][field]:
         assert is_admitted(valid)

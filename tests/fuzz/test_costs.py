@@ -1,6 +1,6 @@
 """The cost of a command does not depend on what other clients have stored (`tests.fuzz.costs`)."""
 
-from collections.abc import Callable, Sized
+from collections.abc import Callable, Iterator, Sized
 from typing import Any, NamedTuple
 
 import pytest
@@ -25,10 +25,20 @@ HUGE = 80_000
 """Size of a state in the slow tier, where a scan is also found if it is a small part of a command's work."""
 
 
+def kinds_in(command: bytes) -> Iterator[int]:
+    """Yield the kind of a command, and the kinds of its operations if it is a multi."""
+    yield command[0]
+    offset = commands.HEAD.size + commands.OPCODE.size
+    while command[0] == CommandKind.MULTI and offset < len(command):
+        kind, length, *_ = commands.HEAD.unpack_from(command, offset)
+        yield kind
+        offset += length + commands.OPCODE.size
+
+
 def test_every_opcode_and_kind_of_command_is_measured() -> None:
     """A new request or command needs a probe in `tests/fuzz/costs/probes.py`."""
     scene = Scene()
-    kinds: set[int] = {CommandKind.CHECK, CommandKind.RAISE_COUNTERS}  # they occur only inside a multi
+    kinds: set[int] = set()
 
     for probe in PROBES.values():
         before = Index(scene.machine.applied_index)
@@ -37,7 +47,8 @@ def test_every_opcode_and_kind_of_command_is_measured() -> None:
             continue
         for batch in scene.replica.raft.log.following(before, 1 << 30):
             if len(batch.data) > commands.BATCH_HEAD.size:
-                kinds.update(commands.command_at(batch.data, position)[0] for position in range(batch.count))
+                for position in range(batch.count):
+                    kinds.update(kinds_in(commands.command_at(batch.data, position)))
 
     assert scene.opcodes == set(OpCode)
     assert kinds == set(CommandKind)

@@ -3,12 +3,14 @@
 from typing import Final
 
 from coord_protocol.extensions import (
+    AddRequest,
     ChangeMembersRequest,
     ChildrenPageRequest,
     ChildrenRangeRequest,
     CrdtRequest,
     CreateWithLeaseRequest,
     EndLeaseRequest,
+    EnsurePathRequest,
     EraseHistoryRequest,
     FreshnessRequest,
     LeaseGrantRequest,
@@ -28,6 +30,8 @@ from coord_protocol.extensions import (
     TransferLeadershipRequest,
 )
 from coord_protocol.jute import Record
+from coord_protocol.numbering import RecallRequest
+from coord_protocol.queues import ClaimRequest, CreateDelayedRequest, SettleRequest
 from coord_protocol.requests import (
     AddWatchRequest,
     AuthPacket,
@@ -116,7 +120,22 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.READ_CHANGES: ReadChangesRequest,
     OpCode.READ_HISTORY: ReadHistoryRequest,
     OpCode.ERASE_HISTORY: EraseHistoryRequest,
+    OpCode.RECALL: RecallRequest,
+    OpCode.ENSURE_PATH: EnsurePathRequest,
+    OpCode.ADD: AddRequest,
+    OpCode.CLAIM: ClaimRequest,
+    OpCode.SETTLE: SettleRequest,
+    OpCode.CREATE_DELAYED: CreateDelayedRequest,
 }
+
+ONLY_IN_MULTI: Final = (
+    *(OpCode.CHECK, OpCode.RAISE_COUNTERS, OpCode.ENSURE_PATH),
+    *(OpCode.ADD, OpCode.SETTLE, OpCode.CREATE_DELAYED),
+)
+"""Operations that are not requests of their own."""
+
+IN_MULTI: Final = OpCode.CREATE, OpCode.DELETE, OpCode.SET_DATA, *ONLY_IN_MULTI
+"""Operations of a multi, with one of the opcodes that create a znode."""
 
 RESPONSES: Final[dict[OpCode, type[Record]]] = {
     OpCode.CREATE: CreateResponse,

@@ -4,7 +4,7 @@ from typing import Annotated, Any, get_args, get_origin
 
 from hypothesis import strategies as st
 
-from coord_protocol import extensions, records, requests
+from coord_protocol import extensions, numbering, queues, records, requests
 from coord_protocol.jute import Counted, Fixed, Packed, Record
 from coord_protocol.policies import DataType
 
@@ -20,7 +20,7 @@ STATS = st.tuples(*(NUMBERS[code] for code in "qqqqiiiqiiq")).map(records.Stat._
 ALL_RECORDS: list[type[Record]] = sorted(
     {
         value
-        for module in (records, requests, extensions)
+        for module in (records, requests, extensions, numbering, queues)
         for value in vars(module).values()
         if isinstance(value, type) and issubclass(value, Record) and value is not Record
     },

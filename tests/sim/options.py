@@ -46,6 +46,9 @@ def command_for(seed: int, duration: float, *, recipes_only: bool, workloads: Se
 
 
 def print_totals(figures: Counter[str], reached: Counter[str]) -> None:
-    """Print the sums of `RunResult.figures` and `RunResult.reached`."""
+    """Print the sums of `RunResult.figures` and `RunResult.reached`. Marks `group: detail` are only counted."""
     click.echo("  done:    " + ", ".join(f"{figure:,} {name}" for name, figure in figures.items()))
-    click.echo("  reached: " + ", ".join(f"{figure:,} {name}" for name, figure in sorted(reached.items())))
+    groups = Counter(name.partition(": ")[0] for name in reached if ": " in name)
+    figures = Counter({name: figure for name, figure in reached.items() if ": " not in name})
+    figures.update({f"kinds of {group}": count for group, count in groups.items()})
+    click.echo("  reached: " + ", ".join(f"{figure:,} {name}" for name, figure in sorted(figures.items())))

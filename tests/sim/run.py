@@ -12,9 +12,9 @@ A broken rule raises `Violation`. Any other exception of the code under test is 
 """
 
 import traceback
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
-from functools import partial
 from math import inf
 from random import Random
 from typing import NamedTuple
@@ -25,6 +25,7 @@ from coord.core.backends.crdt import exchange
 from coord.core.frontend.command_queue import CommandQueue
 from coord.core.raft.types import Integrity, MemberId
 from coord.core.state.commands import CannotApply
+from coord.core.state.znode import CONTAINER_EXPIRY, Znode
 from coord.testing.sim.hosts import Host
 from coord.testing.sim.profile import LEASE_DRIFT
 from coord.testing.sim.servers.server import Server
@@ -32,6 +33,7 @@ from coord.testing.sim.timing.clock import Timeline
 from coord.testing.sim.timing.scheduler import Scheduler, virtual_time
 from coord.testing.sim.trace import Trace
 from coord.testing.sim.violation import Violation
+from coord_client import Client
 from coord_protocol.requests import OpCode
 from tests.sim.checks.chain import has_lease
 from tests.sim.checks.committed import Committed
@@ -64,6 +66,7 @@ from tests.sim.programs.tally import carry_over, judge, rounds, tally, texts
 from tests.sim.workloads.backlogs import bulk, elements, policies
 from tests.sim.workloads.basic import audit, ephemeral, pair, probe, queue, watch
 from tests.sim.workloads.chains import carry_registers_over, chain_end, chain_spread, chain_switch
+from tests.sim.workloads.interruptions import interruptions
 from tests.sim.workloads.pipelines import pipelines
 from tests.sim.workloads.registers import register
 from tests.sim.workloads.session import CheckedSession
@@ -75,7 +78,7 @@ WORKLOADS: dict[str, Workload] = {
     one.__name__: one
     for one in (
         *(register, queue, pair, watch, probe, ephemeral, pipelines, bulk, elements, policies),
-        *(chain_spread, chain_switch),
+        *(chain_spread, chain_switch, interruptions),
     )
 }
 
@@ -86,7 +89,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
         locks.partitioner,
         *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, log, replicated, changes),
         *(following.tree_cache, following.settings, following.party, following.services),
-        *(following.barrier, following.double_barrier),
+        following.barrier,
     )
 }
 
@@ -94,12 +97,8 @@ TEMPORARY = ("/grants", "/queues", "/groups", "/barriers")
 """Subtrees in which only recipes create znodes. Nothing may remain of them but `QUEUES`."""
 
 QUEUES = (
-    *("/queues", "/queues/mail"),
-    *(
-        queue + part
-        for queue in ("/queues/jobs", "/queues/jobs/dead")
-        for part in ("", "/entries", "/taken", "/attempts")
-    ),
+    "/queues",
+    *(queue + part for queue in ("/queues/jobs", "/queues/mail") for part in ("", "/items", "/dead")),
 )
 """An empty queue keeps its znodes, because the numbers of its items must not start again."""
 
@@ -142,6 +141,9 @@ Followers may then time out a slow leader again and again, and each election sto
 
 CHANGED_WITHIN = 5.0
 """Maximum seconds for completing a change of members after its operator has gone. It usually takes far less."""
+
+UNNUMBERED_EVERY = 3
+"""One in so many clients of the workloads does not number its writes, like ZooKeeper's clients."""
 
 POLL_INTERVAL = 0.1
 
@@ -262,18 +264,21 @@ class Simulation:
             for number, name in enumerate(self.profile.workloads, 1):
                 self._begin(number, name, WORKLOADS.get(name))
             if self._has_moves:
-                self._begin(self.profile.clients + 1, "operator", self.operator.work).is_operator = True
+                self._begin(self.profile.clients + 1, "operator", self.operator.work)
             await trio.sleep_until(self.profile.duration)
             if self.profile.is_lost:
+                self.invariants.exactly_once.check_outcomes()
                 self._restore()
                 return
             await self._heal()
             if not self.beginning.disks:
                 self.replayed = Replay().check(self.world.calls)
             await self._fall_silent()
+            self.invariants.exactly_once.check_outcomes()
         self.undecided = len(list(self.world.history.judge()))
 
     def _measure(self) -> None:
+        self.invariants.exactly_once.check_outcomes()
         for server in self.cluster.servers.values():
             self.invariants.check_space(server)
         self.timeline.after(MEASURE_EVERY, self._measure)
@@ -303,7 +308,7 @@ class Simulation:
         carry_registers_over(self.restored.world, beginning.machine.znodes)
         carry_logs_over(self.world, self.restored.world)
 
-    def _begin(self, number: int, name: str, workload: Workload | None = None) -> Host:
+    def _begin(self, number: int, name: str, workload: Workload | None = None) -> None:
         """Start a client with one of `PROGRAMS`, or with this workload."""
         is_balanced = name not in ("probe", "operator") and number % 5 == 0
         resolve = self._balance if is_balanced else self.cluster.member_at
@@ -311,9 +316,9 @@ class Simulation:
         has_one_server = name == "probe" or (name != "operator" and self.rng.random() < 0.2)
         count = profile.members + (2 if self._has_moves else 0)
         members = [number % profile.members + 1] if has_one_server or is_balanced else range(1, count + 1)
+        host.is_operator = name in ("operator", "interruptions")
         self.working[number] = name
         self.scheduler.start_soon(self._run_client, host, members, name, workload)
-        return host
 
     def _balance(self, _address: int) -> MemberId:
         """Choose any member for a connection, as a load balancer without health checks does."""
@@ -326,22 +331,28 @@ class Simulation:
         timeout = LONG_SESSION_TIMEOUT if name == "elements" else self.rng.uniform(*self.profile.session_timeout)
         await trio.sleep(self.rng.uniform(0, 0.3))
         if workload is not None:
-            checked = CheckedSession(host, members, timeout, self.world)
+            numbers_writes = name == "interruptions" or (host.number + self.profile.seed) % UNNUMBERED_EVERY > 0
+            checked = CheckedSession(host, members, timeout, self.world, numbers_writes=numbers_writes)
             self.scheduler.start_soon(checked.session.run)
             await workload(checked, self.world)
             del self.working[host.number]
             return
         needs_no_quorum = name in ("tally", "rounds", "texts", "stale_reads")
-        connect = partial(
-            Host.connect,
-            members=members,
-            name=f"client {host.number}",
-            session_timeout=timeout,
-            connect_timeout=inf,
-            retry_timeout=inf if needs_no_quorum else timeout,
-            drift=LEASE_DRIFT,
-            read_only=needs_no_quorum,
-        )
+
+        @asynccontextmanager
+        async def connect(process: Host) -> AsyncIterator[Client]:
+            async with process.connect(
+                members,
+                name=f"client {host.number}",
+                session_timeout=timeout,
+                connect_timeout=inf,
+                retry_timeout=inf if needs_no_quorum else timeout,
+                drift=LEASE_DRIFT,
+                read_only=needs_no_quorum,
+            ) as client:
+                self.invariants.exactly_once.observe_session(client.session, process)
+                yield client
+
         async with connect(host) as client:
             program = Program(client, host, self.world, connect)
             self.scheduler.start_soon(program.report_sessions)
@@ -536,7 +547,7 @@ class Simulation:
         return (
             all(replica.raft.integrity is Integrity.INTACT for replica in replicas)
             and not any(machine.leases.table for machine in machines)
-            and all(machine.znodes[path].children for machine in machines for path in machine.tree.expirable)
+            and all(_stays(machine.znodes[path]) for machine in machines for path in machine.tree.expirable)
             and len({machine.applied_index for machine in machines}) == 1
         )
 
@@ -559,6 +570,11 @@ class Simulation:
             if self.timeline.now >= until:
                 raise Violation(rule, f"{seconds:.1f} s after healing: {explain()}")
             await trio.sleep(POLL_INTERVAL)
+
+
+def _stays(znode: Znode) -> bool:
+    """Return whether a container or a znode with a TTL stays. A container is deleted only after it had a child."""
+    return bool(znode.children) or (znode.expiry == CONTAINER_EXPIRY and not znode.creates)
 
 
 def _longest_lease(server: Server) -> float:
@@ -628,6 +644,7 @@ def _figures(simulation: Simulation) -> dict[str, int]:
         "locks won": simulation.world.exclusivity.won,
         "leases ended": len(simulation.world.book.ended),
         "linearizable operations": sum(map(len, simulation.world.history.operations.values())),
+        "outcomes compared": simulation.invariants.exactly_once.checked,
         "keys undecided": simulation.undecided,
         "answers explained": simulation.replayed,
         "digests compared": simulation.invariants.checked_digests,

@@ -158,6 +158,8 @@ LOCK = recipe("lock")
 LEASE = recipe("lease").but(duration=12.0)
 PARTY = recipe("party")
 COUNTER = recipe("counter")
+JOBS = recipe("jobs")
+MAIL = recipe("mail")
 SHARED_LOCK = recipe("read_write_lock")
 SEMAPHORE = recipe("semaphore")
 LOCK_EXPIRES = recipe("lock", CutClient(1.0, 1, 0, 2.0), CutClient(3.0, 2, 0, 2.0)).but(
@@ -182,9 +184,6 @@ _SMALL_LOG = {"recipes.log._layout.SEGMENT_ENTRIES": 4, "recipes.replicated._sna
 
 LOG = recipe("log").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
 LOG_RECONNECTS = recipe("log", *breaks(3, times(0.5, 0.1, 25))).but(duration=3.0, think=0.03, **LONG_SESSIONS)
-LOG_LOSES_MARKERS = recipe("log").but(
-    duration=8.0, limits={"recipes.log._appender.KEPT_MARKERS": 1, "recipes.log._appender.DELETED_MARKERS": 2}
-)
 REPLICAS = recipe("replicated").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
 REPLICAS_EXPIRE = recipe("replicated", *_EXPIRIES).but(think=0.03, limits=_SMALL_LOG)
 REPLICAS_LOSE_REPLIES = recipe("replicated").but(duration=8.0, limits=_SHORT_HISTORY)
@@ -342,6 +341,17 @@ CHAIN_LOSES_SLOW_CLOCK = chain(
     *[ChangeRate(0.0, member, 1.0 if member == 2 else 1.1) for member in (1, 2, 3)],
     *[cut(at, 2, 0.6) for at in times(1.0, 1.0, 4)],
 ).but(rates=(1.0, 1.1))
+
+# -- numbered writes
+
+INTERRUPTIONS = scenario("interruptions " * 3, 2.0, members=1, think=0.01, **LONG_SESSIONS)
+INTERRUPTED_RESTARTS = scenario(
+    "interruptions " * 4, 3.0, *[kill(at, 1, 0.02) for at in times(0.8, 0.3, 7)], members=1, think=0.01, **LONG_SESSIONS
+).but(**SNAPSHOTS, snapshot_piece_znodes=1000)
+INTERRUPTED_CHAIN = chain(4.0, *[cut(at, 3, 0.4) for at in times(1.0, 0.8, 4)]).but(
+    workloads=("interruptions",) * 6, think=0.01
+)
+ALL_INTERRUPTIONS = scenario("interruptions " * 10, 20.0, has_chain=True, think=0.01, **LONG_SESSIONS)
 
 # -- CRDT subtrees
 

@@ -38,8 +38,6 @@ SMALL_LIMITS = {
     "core.config.MAX_HISTORY_BYTES": 2000,
     "core.state.leases.SPARE_DEADLINES": 1,
     "core.state.sizes.MAX_PENDING_PARENTS": 1,
-    "recipes.log._appender.DELETED_MARKERS": 2,
-    "recipes.log._appender.KEPT_MARKERS": 1,
     "recipes.replicated._checkpoints.ENTRIES_BETWEEN": 1,
     "recipes.replicated._checkpoints.KEPT_VOTES": 1,
 }

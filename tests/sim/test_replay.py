@@ -5,7 +5,7 @@ import re
 import pytest
 
 from coord.testing.sim.violation import Violation
-from coord_client._session.connection import ANSWER_OFFSET, RequestState
+from coord_client._session.request import ANSWER_OFFSET, RequestState
 from coord_protocol.errors import Code
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request, encode_multi_response

@@ -64,6 +64,7 @@ def test_seeds_reach_all_rare_situations() -> None:
     assert figures["leases ended"] > 700
     assert figures["linearizable operations"] > 1_500
     assert figures["digests compared"] > 1_000
+    assert figures["outcomes compared"] > 5_000
     assert figures["keys undecided"] == 0
     assert reached["BecameLeader"] > 100
     assert reached["SnapshotTaken"] > 300
@@ -76,5 +77,5 @@ def test_seeds_reach_all_rare_situations() -> None:
         "client left a silent server", "read-only server left", "one address for all servers",
         "volume rolled back", "link stays cut", "crash after a partition", "crash after a policy",
         "append passed on", "dirty read", "chain read without a lease", "read lease expired",
-        "read lease refused for lag",
+        "read lease refused for lag", "outcome recalled", "write sent again",
     }  # fmt: skip

@@ -77,7 +77,7 @@ def test_chain_breaks_no_rule(situation: str) -> None:
 
 REPLICATION_SITUATIONS = {
     "append across connections": scenarios.LOG_RECONNECTS,
-    "marker may be deleted": scenarios.LOG_LOSES_MARKERS,
+    "append with an unknown outcome": scenarios.LOG,
     "reader behind the start": scenarios.LOG,
     "replica opened from a snapshot": scenarios.REPLICAS,
     "wrong replica stopped": scenarios.REPLICAS,

@@ -9,7 +9,7 @@ from coord_client._admin.history import prove
 from coord_client._admin.operators import as_operator
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.policies import DEFAULT_POLICY_TIMEOUT, clear_policy, get_policy, set_policy
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.server_status import read_status
 from coord_protocol.extensions import (
     ChangeMembersRequest,
@@ -89,7 +89,7 @@ class Admin:
         with its next keep-alive. Until then, the old holder and a new holder may both rely on the same path.
         """
         body = EndLeaseRequest(lease_id).encode()
-        await self._call_as_operator(Request(OpCode.END_LEASE, body, is_repeatable=True))
+        await self._call_as_operator(Request(OpCode.END_LEASE, body))
 
     async def snapshot(self) -> SnapshotResponse:
         """Tell the server to write a snapshot to its disk, and wait for it. Requires operator rights.
@@ -158,7 +158,11 @@ class Admin:
 
         Requires operator rights. Watches can no longer resume from earlier positions.
         """
-        await self._call_as_operator(Request(OpCode.ERASE_HISTORY, EraseHistoryRequest().encode(), is_repeatable=True))
+        await self._call_as_operator(Request(OpCode.ERASE_HISTORY, EraseHistoryRequest().encode()))
 
     async def _call_as_operator(self, request: Request) -> Request:
-        return await as_operator(self._client, lambda client: client.session.call_extension(request))
+        async def call(client: BaseClient) -> Request:
+            copy = Request(request.opcode, request.body, request.path, is_repeatable=request.is_repeatable)
+            return await client.session.call_extension(copy)  # a write belongs to the session that has numbered it
+
+        return await as_operator(self._client, call)

@@ -10,7 +10,7 @@ The client trusts no server: it verifies the proofs itself.
 from __future__ import annotations
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.errors import HistoryChanged, RemoteProtocolError
 from coord_protocol.extensions import HistoryProof, ProveRequest
 from coord_protocol.history import HASH_BYTES, Batch, HistoryHead, is_extension, is_included

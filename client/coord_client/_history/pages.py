@@ -17,8 +17,8 @@ import anyio
 from coord_client._history.results import EPOCH, MILLISECOND, Gap, Moment, PastChange, PastZnode, time_of
 from coord_client._operations.base_client import BaseClient
 from coord_client._session.chroot import Chroot
-from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_client._session.other_members import OtherMembers
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
 from coord_protocol.arguments import wrong_type

@@ -7,7 +7,7 @@ from typing import Final
 from coord_client._history.results import PastZnode
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.concurrency import for_each
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join
 from coord_protocol.requests import GetDataRequest, GetDataResponse, OpCode

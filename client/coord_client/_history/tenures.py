@@ -122,7 +122,7 @@ class HolderQuery:
 
     async def _scan(self, root: str) -> None:
         def is_contender(path: str) -> bool:
-            return parent_of(path) == root and names.has_identifier(split(path)[1])
+            return parent_of(path) == root and (names.has_identifier(split(path)[1]) or names.is_claim(path))
 
         refused: list[str] = []
         znodes = await scan(
@@ -181,7 +181,7 @@ class HolderQuery:
             lifetime.deletion = change
 
     async def _find_semaphores(self) -> None:
-        """Find the parents whose data is a number of permits. The znodes of a double barrier look like permits too."""
+        """Find the parents whose data is a number of permits. Other recipes name their znodes like permits."""
 
         async def check(path: str) -> None:
             versions = list((await scan(self._client, path, follows=None, refused=[])).values())
@@ -212,6 +212,8 @@ class HolderQuery:
                 holders.append(_Holder(parent, HoldingKind.SEMAPHORE, lifetime))
             elif names.is_permit(name) or names.is_party_member(name):
                 holders.append(_Holder(parent, HoldingKind.GROUP, lifetime))
+            elif names.is_claim(lifetime.path):
+                holders.append(_Holder(parent, HoldingKind.ITEM, lifetime))
             else:
                 kind = HoldingKind.LEASE if lifetime.owner.kind == "lease" else HoldingKind.ZNODE
                 holders.append(_Holder(lifetime.path, kind, lifetime))

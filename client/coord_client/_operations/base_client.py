@@ -17,23 +17,20 @@ from coord_client._operations.changes import ChangeStream
 from coord_client._operations.deletion import delete_subtree
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.pages import ChildPages
-from coord_client._operations.receipts import IdempotentCommits
 from coord_client._operations.transaction import (
     NO_SEQUENCE_NUMBER,
-    Create,
     Op,
     OpResult,
     Transaction,
+    commit,
     creation,
-    failure_of,
     missing_parent,
-    result_of,
 )
 from coord_client._runtime.misuse import checked_scope
 from coord_client._runtime.streams import Stream
-from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_client._session.other_members import OtherMembers
 from coord_client._session.past import FIRST_POSITION
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.sasl import SASL_SCHEMES
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
@@ -50,7 +47,6 @@ from coord_protocol.errors import (
     NoNode,
     RequestTooLarge,
 )
-from coord_protocol.multi import decode_multi_response, encode_multi_request
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import (
@@ -99,8 +95,6 @@ class BaseClient:
         """Name that other clients see as the holder of this client's locks; by default `host:pid`."""
         self.default_acl = default_acl
         """ACL of each znode that this client or one of its recipes creates without an explicit ACL."""
-        self.receipts = IdempotentCommits(self)
-        """Commits transactions exactly once; see `coord_client._operations.receipts`."""
 
     # State of the session.
 
@@ -324,20 +318,7 @@ class BaseClient:
 
         Raises the error of the operation that was refused, with its `op_index`.
         """
-        requests = []
-        for operation in operations:
-            is_sequence = getattr(operation, "sequence", False)
-            path = self.session.chroot.to_server(operation.path, is_sequence)
-            if isinstance(operation, Create):
-                requests.append(operation.request(path, self._acl(operation.acl)))
-            else:
-                requests.append(operation.request(path))
-        answer = await self.session.call(Request(OpCode.MULTI, encode_multi_request(requests)))
-        results = decode_multi_response(answer.frame, ANSWER_OFFSET)
-        failure = failure_of(operations, results, self.session.chroot)
-        if failure is not None:
-            raise failure
-        return [result_of(record, self.session.chroot.to_client) for _, record in results]
+        return (await commit(self.session, self.default_acl, operations)).results
 
     # Reads.
 
@@ -478,7 +459,7 @@ class BaseClient:
             raise LocalProtocolError(f"a SASL login precedes all requests: pass the {scheme} credentials to connect()")
         data = auth.encode() if isinstance(auth, str) else auth
         await self.session.call(Request(OpCode.AUTH, AuthPacket(0, scheme, data).encode(), is_repeatable=True))
-        self.session.credentials.append((scheme, data))
+        self.session.handshake.credentials.append((scheme, data))
 
     async def who_am_i(self) -> list[tuple[str, str]]:
         """Return the identities of the connection as (scheme, user)."""

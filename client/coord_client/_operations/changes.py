@@ -26,8 +26,8 @@ import anyio
 
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.streams import Stream, stream_left
-from coord_client._session.connection import ANSWER_OFFSET, Request
 from coord_client._session.other_members import OtherMembers
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.watches import Change, WatchEvent
 from coord_protocol.errors import HistoryCompacted

@@ -19,13 +19,8 @@ If the lease ends while the body runs, the body is stopped (`coord_client._runti
 
 If a server does not answer a keep-alive within a third of the shortest ttl, the client connects to another server, as
 it does for pings of the session. So the first third of the ttl passes before the keep-alive is due, the second while
-the client waits for the answer, and in the last third it asks the next server. Other requests in progress then raise
-`ConnectionLost`. A client with one address also reconnects, because that address may be a load balancer.
-
-Lost answers: requests for a lease and keep-alives are repeated. If a repeated request creates a second lease, the first
-lease has no znodes, and expires. A create is not repeated, as it may have been applied: it raises `ConnectionLost` with
-`definite` False. To find out the result, read the znode. It belongs to the lease if its `Stat.ephemeral_owner` is
-`lease.id`.
+the client waits for the answer, and in the last third it asks the next server. A client with one address also
+reconnects, because that address may be a load balancer.
 
 Fencing: code that blocks the event loop cannot be cancelled, and neither can a stopped process. Later writes of such
 code are refused if they carry a fencing token (`coord_client.fencing`). The token of a znode is its `Stat.czxid`
@@ -37,7 +32,7 @@ in coord use `lease.fence(path)`.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from typing import Final, Literal, overload
 
@@ -51,7 +46,7 @@ from coord_client._runtime.blocks import cleaning_up, guarded
 from coord_client._runtime.event_loop import new_event
 from coord_client._runtime.misuse import checked_scope
 from coord_client._runtime.validity import ValidityScope, least_margin
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
 from coord_protocol.arguments import require_seconds
@@ -217,7 +212,7 @@ class Lease:
 async def revoke(session: Session, key: LeaseKey) -> None:
     """End a lease. Raises `NoLease`."""
     body = LeaseRevokeRequest(key.id, key.secret).encode()
-    await session.call_extension(Request(OpCode.LEASE_REVOKE, body, is_repeatable=True))
+    await session.call_extension(Request(OpCode.LEASE_REVOKE, body))
 
 
 class LeaseKeeper:
@@ -267,34 +262,38 @@ class LeaseKeeper:
         if not 0 < ttl < float("inf"):
             raise LocalProtocolError(f"a lease's ttl must be a number of seconds, not {ttl}")
         body = LeaseGrantRequest(round(ttl * 1000), name, meta, 0).encode()
-        answer, sent_at = await self._ask_until_answered(OpCode.LEASE_GRANT, body)
-        granted = LeaseGrantResponse.decode(answer.frame, ANSWER_OFFSET)
-        key = LeaseKey(granted.lease_id, granted.secret or b"")
-        return Lease(self._client, key, name, granted.ttl_ms / 1000, sent_at)
+        while True:
+            await self._session.wait_connected()
+            sent_at, connections = anyio.current_time(), self._session.connections
+            answer = await self._session.call_extension(Request(OpCode.LEASE_GRANT, body))
+            granted = LeaseGrantResponse.decode(answer.frame, ANSWER_OFFSET)
+            key = LeaseKey(granted.lease_id, granted.secret or b"")
+            if self._session.connections == connections:
+                return Lease(self._client, key, name, granted.ttl_ms / 1000, sent_at)
+            with suppress(NoLease):  # the reconnect has used a part of the ttl, or all of it
+                return Lease(self._client, key, name, granted.ttl_ms / 1000, await self._renew(key))
 
     async def _resumed(self, key: LeaseKey) -> Lease:
-        body = LeaseKeepAliveRequest([LeaseAndSecret(key.id, key.secret)]).encode()
-        answer, sent_at = await self._ask_until_answered(OpCode.LEASE_KEEP_ALIVE, body)
-        (remaining_ms,) = LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET).remaining_ms
-        if remaining_ms < 0:
-            raise NoLease(detail=f"{key.id:#x} has ended, or the secret is wrong")
+        sent_at = await self._renew(key)
         info = await read_lease(self._session, key.id, with_znodes=False)
         return Lease(self._client, key, info.name, info.ttl_ms / 1000, sent_at)
 
-    async def _ask_until_answered(self, opcode: OpCode, body: bytes) -> tuple[Request, float]:
-        """Repeat a request until it is answered. Return the answer, and a time just before the last attempt was sent.
-
-        Raises `ConnectionLost` if no server can be reached.
-        """
+    async def _renew(self, key: LeaseKey) -> float:
+        """Send a keep-alive until it is answered. Return a time just before it was last sent. Raises `NoLease`."""
+        body = LeaseKeepAliveRequest([LeaseAndSecret(key.id, key.secret)]).encode()
         while True:
             await self._session.wait_connected()
             # The time is taken for each attempt. Otherwise the wait for a connection would shorten the lease.
             sent_at = anyio.current_time()
             try:
-                return await self._session.call_extension(Request(opcode, body)), sent_at
+                answer = await self._session.call_extension(Request(OpCode.LEASE_KEEP_ALIVE, body))
             except ConnectionLost as error:
                 if error.definite:
                     raise
+            else:
+                if LeaseKeepAliveResponse.decode(answer.frame, ANSWER_OFFSET).remaining_ms[0] < 0:
+                    raise NoLease(detail=f"{key.id:#x} has ended, or the secret is wrong")
+                return sent_at
 
     # Keep alive.
 
@@ -404,8 +403,7 @@ class Leases:
     async def revoke(self, key: LeaseKey) -> None:
         """End the lease with this `key` now, and delete its znodes. Without the key, see `Admin.revoke_lease`.
 
-        Raises `NoLease` if the lease has ended already. The cause may be an earlier attempt of this call whose answer
-        was lost.
+        Raises `NoLease` if the lease has ended already.
         """
         await revoke(self._session, key)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final, Self
 
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_protocol.errors import NoLease
 from coord_protocol.extensions import (
@@ -79,7 +79,7 @@ class ChildPages:
         while True:
             # In ascending order, the list would follow a producer of sequential znodes for ever.
             start = names[-1] if names else ""
-            body = ChildrenRangeRequest(self._full, False, ChildOrder.NAME, True, start, _NO_LIMIT, "", "").encode()
+            body = ChildrenRangeRequest(self._full, ChildOrder.NAME, True, start, _NO_LIMIT, "").encode()
             answer = await self._session.call(Request(OpCode.CHILDREN_RANGE, body, self._full, is_repeatable=True))
             found = ChildrenRange.decode(answer.frame, ANSWER_OFFSET)
             names += [name for name in found.names if name != start]

@@ -1,79 +1,57 @@
-"""Creation of a recipe's znode, with containers as its missing parents."""
+"""Transactions of recipes that also create their missing parents."""
 
-from __future__ import annotations
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
 
-from typing import Protocol
-
-from coord_client._operations.transaction import Check, Create, Op, OpResult
-from coord_client._session.session import Session
-from coord_protocol.errors import NoAuth, NodeExists, NoNode
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Committed, Extension, Op, commit
+from coord_client._session.request import Request
+from coord_protocol.errors import NodeExists, NoNode
+from coord_protocol.extensions import EnsurePathRequest
 from coord_protocol.paths import parent_of
-from coord_protocol.records import ACL, Stat
+from coord_protocol.requests import CreateMode, OpCode
 
 
-class TransactionClient(Protocol):
-    """The part of `BaseClient` that this module and `coord_client._operations.receipts` use. `BaseClient` depends on
-    both."""
+class Parent(NamedTuple):
+    """A znode that a transaction needs. If it is missing, it is created with `data`, and with its missing ancestors."""
 
-    session: Session
-    default_acl: tuple[ACL, ...]
+    path: str
+    data: bytes = b""
 
-    async def multi(self, operations: list[Op]) -> list[OpResult]: ...
+    mode: CreateMode = CreateMode.AUTOMATIC
+    """By default, the servers delete these znodes some time after their last child, unless a client has written data or
+    an ACL to them. An ordinary container would be deleted with the data that an application has stored in it."""
 
-    async def ensure_path(self, path: str) -> None: ...
-
-    async def exists(self, path: str) -> Stat | None: ...
-
-    async def sync(self, path: str) -> None: ...
+    ttl_ms: int = 0
 
 
-async def create_in_containers(
-    client: TransactionClient,
-    create: Create,
-    *more: Op,
-    acl: tuple[ACL, ...] | None = None,
-    is_parent_missing: bool = False,
-) -> str:
-    """Apply `create` and `more`, and return the new znode's path. Missing parents become containers with `acl`.
+async def commit_below(
+    client: BaseClient, parent: Parent, operations: Sequence[Op | Extension], *, then: Sequence[Request] = ()
+) -> Committed:
+    """Create `parent` if it is missing, and apply `operations`. A missing chroot becomes a persistent znode.
 
-    The parents and the znode are created in one transaction, because servers never delete a container that has not had
-    a child. A missing chroot becomes a persistent znode.
-
-    A refused write takes as long as a successful write. So after one refusal, reads find all missing parents. Pass
-    `is_parent_missing` if a create of this znode has just failed with `NoNode`: the reads then come first.
-
-    ZooKeeper has no `Create.automatic`, so there the parents become persistent znodes too. An ordinary container is
-    not used, because it would be deleted with any data that an application has stored in it.
+    On coord, this is one transaction, and `then` are reads to send directly behind it (`Session.call`). On ZooKeeper,
+    the parents are persistent, and are created after a first attempt has failed.
     """
-    parents = await _missing_parents(client, create.path) if is_parent_missing else []
-    while True:
-        creates = [*(Create(parent, acl=acl, automatic=True) for parent in parents), create]
-        if not client.session.has_extensions:
-            creates = [one._replace(automatic=False) for one in creates]
-        try:
-            return str((await client.multi([*creates, *more]))[len(parents)])
-        except NoNode as error:
-            if error.op_index != 0 or Check(parent_of(create.path)) in more:  # creating it would defeat the check
-                raise
-        except NodeExists as error:
-            if not parents or error.op_index != 0:  # otherwise another client has created a parent in the meantime
-                raise
-        parents = await _missing_parents(client, create.path)
-
-
-async def _missing_parents(client: TransactionClient, path: str) -> list[str]:
-    """Return the missing ancestors of `path`, from the top down. Create the chroot if it is missing."""
-    missing: list[str] = []
-    while not await _exists(client, path := parent_of(path)):
-        if path == "/":
-            await client.ensure_path("/")
-            break
-        missing.insert(0, path)
-    return missing
-
-
-async def _exists(client: TransactionClient, path: str) -> bool:
+    session, acl = client.session, client.default_acl
+    if not session.has_extensions:
+        await session.wait_connected()
+    if session.has_extensions:
+        needed = [Parent("/", mode=CreateMode.PERSISTENT), parent] if session.chroot.path else [parent]
+        return await commit(session, acl, operations, first=[_ensure(client, each) for each in needed], then=then)
     try:
-        return await client.exists(path) is not None
-    except NoAuth:  # only an existing znode has an ACL
-        return True
+        return await commit(session, acl, operations)
+    except NoNode:
+        if await client.exists(parent.path) is None:
+            await client.ensure_path(parent_of(parent.path))
+            with suppress(NodeExists):
+                await client.create(parent.path, parent.data)
+    return await commit(session, acl, operations)
+
+
+def _ensure(client: BaseClient, parent: Parent) -> Extension:
+    def record(path: str) -> EnsurePathRequest:
+        return EnsurePathRequest(path, parent.data, client.default_acl, parent.mode, parent.ttl_ms)
+
+    return Extension(parent.path, OpCode.ENSURE_PATH, record)

@@ -22,9 +22,8 @@ import anyio
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.pages import ChildPages
 from coord_client._runtime.blocks import outside_of_blocks
-from coord_client._runtime.retry import until_answered
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
 from coord_protocol.arguments import require_seconds, require_type
@@ -145,7 +144,7 @@ async def _set_policy(client: BaseClient, full: str, new: Policy, acl: Sequence[
     with suppress(NoAuth):  # the cluster checks the same rule, but cannot name the other policy
         await _require_no_conflict(client.session, full, new)
     if (new.type is not None or new.is_chain) and await client.exists(path) is None:
-        await until_answered(lambda: client.ensure_path(path, acl=acl))
+        await client.ensure_path(path, acl=acl)
     await _replace(client, full, new, deadline)
 
 
@@ -225,7 +224,7 @@ async def _replace(client: BaseClient, full: str, new: Policy | None, deadline: 
             current, version = await _read(session, full)
             if current == opened and version is not None:
                 closed_version = version + 1
-                with suppress(BadVersion):  # closed by an attempt whose reply was lost, or changed by another client
+                with suppress(BadVersion):  # another client has changed the policy
                     await _set(session, full, old._replace(is_closed=True), version)
             with suppress(NotEmpty):
                 return await _put(session, full, new)
@@ -302,7 +301,7 @@ async def _set(session: Session, full: str, policy: Policy | None, version: int)
 
 
 async def _write(session: Session, opcode: OpCode, full: str, record: Record) -> None:
-    await until_answered(lambda: session.call(Request(opcode, record.encode(), policy_path(full))))
+    await session.call(Request(opcode, record.encode(), policy_path(full)))
 
 
 def _data_of(policy: Policy | None) -> bytes:

@@ -24,6 +24,8 @@ import anyio.lowlevel
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._runtime.misuse import MustBeUsed, async_only
 from coord_client._session.chroot import Chroot
+from coord_client._session.request import ANSWER_OFFSET, Request
+from coord_client._session.session import Session
 from coord_protocol.arguments import require_seconds, require_type
 from coord_protocol.errors import (
     ApiError,
@@ -35,9 +37,9 @@ from coord_protocol.errors import (
     NoNode,
     error_for,
 )
-from coord_protocol.extensions import CreateWithLeaseRequest
+from coord_protocol.extensions import AddResponse, CreateWithLeaseRequest
 from coord_protocol.jute import Record
-from coord_protocol.multi import Operation, Result, find_failure
+from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import (
@@ -110,10 +112,7 @@ class _Fence(Check):
 
 
 def fencing(fence: Check | None) -> tuple[Check, ...]:
-    """Return the operations that a recipe adds to the end of a transaction for its argument `fence`.
-
-    They come last, so that a repeated transaction first learns whether an earlier attempt was applied.
-    """
+    """Return the operations that a recipe adds to the end of a transaction for its argument `fence`."""
     require_type("fence", fence, Check, optional=True)
     return () if fence is None else (_Fence(*fence),)
 
@@ -127,15 +126,10 @@ class Create(NamedTuple):
     sequence: bool = False
     acl: Sequence[ACL] | None = None
     """ACL of the znode; None for the `default_acl` of the client that sends the request."""
-    automatic: bool = False
-    """Whether the servers delete the znode some time after its last child, unless a client has written data or an ACL
-    to it. Requires coord servers."""
 
     def request(self, path: str, acl: tuple[ACL, ...]) -> Operation:
         """Return the request; `path` is the path on the server, and `acl` is the znode's ACL."""
-        if self.automatic and (self.ephemeral or self.sequence):
-            raise LocalProtocolError(f"{self.path}: a container or TTL znode cannot be ephemeral or sequential")
-        mode = CreateMode.AUTOMATIC if self.automatic else create_mode(ephemeral=self.ephemeral, sequence=self.sequence)
+        mode = create_mode(ephemeral=self.ephemeral, sequence=self.sequence)
         return OpCode.CREATE, CreateRequest(path, self.data, acl, mode)
 
 
@@ -172,6 +166,24 @@ Op = Check | Create | Set | Delete
 """One operation of a transaction."""
 
 OpResult = str | Stat | None
+
+
+class Extension(NamedTuple):
+    """An operation that only coord's servers know. `record` returns its request for a path on the server."""
+
+    path: str
+    opcode: OpCode
+    record: Callable[[str], Record]
+
+    def request(self, path: str) -> Operation:
+        return self.opcode, self.record(path)
+
+
+class Committed(NamedTuple):
+    """The results of a transaction, and its zxid."""
+
+    results: list[OpResult]
+    zxid: int
 
 
 @async_only
@@ -287,12 +299,38 @@ def missing_parent(path: str, chroot: Chroot, remedy: str) -> NoNode:
     return NoNode(path, remedy, summary=f"{named} does not exist")
 
 
-def failure_of(operations: Sequence[Op], results: list[Result], chroot: Chroot) -> CoordError | None:
-    """Return the error of a refused transaction; None if it was applied."""
-    failure = find_failure(results)
-    if failure is None:
-        return None
-    index, code = failure
+async def commit(
+    session: Session,
+    acl: tuple[ACL, ...],
+    operations: Sequence[Op | Extension],
+    *,
+    first: Sequence[Extension] = (),
+    then: Sequence[Request] = (),
+) -> Committed:
+    """Apply all `operations` or none. `acl` is the client's default ACL. Raises the error of the refused operation.
+
+    `first`: operations that precede `operations`. They have no result, and their errors have no `op_index`.
+    `then`: reads to send directly behind the transaction; see `Session.call`.
+    """
+    chroot, requests = session.chroot, []
+    for operation in (*first, *operations):
+        if isinstance(operation, Create):
+            own_acl = acl if operation.acl is None else tuple(operation.acl)
+            requests.append(operation.request(chroot.to_server(operation.path, operation.sequence), own_acl))
+        else:
+            requests.append(operation.request(chroot.to_server(operation.path)))
+    answer = await session.call(Request(OpCode.MULTI, encode_multi_request(requests)), then=then)
+    results = decode_multi_response(answer.frame, ANSWER_OFFSET)
+    if (failure := find_failure(results)) is not None:
+        index, code = failure
+        if index < len(first):
+            raise error_for(code, first[index].path)
+        raise _error_of(operations, index - len(first), code, chroot)
+    return Committed([_result_of(record, chroot.to_client) for _, record in results[len(first) :]], answer.zxid)
+
+
+def _error_of(operations: Sequence[Op | Extension], index: int, code: int, chroot: Chroot) -> CoordError:
+    """Return the error for the refused operation of a transaction."""
     operation, place = operations[index], f"operation {index + 1} of {len(operations)}"
     if isinstance(operation, _Fence) and code in (Code.NO_NODE, Code.BAD_VERSION):
         return LockLost(f"{operation.path}: this fence has refused a write, because its grant has ended; stop the work")
@@ -308,11 +346,13 @@ def failure_of(operations: Sequence[Op], results: list[Result], chroot: Chroot) 
     return error
 
 
-def result_of(record: Record | None, to_client: Callable[[str], str]) -> OpResult:
+def _result_of(record: Record | None, to_client: Callable[[str], str]) -> OpResult:
     """Return the caller's result of one operation. `to_client` converts the server's path to the client's."""
     match record:
         case CreateResponse() | Create2Response():
             return to_client(record.path)
+        case AddResponse():
+            return record.previous
         case SetDataResponse():
             return record.stat
         case _:

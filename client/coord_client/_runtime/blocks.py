@@ -7,7 +7,7 @@ and the `with` statement raises `LockLost`.
 
 Cancellation alone would not be enough: code can shield or swallow a cancellation, and asyncio does not cancel the tasks
 and threads that a block has started. So a context variable lists the blocks around the running code, and `Session.call`
-reads that variable for each attempt of a write. The blocks are checked once more when the write leaves the connection's
+reads that variable for each write. The blocks are checked once more whenever the write leaves a connection's
 queue. A write that has left that queue is stopped only by a fence. A background task that writes for a caller follows
 the rule through `on_behalf_of`.
 
@@ -146,7 +146,7 @@ async def refuse_write(block: Block) -> NoReturn:
     await anyio.lowlevel.checkpoint()
     validity = block.validity
     error = validity.error_class(f"{validity.subject}: {block.ended}; writes from its `with` block are refused")
-    error.definite = False  # the caller's operation may have sent other requests, or earlier attempts of this one
+    error.definite = False  # the caller's operation may have sent other requests
     raise error
 
 

@@ -54,25 +54,3 @@ async def repeat_until_closed(operation: Callable[[], Awaitable[None]]) -> None:
             return
         except CoordError:
             await anyio.sleep(RETRY_PAUSE)
-
-
-async def until_answered(operation: Callable[[], Awaitable[T]]) -> T:
-    """Repeat the operation each time that its answer is lost. The operation must be harmless if applied twice.
-
-    Raises `ConnectionLost` or `SessionExpired` if the operation does. The error's `definite` is False if an earlier
-    attempt may have been applied.
-    """
-    is_definite = True
-    while True:
-        try:
-            return await operation()
-        except (ConnectionLost, RequestTimeout) as error:
-            if error.definite:
-                error.definite = is_definite
-                raise
-            is_definite = False
-        except (SessionExpired, ClientClosed) as error:
-            raise type(error)(str(error), definite=is_definite and error.definite) from None
-        except LockLost as error:
-            error.definite = is_definite and error.definite
-            raise

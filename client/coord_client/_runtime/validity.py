@@ -64,9 +64,10 @@ class ValidityScope:
     def cancelling(self, is_inside: IsInside = lambda _: False) -> Iterator[None]:
         """Cancel the `with` block when the grant ends, and swallow that cancellation. Log a block that does not end."""
         assert self._scope is None, "a grant has one block"
-        trio, watching = running_trio(), anyio.CancelScope()
+        trio, watching = running_trio(), None
         scope = self._scope = anyio.CancelScope() if trio else AsyncioScope(self, is_inside)
         if trio:  # trio has no timers without a task, and the block may outlive the client's tasks
+            watching = anyio.CancelScope()
             trio.lowlevel.spawn_system_task(self._watch, watching, context=copy_context())
         try:
             with scope:
@@ -76,7 +77,8 @@ class ValidityScope:
                 yield
         finally:
             self._scope = None
-            watching.cancel()
+            if watching is not None:
+                watching.cancel()
             if self._now() > self.deadline + OVERDUE_AFTER:  # no timer runs while the event loop is blocked
                 self.report_overdue()
 

@@ -16,7 +16,7 @@ import anyio
 from coord_client._runtime.blocks import outside_of_blocks
 from coord_client._runtime.event_loop import new_event, running_trio
 from coord_client._runtime.logs import log
-from coord_client._session.connection import Request
+from coord_client._session.request import Request
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
 from coord_protocol.dns import POLL
@@ -62,7 +62,7 @@ async def wait_for_first_connection(session: Session, hosts: str) -> None:
         while True:
             with suppress(ConnectionLost, SessionExpired):
                 await session.wait_connected(inf)
-                if session.credentials:
+                if session.handshake.credentials:
                     # The server answers this read only if it has accepted the credentials, which were sent before it.
                     root = session.chroot.to_server("/")
                     body = ExistsRequest(root, watch=False).encode()
@@ -70,7 +70,9 @@ async def wait_for_first_connection(session: Session, hosts: str) -> None:
                         await session.call(Request(OpCode.EXISTS, body, root, is_repeatable=True))
                 return
     problem = f"{hosts}: no server reached in {timeout:g} s: {session.last_error}"
-    if session.connector.may_lack_quorum and not (session.accepts_read_only or session.options.is_status_only):
+    if session.connector.may_lack_quorum and not (
+        session.handshake.accepts_read_only or session.options.is_status_only
+    ):
         problem += "; to use CRDT subtrees without a quorum, a program connects with read_only=True"
     raise OperationTimeout(problem, definite=True)
 

@@ -26,9 +26,8 @@ from struct import Struct
 from struct import error as struct_error
 from typing import NamedTuple
 
-from coord_client._runtime.blocks import Block
-from coord_client._runtime.event_loop import Event
-from coord_client._session.watches import Change
+from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
+from coord_client._session.writes import WriteNumbers
 from coord_protocol.errors import Code, MarshallingError, RemoteProtocolError
 from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION, ConnectExtension
 from coord_protocol.frames import (
@@ -41,6 +40,7 @@ from coord_protocol.frames import (
     FrameSplitter,
     frame,
 )
+from coord_protocol.numbering import FIRST_NUMBERED_XID, NUMBERED_WRITES, TRAILER
 from coord_protocol.records import WatcherEvent
 from coord_protocol.requests import ConnectRequest, ConnectResponse, OpCode
 
@@ -48,7 +48,7 @@ MAX_REPLY_BYTES = 64 << 20  # limit for one reply; a list of children may be lar
 PASSWORD_BYTES = 16
 NO_SESSION = 0  # session id of a client without a session; in a handshake, it asks for a new session
 NO_PASSWORD = bytes(PASSWORD_BYTES)
-MAX_XID = 2**31 - 1
+MAX_XID = FIRST_NUMBERED_XID - 1
 PAUSE_SHARE = 1 / 12
 """Share of the timeout by which a timer must be late to count as a pause of the client, and which the server gets to
 answer after that pause. It is small, because the client may need the remaining time to find another server."""
@@ -74,76 +74,6 @@ class ServerFault(Enum):
 
     INVALID_BYTES = auto()
     SILENCE = auto()
-
-
-class RequestState(Enum):
-    """State of a request.
-
-    UNSENT: the connection or the caller's grant ended before the request was sent, so the request had no effect.
-    LOST: the request was sent, but the connection ended before its answer arrived.
-    """
-
-    WAITING = auto()
-    ANSWERED = auto()
-    UNSENT = auto()
-    LOST = auto()
-
-
-class Request:
-    """A request and, once its state is ANSWERED, the answer in `err`, `zxid` and `frame`.
-
-    The answer's record starts at `ANSWER_OFFSET` in `frame`.
-    """
-
-    __slots__ = (
-        "blocks",
-        "body",
-        "done",
-        "err",
-        "frame",
-        "is_repeatable",
-        "opcode",
-        "path",
-        "state",
-        "watch",
-        "xid",
-        "zxid",
-    )
-
-    def __init__(
-        self,
-        opcode: int,
-        body: bytes,
-        path: str = "",
-        *,
-        is_repeatable: bool = False,
-        watch: Change | None = None,
-    ) -> None:
-        self.opcode = opcode
-        self.body = body
-        self.path = path
-        """Path on the server, for error messages and for the watch."""
-        self.is_repeatable = is_repeatable
-        """True if the request may be sent again after its answer was lost."""
-        self.watch = watch
-        """One-shot watch that this read sets, or None."""
-        self.blocks: tuple[Block, ...] = ()
-        """Blocks that have asked for this write. It is not sent after the end of one of their grants."""
-        self.done: Event | None = None
-        """Event that is set when the request is answered or its connection ends; None if no caller waits."""
-        self.state = RequestState.WAITING
-        self.xid = 0
-        self.zxid = 0
-        self.err = 0
-        self.frame = b""
-
-    @property
-    def size(self) -> int:
-        """Size of the request in bytes, as the server's limit counts it."""
-        return REQUEST_HEADER.size + len(self.body)
-
-
-ANSWER_OFFSET = REPLY_HEADER.size
 
 
 class Hello(NamedTuple):
@@ -211,6 +141,10 @@ class Connection:
         """Fault of the server for which the client has closed the connection; otherwise None."""
         self.is_draining = False
         """Whether new requests stay in the queue. Pings are still sent."""
+        self.handshake: Connected | Expired | None = None
+        """The server's answer to the handshake; None until it has arrived."""
+        self._numbers: WriteNumbers | None = None
+        self._number = 0
         self._heard_at = now
         self._advanced_at = now
         self._resumed_at = -inf
@@ -218,7 +152,7 @@ class Connection:
         self._ping_sent_at: float | None = None
         self._splitter = FrameSplitter(MAX_REPLY_BYTES)
         self._xid = 0
-        self._unsent: list[Request] = []
+        self._unsent: deque[Request] = deque()
         self._pending: deque[Request] = deque()
         """Requests that were sent and not answered yet, in order."""
         request = ConnectRequest(
@@ -236,32 +170,40 @@ class Connection:
         """Whether a request was sent and is not answered yet."""
         return bool(self._pending)
 
+    @property
+    def has_unsent(self) -> bool:
+        return bool(self._unsent)
+
+    def number_writes(self, numbers: WriteNumbers, connection: int) -> None:
+        """Number all later writes. `connection` identifies this connection within its session."""
+        self._numbers, self._number = numbers, connection
+
     def submit(self, request: Request) -> None:
         """Queue a request; the next `take_bytes` returns it."""
         self._unsent.append(request)
 
-    def take_refused(self) -> list[Request]:
-        """Remove the queued writes from blocks whose grants have ended, and return them with the state UNSENT."""
-        refused = [each for each in self._unsent if each.blocks and any(block.ended for block in each.blocks)]
-        if refused:
-            for request in refused:
-                request.state = RequestState.UNSENT
-            removed = set(refused)
-            self._unsent = [each for each in self._unsent if each not in removed]
-        return refused
-
     def take_bytes(self) -> bytes:
-        """Return all bytes to send. The requests in these bytes count as sent from now on."""
-        output = self._output
-        if self.phase is Phase.OPEN and not self.is_draining:
-            requests = self._unsent
-            self._unsent = []
-            self._pending += requests
-            for request in requests:
-                body = request.body
-                opcode = request.opcode
-                xid = request.xid = _SPECIAL_XIDS.get(opcode) or self._next_xid()
-                output += (_LENGTH_AND_HEADER.pack(len(body) + REQUEST_HEADER.size, xid, opcode), body)
+        """Return the bytes to send. The requests in these bytes count as sent from now on.
+
+        A withdrawn write becomes UNSENT instead. While too many writes have no reply, further requests stay queued.
+        """
+        output, unsent = self._output, self._unsent
+        while unsent and self.phase is Phase.OPEN and not self.is_draining:
+            request = unsent[0]
+            if (request.blocks or request.is_abandoned) and request.is_withdrawn:
+                request.state = RequestState.UNSENT
+                unsent.popleft().wake_caller()
+                continue
+            opcode, body = request.opcode, request.body
+            if self._numbers is None or opcode not in NUMBERED_WRITES:
+                xid = _SPECIAL_XIDS.get(opcode) or self._next_xid()
+            elif (number := self._numbers.assign(request, self._number)) is not None:
+                xid, body = FIRST_NUMBERED_XID + self._next_xid(), body + TRAILER.pack(*number)
+            else:
+                break
+            request.xid = xid
+            self._pending.append(unsent.popleft())
+            output += (_LENGTH_AND_HEADER.pack(len(body) + REQUEST_HEADER.size, xid, opcode), body)
         self._output = []
         return b"".join(output)
 
@@ -313,10 +255,7 @@ class Connection:
             self.close("the server cannot serve a request now, and sends its client to another server")
             return
         request = self._pending.popleft()
-        request.state = RequestState.ANSWERED
-        request.zxid = zxid
-        request.err = err
-        request.frame = body
+        request.on_answer(zxid, err, body)
         events.append(request)
 
     def _on_handshake(self, body: bytes, events: list[ConnectionEvent]) -> None:
@@ -328,14 +267,15 @@ class Connection:
         rest = body[len(response.encode()) :]
         server = ConnectExtension.decode(rest) if extensions and rest else None
         if response.timeout_ms <= 0:
-            events.append(Expired(server))
+            self.handshake = Expired(server)
+            events.append(self.handshake)
             self.close("the session has expired")
             return
         self.phase = Phase.OPEN
         self.timeout = response.timeout_ms / 1000
-        events.append(
-            Connected(response.session_id, password, self.timeout, extensions, bool(response.read_only), server)
-        )
+        is_read_only = bool(response.read_only)
+        self.handshake = Connected(response.session_id, password, self.timeout, extensions, is_read_only, server)
+        events.append(self.handshake)
 
     def _ping_due_at(self) -> float:
         return self.confirmed_at + self.timeout / 3

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
-from collections.abc import Awaitable, Callable
-from typing import Protocol
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import Any, Protocol, cast
 
 import anyio
-from anyio.abc import SocketStream
+import anyio.abc
+from anyio.abc import SocketAttribute
 from anyio.streams.tls import TLSStream
 
+from coord_client._runtime.event_loop import running_trio
 from coord_client.renewal import Renewable, Tls, renewed
 from coord_protocol.address import Address
 
 
 class ByteStream(Protocol):
-    """Byte stream of a connection: `anyio.abc.SocketStream`, or a pair of queues in tests."""
+    """Byte stream of a connection: a stream of anyio, or a pair of queues in tests."""
 
     async def receive(self, max_bytes: int = ...) -> bytes:
         """Return some bytes. Raises `anyio.EndOfStream` at the end."""
@@ -30,13 +34,76 @@ class ByteStream(Protocol):
 Dial = Callable[[Address], Awaitable[ByteStream]]
 
 
+class _AsyncioStream(asyncio.Protocol, anyio.abc.ByteStream):
+    """A TCP connection of asyncio with anyio's interface.
+
+    anyio's own stream registers its socket with the selector anew for each reply, which is a third of the client's time
+    for a write (measured). `asyncio.StreamWriter` unregisters its socket when it is collected, also in a forked child,
+    which shares the selector with its parent.
+    """
+
+    _transport: asyncio.Transport
+
+    def __init__(self) -> None:
+        self._reader = asyncio.StreamReader()
+        self._error: Exception | None = None
+        self._has_room = asyncio.Event()
+        self._has_room.set()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        self._reader.set_transport(transport)
+
+    def data_received(self, data: bytes) -> None:
+        self._reader.feed_data(data)
+
+    def connection_lost(self, error: Exception | None, /) -> None:
+        self._error = error
+        self._reader.feed_eof()
+        self._has_room.set()
+
+    def pause_writing(self) -> None:
+        self._has_room.clear()
+
+    def resume_writing(self) -> None:
+        self._has_room.set()
+
+    @property
+    def extra_attributes(self) -> Mapping[Any, Callable[[], Any]]:
+        names = {SocketAttribute.local_address: "sockname", SocketAttribute.remote_address: "peername"}
+        addresses = {attribute: self._transport.get_extra_info(name) for attribute, name in names.items()}
+        return {attribute: partial(tuple, address[:2]) for attribute, address in addresses.items() if address}
+
+    async def receive(self, max_bytes: int = 65536) -> bytes:
+        if data := await self._reader.read(max_bytes):
+            return data
+        if self._error is not None:
+            raise anyio.BrokenResourceError from self._error
+        raise anyio.EndOfStream
+
+    async def send(self, item: bytes) -> None:
+        if self._transport.is_closing():  # asyncio would only log the write
+            raise anyio.BrokenResourceError from self._error
+        self._transport.write(item)
+        await self._has_room.wait()
+
+    async def send_eof(self) -> None:
+        self._transport.write_eof()
+
+    async def aclose(self) -> None:
+        self._transport.abort()
+        await asyncio.sleep(0)  # the next turn of the loop closes the socket
+
+
 async def dial_tcp(address: Address) -> ByteStream:
     """Open a TCP connection. Raises `OSError`."""
     try:
+        if running_trio() is None:
+            return (await asyncio.get_running_loop().create_connection(_AsyncioStream, address.host, address.port))[1]
         return await anyio.connect_tcp(address.host, address.port)
     except OSError as error:
-        cause = error.__cause__  # anyio's own error only says that all attempts have failed
-        if isinstance(cause, OSError) and cause.errno:
+        cause = error.__cause__ or error  # the error itself only says that the attempt has failed
+        if isinstance(cause, OSError) and cause.errno and cause.errno > 0:
             raise OSError(cause.errno, os.strerror(cause.errno)) from None
         raise
 
@@ -50,7 +117,7 @@ async def close_now(stream: ByteStream) -> None:
 
 async def start_tls(stream: ByteStream, tls: Tls, host: str) -> ByteStream:
     """Carry out the TLS handshake on a stream of `dial_tcp`. The server's certificate must be valid for `host`."""
-    assert isinstance(stream, SocketStream), "`connect` refuses TLS with a custom `dial`"
+    assert isinstance(stream, anyio.abc.ByteStream), "`connect` refuses TLS with a custom `dial`"
     context = await renewed(tls) if isinstance(tls, Renewable) else tls
     # With `standard_compatible`, closing would wait for the server's closing message. That message protects against
     # truncated data, which the length of each frame reveals anyway.

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from math import inf
 from typing import Final
 
+from coord_client._runtime.event_loop import Event
 from coord_client._runtime.validity import ValidityScope
 from coord_client._session.connection import NO_PASSWORD, NO_SESSION, Connected
 
@@ -33,6 +34,8 @@ class SessionLifetime:
         """Scopes of the leases that the client holds. They outlast the session, but need a connection in time."""
         self.claims: dict[tuple[str, object], list[object]] = {}
         """Claims of locks that are not released yet, by the lock's path and by the task or thread that made them."""
+        self.starting_release: Event | None = None
+        """Event of the latest release in the background, until that release has queued its request."""
 
     @property
     def deadline(self) -> float:

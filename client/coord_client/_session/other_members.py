@@ -112,7 +112,7 @@ class OtherMembers:
         if session.is_read_only:
             return []  # a new session needs a quorum
         addresses = list(session.connector.host_provider.addresses)
-        if not session.credentials and session.options.tls is None:
+        if not session.handshake.credentials and session.options.tls is None:
             addresses += [Address.parse(member.client) for member in own.members.values() if member.client]
         return [address for address in dict.fromkeys(addresses) if not _is_own_address(address, own)]
 
@@ -122,7 +122,7 @@ class OtherMembers:
             session.options, connect_timeout=MEMBER_TIMEOUT, retry_timeout=MEMBER_TIMEOUT, look_up_timeout=0.0
         )
         hosts = HostProvider([address], shuffle=rng.shuffle, jitter=rng.random)
-        visit = Session(hosts, session.chroot, options, rng, credentials=session.credentials)
+        visit = Session(hosts, session.chroot, options, rng, credentials=session.handshake.credentials)
         await self._stack.enter_async_context(client_tasks(visit))
         await wait_for_first_connection(visit, str(address))
         return visit

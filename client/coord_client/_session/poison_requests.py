@@ -6,6 +6,9 @@ lost repeatedly is sent after a random pause, so that it is rarely in flight wit
 still lost, it is refused for some time.
 
 Requests are recognized by their content, so a refusal also ends the retry loops of recipes and applications.
+
+A numbered write is never refused, because it must keep its place in the session's order. It is sent again until its
+caller stops waiting.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import anyio
 
-from coord_client._session.connection import Request
+from coord_client._session.request import Request
 from coord_protocol.errors import ConnectionLost
 
 if TYPE_CHECKING:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_protocol.extensions import StatusResponse
 from coord_protocol.requests import OpCode

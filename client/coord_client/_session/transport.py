@@ -9,8 +9,9 @@ import anyio
 import anyio.lowlevel
 
 from coord_client._runtime.event_loop import new_event
-from coord_client._session.connection import Connection, ConnectionEvent, Phase, Request, RequestState
+from coord_client._session.connection import Connection, ConnectionEvent, Phase
 from coord_client._session.dialing import ByteStream, close_now
+from coord_client._session.request import Request, RequestState
 from coord_protocol.address import Address
 
 RECEIVE_BYTES: Final = 1 << 16
@@ -40,6 +41,8 @@ class Transport:
         """Address of the server as the host provider has it, before name resolution."""
         self.stream = stream
         self.connection = connection
+        self.is_left_by_plan = False
+        """Whether the client has closed this connection only to move to a nearer server."""
         self._on_events = on_events
         self._has_output = new_event()
         self._serving = anyio.CancelScope()
@@ -117,6 +120,8 @@ class Transport:
         data = await self.stream.receive(RECEIVE_BYTES)
         self._reads += 1
         self._on_events(self, self.connection.receive(data, anyio.current_time()))
+        if self.connection.has_unsent:  # the replies may have made room for further writes
+            self._has_output.set()
 
     async def _read(self) -> None:
         try:
@@ -129,9 +134,6 @@ class Transport:
     async def _write(self) -> None:
         try:
             while True:
-                for request in self.connection.take_refused():
-                    assert request.done is not None, "a write from a block has a caller"
-                    request.done.set()
                 if data := self.connection.take_bytes():
                     await self.stream.send(data)
                 else:

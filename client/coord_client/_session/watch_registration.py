@@ -3,18 +3,20 @@
 `coord_client._session.watches` has the tasks that wait for events.
 """
 
+from contextlib import suppress
 from typing import Final
 
-from coord_client._session.connection import Request, RequestState
-from coord_client._session.watches import Watches, WatchKind
-from coord_protocol.errors import Code
+from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
+from coord_client._session.watches import Change, Watches, WatchKind
+from coord_protocol.errors import Code, MarshallingError
+from coord_protocol.queues import ClaimResponse
+from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode
 
 _KINDS: Final[dict[int, WatchKind]] = {
     OpCode.GET_DATA: WatchKind.DATA,
     OpCode.EXISTS: WatchKind.DATA,
     OpCode.GET_CHILDREN2: WatchKind.CHILD,
-    OpCode.CHILDREN_RANGE: WatchKind.CHILD,
 }
 
 
@@ -39,13 +41,23 @@ class WatchRegistration:
         """Register the one-shot watch that an answered read has set. Report the gap when all watches are restored."""
         if request.watch is not None:
             if request.err == Code.OK and request.opcode == OpCode.READ_CHANGES:
-                self._watches.arm_resuming(request.path, request.watch)
+                self._watches.arm_for_connection(EventType.HISTORY_GREW, request.path, request.watch)
+            elif request.err == Code.OK and request.opcode == OpCode.CLAIM:
+                self._on_claimed(request, request.watch)
             elif request.err == Code.OK:
                 self._watches.arm(_KINDS[request.opcode], request.path, request.watch)
             elif request.err == Code.NO_NODE and request.opcode == OpCode.EXISTS:
                 self._watches.arm(WatchKind.EXIST, request.path, request.watch)
         elif request is self._last_restore and not request.err:
             self._watches.report_gap()
+
+    def _on_claimed(self, request: Request, change: Change) -> None:
+        with suppress(MarshallingError):  # the caller decodes the answer too, and gets this error
+            claim = ClaimResponse.decode(request.frame, ANSWER_OFFSET)
+            if claim.is_watched and claim.path:
+                self._watches.arm(WatchKind.DATA, claim.path, change)
+            elif claim.is_watched:
+                self._watches.arm_for_connection(EventType.ITEM_FREE, request.path, change)
 
     def on_disconnected(self, last_zxid: int) -> None:
         """Record the end of a connection, on which the client has seen the state `last_zxid`."""

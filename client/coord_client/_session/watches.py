@@ -180,16 +180,19 @@ class Watches:
         self._chroot = chroot
         self._one_shot: dict[WatchKind, dict[str, list[Change]]] = {kind: {} for kind in WatchKind}
         self._streams: dict[AddWatchMode, dict[str, list[WatchStream]]] = {mode: {} for mode in AddWatchMode}
-        self._resuming: dict[str, list[Change]] = {}
-        """One-shot watches of readChanges requests. They end with their connection, and are not set again."""
+        self._of_connection: dict[EventType, dict[str, list[Change]]] = {
+            EventType.HISTORY_GREW: {},
+            EventType.ITEM_FREE: {},
+        }
+        """One-shot watches of readChanges and of claims. They end with their connection, and are not set again."""
 
     def arm(self, kind: WatchKind, path: str, change: Change) -> None:
         """Register the one-shot watch of a read that was answered."""
         _arm(self._one_shot[kind], path, change)
 
-    def arm_resuming(self, path: str, change: Change) -> None:
-        """Register the one-shot watch of a readChanges request that was answered."""
-        _arm(self._resuming, path, change)
+    def arm_for_connection(self, event_type: EventType, path: str, change: Change) -> None:
+        """Register the one-shot watch of a readChanges request, or of a claim without an item."""
+        _arm(self._of_connection[event_type], path, change)
 
     def has_one_shot(self, path: str) -> bool:
         """Return whether a task waits for a single change of `path`."""
@@ -215,8 +218,8 @@ class Watches:
     def notify(self, event_type: int, path: str, zxid: int) -> None:
         """Wake all tasks that wait for this event."""
         event = WatchEvent(EventType(event_type), self._chroot.to_client(path), zxid)
-        if event.type is EventType.HISTORY_GREW:
-            for change in self._resuming.pop(path, ()):
+        if event.type in self._of_connection:
+            for change in self._of_connection[event.type].pop(path, ()):
                 change.fire(event)
             return
         for kind in _FIRES.get(event.type, ()):
@@ -273,14 +276,15 @@ class Watches:
     def on_disconnected(self, last_zxid: int, watched_zxid: int) -> None:
         """Handle the end of a connection, on which the client has seen the state `last_zxid`.
 
-        The watches of readChanges fire with the first zxid that the client has not seen, which may be a change.
+        The connection's own watches fire with the first zxid that the client has not seen, which may be a change.
 
         `watched_zxid` is lower than `last_zxid` if the connection has ended before all watches were set again.
         """
-        while self._resuming:
-            path, changes = self._resuming.popitem()
-            for change in changes:
-                change.fire(WatchEvent(EventType.NONE, self._chroot.to_client(path), last_zxid + 1))
+        for by_path in self._of_connection.values():
+            while by_path:
+                path, changes = by_path.popitem()
+                for change in changes:
+                    change.fire(WatchEvent(EventType.NONE, self._chroot.to_client(path), last_zxid + 1))
         for stream in self._all_streams():
             stream.disconnected_at = watched_zxid
 
@@ -296,7 +300,7 @@ class Watches:
 
     def fail(self, failure: Exception) -> None:
         """End all watches, at the end of the session."""
-        for by_path in (*self._one_shot.values(), self._resuming):
+        for by_path in (*self._one_shot.values(), *self._of_connection.values()):
             for changes in by_path.values():
                 for change in changes:
                     change.fail(failure)

@@ -13,17 +13,16 @@ if TYPE_CHECKING:
     from coord_client.recipes.config_cache import ConfigCache
     from coord_client.recipes.counter import Added, Counter
     from coord_client.recipes.discovery import Service, ServiceRegistry
-    from coord_client.recipes.double_barrier import DoubleBarrier
     from coord_client.recipes.election import Election, Leadership
     from coord_client.recipes.holding import Held
     from coord_client.recipes.key_value_map import KeyValueMap
     from coord_client.recipes.lock import Lock
-    from coord_client.recipes.locking_queue import Item, LockingQueue
     from coord_client.recipes.log._log import Log
     from coord_client.recipes.log._reader import LogEntry, LogReader
     from coord_client.recipes.partitioner import Partition, Partitioner
     from coord_client.recipes.party import Member, Party
-    from coord_client.recipes.queue import Queue
+    from coord_client.recipes.queue._item import Item
+    from coord_client.recipes.queue._queue import Queue
     from coord_client.recipes.read_write_lock import ReadWriteLock
     from coord_client.recipes.replicated._replica import Replicated
     from coord_client.recipes.replicated._stream import Applied, CommandStream
@@ -39,14 +38,12 @@ __all__ = [
     "ConfigCache",
     "Contender",
     "Counter",
-    "DoubleBarrier",
     "Election",
     "Held",
     "Item",
     "KeyValueMap",
     "Leadership",
     "Lock",
-    "LockingQueue",
     "Log",
     "LogEntry",
     "LogReader",
@@ -71,14 +68,12 @@ _MODULES: Final = {
     "ConfigCache": "config_cache",
     "Contender": "_common.queueing",
     "Counter": "counter",
-    "DoubleBarrier": "double_barrier",
     "Election": "election",
     "Held": "holding",
-    "Item": "locking_queue",
+    "Item": "queue._item",
     "KeyValueMap": "key_value_map",
     "Leadership": "election",
     "Lock": "lock",
-    "LockingQueue": "locking_queue",
     "Log": "log._log",
     "LogEntry": "log._reader",
     "LogReader": "log._reader",
@@ -86,7 +81,7 @@ _MODULES: Final = {
     "Partition": "partitioner",
     "Partitioner": "partitioner",
     "Party": "party",
-    "Queue": "queue",
+    "Queue": "queue._queue",
     "ReadWriteLock": "read_write_lock",
     "Replicated": "replicated._replica",
     "Applied": "replicated._stream",

@@ -8,6 +8,7 @@ the clients. In this table, N is a sequence number, and HEX stands for 32 hexade
     election   coord: as lock, `ELECTION_MARK`  …-latch-N                             n_N, election-N, candidate-N
     semaphore  HEX; queue in <path>-__lock__    leases/…-lease-N; queue in locks/
     group      HEX__party__, HEX-<name>
+    item       coord: item-<priority>-N/claim-<token>
 
 The first znode in a queue holds a lock. Shared locks are held together, as long as no exclusive lock is in front of
 them. kazoo's `Election` and Curator's `LeaderSelector` create the same znodes as their locks, so they appear as locks.
@@ -20,7 +21,8 @@ from typing import Final
 
 from coord_client.recipes.election import ELECTION_MARK
 from coord_client.recipes.party import PARTY_PATTERN
-from coord_protocol.paths import SEQUENCE_DIGITS, sequence_of
+from coord_protocol.paths import SEQUENCE_DIGITS, sequence_of, split
+from coord_protocol.queues import CLAIM_PREFIX, is_item_name
 
 # The children of Curator's semaphore that have its permits and its queue.
 CURATOR_PERMITS: Final = "leases"
@@ -33,6 +35,7 @@ is_shared = re.compile(rf"(?:__rlock__|__READ__|{_WORD}read-){_NUMBER}").search
 is_permit = re.compile(r"[0-9a-f]{32}").fullmatch
 is_curator_permit = re.compile(rf"{_WORD}lease-{_NUMBER}").search
 is_party_member = re.compile(rf"[0-9a-f]{{32}}(?:{PARTY_PATTERN}|-)").match
+_is_claim_name = re.compile(rf"{CLAIM_PREFIX}[0-9]+").fullmatch
 is_permit_count = re.compile(rb"[0-9]{1,9}").fullmatch
 _is_exclusive = re.compile(rf"(?:__lock__|__WRIT__|{_WORD}(?:lock[-_]?|write-|x-[0-9]+-)){_NUMBER}").search
 _is_candidate = re.compile(rf"{_WORD}(?:n_|(?:latch|election|candidate|leader)[-_]?){_NUMBER}").search
@@ -53,7 +56,10 @@ class HoldingKind(StrEnum):
     """Semaphore, whose permits can have several holders."""
 
     GROUP = "group"
-    """Membership directory: a party, the instances of a service, or the participants of a barrier."""
+    """Membership directory: a party, or the instances of a service."""
+
+    ITEM = "item"
+    """Item of a queue, which a consumer has taken."""
 
     ZNODE = "znode"
     """Ephemeral znode that belongs to no known recipe."""
@@ -74,6 +80,12 @@ def number_of(name: str) -> int:
 def is_queued(name: str) -> bool:
     """Return whether a znode with this name is a contender for a lock or in an election."""
     return sequence_of(name) is not None and bool(_is_exclusive(name) or is_shared(name) or _is_candidate(name))
+
+
+def is_claim(znode: str) -> bool:
+    """Return whether the znode with this path shows that a consumer holds an item of a queue."""
+    parent, name = split(znode)
+    return bool(_is_claim_name(name) and is_item_name(split(parent)[1]))
 
 
 def kind_of_queue(names: Iterable[str]) -> HoldingKind:

@@ -11,17 +11,17 @@ The barrier exists while its znode exists, as with kazoo's `Barrier` and Curator
 
 Session expiry: the znode is persistent. The barrier stays until it is removed, even if the client that created it has
 died. Waiting clients continue to wait in their next session.
-Lost replies: all operations are idempotent and are repeated until the server replies.
 Fairness: all waiting clients continue at the same time; each is notified by one watch event.
 """
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.parents import create_in_containers
+from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.transaction import Check, Create, Delete, fencing
-from coord_client._runtime.retry import retry_forever, until_answered
+from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.timeouts import waiting
 from coord_client.recipes._common import fenced
 from coord_protocol.errors import NoAuth, NodeExists, NoNode, WaitTimeout
+from coord_protocol.paths import parent_of
 
 
 class Barrier:
@@ -36,9 +36,9 @@ class Barrier:
         self._client = client
 
     async def create(self, *, fence: Check | None = None) -> None:
-        """Create the barrier if it does not exist. Missing parents become containers. `fence`: see `Held.fence`."""
+        """Create the barrier if it does not exist, with its missing parents. `fence`: see `Held.fence`."""
         try:
-            await until_answered(lambda: create_in_containers(self._client, Create(self.path), *fencing(fence)))
+            await commit_below(self._client, Parent(parent_of(self.path)), [Create(self.path), *fencing(fence)])
         except NodeExists:
             return
         except NoAuth:  # servers check the parent's ACL before they look for the znode
@@ -46,23 +46,12 @@ class Barrier:
                 raise
 
     async def remove(self, *, fence: Check | None = None) -> bool:
-        """Remove the barrier. Return False if the barrier did not exist. `fence`: see `Held.fence`.
-
-        If a reply was lost and the barrier does not exist at the next attempt, the result is True: we assume that our
-        first attempt deleted it.
-        """
-        tries = 0
-
-        async def delete() -> bool:
-            nonlocal tries
-            tries += 1
-            try:
-                await fenced.write(self._client, Delete(self.path), fence)
-            except NoNode:
-                return tries > 1
-            return True
-
-        return await until_answered(delete)
+        """Remove the barrier. Return False if the barrier did not exist. `fence`: see `Held.fence`."""
+        try:
+            await fenced.write(self._client, Delete(self.path), fence)
+        except NoNode:
+            return False
+        return True
 
     async def wait(self, timeout: float | None = None) -> None:
         """Wait until the barrier is removed. Raises `WaitTimeout` after `timeout` seconds; with 0, after one read."""

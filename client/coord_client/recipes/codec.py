@@ -4,6 +4,8 @@ import json
 from collections.abc import Callable
 from typing import Any, Final, Generic, NamedTuple, TypeVar
 
+from coord_protocol.arguments import require_type
+
 V = TypeVar("V")
 
 
@@ -17,11 +19,16 @@ class Codec(NamedTuple, Generic[V]):
     decode: Callable[[bytes], V]
 
 
+def _unchanged(value: bytes) -> bytes:
+    require_type("value", value, bytes, bytearray, memoryview)  # `bytes(5)` would return five zeros
+    return bytes(value)
+
+
 def _encode_json(value: Any) -> bytes:
     return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode()
 
 
-BYTES: Final[Codec[bytes]] = Codec(bytes, bytes)
+BYTES: Final[Codec[bytes]] = Codec(_unchanged, bytes)
 """Stores bytes unchanged."""
 STR: Final[Codec[str]] = Codec(str.encode, bytes.decode)
 """Stores text as UTF-8."""

@@ -11,39 +11,25 @@ the same counter. A znode without data has the default value. Curator's counters
 refused.
 
 Expiry: with `ttl`, the servers delete the znode when it had no addition for that many seconds, and the counter has its
-default value again. coord looks for such znodes every 10 s; ZooKeeper every minute, and only with
-`extendedTypesEnabled`. The addition that creates the znode sets the znode's ttl. For a rate limit, put the number of
-the time window into the path.
+default value again. The servers look for such znodes every 10 s. The addition that creates the znode sets the znode's
+ttl. For a rate limit, put the number of the time window into the path.
 
-Lost replies: each `add` counts once, because its transaction also writes a receipt
-(`coord_client._operations.receipts`). If the session expires, or no server is reached, before the outcome is known,
-`add` raises `SessionExpired` or `ConnectionLost` with `definite` False: the addition may have been applied. Session
-expiry: has no other effect, because the znode is persistent. Fairness: `add` reads the number and writes it back only
-if it has not changed. After a collision, the clients take turns, so the cost of an addition does not grow with their
-number (`coord_client.recipes._common.turns`). On ZooKeeper, a client pauses instead, and may have to try any number of
-times. Calls of `add` on one `Counter` object run one after the other, in call order.
+The servers compute the sum, so an addition is one request, however many clients add. It counts exactly once, like any
+other write. `add` needs coord's servers.
 """
 
-from contextlib import suppress
-from typing import Final, Generic, NamedTuple, TypeVar, overload
-
-import anyio
+from typing import Generic, NamedTuple, TypeVar, overload
 
 from coord_client._operations.base_client import BaseClient
+from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.policies import crdt_type
-from coord_client._operations.transaction import Check, Delete, Op, Set, fencing
-from coord_client._runtime.retry import until_answered
-from coord_client.recipes._common.contenders import ContenderNode
-from coord_client.recipes._common.turns import Turn
+from coord_client._operations.transaction import Check, Extension, fencing
 from coord_protocol.arguments import require_optional_seconds, require_type
-from coord_protocol.errors import BadVersion, ExtensionError, LocalProtocolError, MarshallingError, NodeExists, NoNode
+from coord_protocol.errors import BadArguments, ExtensionError, LocalProtocolError, MarshallingError, NoNode
+from coord_protocol.extensions import MAX_NUMBER_LENGTH, AddRequest
+from coord_protocol.requests import CreateMode, OpCode
 
 Number = TypeVar("Number", int, float)
-
-# Seconds. The random pause after a collision is at most FIRST_PAUSE, about the duration of a write. The maximum doubles
-# with each further collision up to LONGEST_PAUSE. With 100 writers, about every fifth write then still collides.
-FIRST_PAUSE: Final = 0.002
-LONGEST_PAUSE: Final = 0.1
 
 
 class Added(NamedTuple, Generic[Number]):
@@ -76,8 +62,8 @@ class Counter(Generic[Number]):
         self.path = path
         self.default: Number = self._kind(default)
         self._client = client
-        self._ttl = ttl
-        self._add_lock = anyio.Lock()
+        mode = CreateMode.PERSISTENT if ttl is None else CreateMode.PERSISTENT_WITH_TTL
+        self._znode = Parent(path, mode=mode, ttl_ms=round((ttl or 0) * 1000))
 
     async def value(self) -> Number:
         """Return the number, or the default if the znode does not exist.
@@ -85,74 +71,36 @@ class Counter(Generic[Number]):
         Raises `MarshallingError` if the znode's data is not a number.
         """
         try:
-            return (await self._read())[0]
+            data, _ = await self._client.get(self.path)
+            return self._kind(data) if data else self.default
         except NoNode:
             return self.default
+        except ValueError:
+            raise MarshallingError(self.path, f"{data[:MAX_NUMBER_LENGTH]!r} is not {self._kind.__name__}") from None
 
     async def add(self, amount: Number, *, fence: Check | None = None) -> Added[Number]:
         """Add `amount`, which may be negative. Creates the znode and its parents if they are missing.
 
-        `fence`: see `Held.fence`.
+        `fence`: see `Held.fence`. Raises `MarshallingError` if the znode's data is not a number, and `BadArguments` if
+        the sum would have more than 64 characters.
         """
         amount = self._number(amount)
-        try_add = self._try_add if self._ttl is None else self._try_add_pinned
-        pause = FIRST_PAUSE
-        async with self._add_lock, Turn(self._client, self.path) as turn:
-            while True:
-                try:
-                    return await try_add(turn, amount, *fencing(fence))
-                except NoNode:
-                    await self._refuse_crdt_subtree()  # a znode that is created in a CRDT subtree cannot be deleted
-                    await until_answered(self._create)
-                except ExtensionError:
-                    await self._refuse_crdt_subtree()
-                    raise
-                except BadVersion:
-                    if turn.is_available:
-                        await turn.wait()
-                    else:
-                        await anyio.sleep(self._client.session.rng.uniform(0, pause))
-                        pause = min(2 * pause, LONGEST_PAUSE)
-
-    async def _try_add(self, turn: Turn, amount: Number, *more: Op) -> Added[Number]:
-        previous, version = await self._read()
-        value = previous + amount
-        await turn.commit(Set(self.path, repr(value).encode(), version), *more, home=self.path)
-        return Added(value, previous)
-
-    async def _try_add_pinned(self, turn: Turn, amount: Number, *more: Op) -> Added[Number]:
-        """Add `amount` while an ephemeral child keeps the counter's znode from expiring.
-
-        Otherwise the znode could expire after the read, and a new znode could reach the same version before the write.
-        """
-        pin = ContenderNode(self._client, self.path, self._client.session.unique_name(), "", needed=self.path)
+        texts = repr(amount), repr(self.default)
+        if max(map(len, texts)) > MAX_NUMBER_LENGTH:
+            raise BadArguments(self.path, f"a number has at most {MAX_NUMBER_LENGTH} characters")
+        addition = Extension(self.path, OpCode.ADD, lambda full: AddRequest(full, *texts, self._kind is float))
+        await self._client.session.require_extensions(f"{self.path}: a counter needs coord's servers")
         try:
-            added = await self._try_add(turn, amount, Delete(await pin.ensure_created()), *more)
-            pin.forget()
-            return added
-        finally:
-            await pin.leave()
-
-    async def _refuse_crdt_subtree(self) -> None:
-        if await crdt_type(self._client, self.path) is not None:
+            results, _ = await commit_below(self._client, self._znode, [addition, *fencing(fence)])
+        except MarshallingError:
+            raise MarshallingError(self.path, f"its data is not {self._kind.__name__}") from None
+        except ExtensionError:
+            if await crdt_type(self._client, self.path) is None:
+                raise
             remedy = "use `client.crdt.counter` in a subtree with type=counter, or choose another path"
             raise ExtensionError(self.path, f"the recipe `Counter` does not work in a CRDT subtree; {remedy}") from None
-
-    async def _create(self) -> None:
-        if self._ttl is None:
-            await self._client.ensure_path(self.path)
-            return
-        with suppress(NodeExists):
-            await self._client.create(self.path, ttl=self._ttl, make_parents=True)
-
-    async def _read(self) -> tuple[Number, int]:
-        data, stat = await self._client.get(self.path)
-        if not data:
-            return self.default, stat.version
-        try:
-            return self._kind(data.decode("ascii")), stat.version
-        except ValueError:
-            raise MarshallingError(self.path, f"{data!r} is not {self._kind.__name__}") from None
+        previous = self._kind(str(results[0]))
+        return Added(previous + amount, previous)
 
     def _number(self, number: int | float) -> Number:
         if self._kind is int and not isinstance(number, int):

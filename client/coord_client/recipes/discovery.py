@@ -32,6 +32,7 @@ import json
 import time
 import uuid
 from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
@@ -39,7 +40,7 @@ from typing import Any, Final
 import anyio
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.parents import create_in_containers
+from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.transaction import Check, Create, Delete, Set, fencing
 from coord_client._runtime.blocks import current_blocks, on_behalf_of
 from coord_client._runtime.event_loop import Mailbox
@@ -53,12 +54,10 @@ from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.tree_cache import TreeCache
 from coord_protocol.errors import (
     BadVersion,
-    ConnectionLost,
     LocalProtocolError,
     NoAuth,
     NodeExists,
     NoNode,
-    RequestTimeout,
     RequestTooLarge,
     SessionExpired,
 )
@@ -247,18 +246,13 @@ class Registration:
                 await change.wait()
 
     async def _create(self) -> None:
-        """Try to create our znode. The outcome may be unknown: the caller's next read shows it."""
+        """Try to create our znode. The caller's next read shows which client has the path."""
         ours = Create(self.path, self._service.to_json(), ephemeral=True)
-        try:
-            await create_in_containers(self._client, ours, *self._fencing)
-        except NodeExists:
-            return
-        except (ConnectionLost, RequestTimeout) as error:
-            if error.definite:
-                raise
+        with suppress(NodeExists):
+            await commit_below(self._client, Parent(parent_of(self.path)), [ours, *self._fencing])
 
     async def _evict(self, version: int) -> None:
-        """Try to replace another client's znode with ours. The outcome may be unknown, as with `_create`.
+        """Try to replace another client's znode with ours.
 
         Delete and create are one transaction: otherwise the other client could register again between them. The
         transaction also increments the parent's version, by which `update` in the other client detects the replacement.
@@ -273,9 +267,6 @@ class Registration:
             )
         except (NoNode, BadVersion):
             return
-        except (ConnectionLost, RequestTimeout) as error:
-            if error.definite:
-                raise
 
     async def _keep_registered(self) -> None:
         """Register again if necessary, and wait for the next change of our znode.

@@ -15,8 +15,7 @@ the same layout, so its candidates can take part. With `layout="curator"`, the c
 can take part.
 
 If the session is lost, the body is cancelled before another candidate can lead, and `LockLost` is raised after it
-(`coord_client.recipes.holding`). If a reply is lost, a candidate checks whether its znode exists before it creates
-another znode, and a leader checks whether its hand-over was applied (`coord_client.recipes._common.contenders`).
+(`coord_client.recipes.holding`).
 
 `hand_over` has a cost for the candidates that are skipped: they lose their places and join the end of the queue again,
 with one or two round trips each (`ContenderQueue.leave_to`). kazoo and Curator do the same.
@@ -68,8 +67,7 @@ class Leadership(Held):
         if successor is None:
             listed = ", ".join(repr(each.name) for each in others) or "none"
             raise NoCandidate(f"{self.path}: no candidate {name!r}; other candidates: {listed}")
-        self._claim.node.successor = successor.znode
-        self.release()
+        self._claim.give_up(partial(self._queue.leave_to, successor=successor.znode))
         await anyio.lowlevel.checkpoint()  # raises the cancellation here if the caller is in the body
 
 

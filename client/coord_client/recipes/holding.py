@@ -41,12 +41,13 @@ from coord_client._runtime.blocks import (
     guarded,
     inherited_blocks,
 )
+from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.misuse import async_only
 from coord_client._runtime.supervision import pause_if_interrupted, require_async, run_in_block, takes_work
 from coord_client._runtime.timeouts import within
 from coord_client._runtime.validity import ValidityScope, least_margin
 from coord_client.recipes._common.background import in_background
-from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes._common.own_znode import Deletion, OwnZnode, Presence
 from coord_client.recipes._common.queueing import Contender
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import CoordError, LocalProtocolError, LockLost, LockTimeout
@@ -79,19 +80,18 @@ class Claim:
     validity: ValidityScope
     """Set by `begin`."""
 
-    def __init__(
-        self, client: BaseClient, path: str, node: ContenderNode, *, margin: float = 0.0, permits: int = 1
-    ) -> None:
+    def __init__(self, client: BaseClient, path: str, node: OwnZnode, *, margin: float = 0.0, permits: int = 1) -> None:
         require_margin(client, margin)
         self.path = path
         self.node = node
-        self.lock = parent_of(node.path)
+        self.lock = parent_of(node.prefix_path)
         """Parent of the znodes of all holders, which identifies the grant."""
         self.holder = current_holder()
         self.at_end = ExitStack()
         """Callbacks for the end of the claim."""
         self._client = client
         self._margin = max(margin, least_margin(client.session.timeout))
+        self._delete: Deletion | None = None
         self._has_block = False
         self._is_over = False
         self._key = (self.lock, self.holder)
@@ -104,7 +104,7 @@ class Claim:
 
     def begin(self) -> None:
         """Record that the grant is won. Raises `LockLost` if it has ended already, during a pause of this process."""
-        subject = f"<{self.path} held by {self.node.name!r}, token {self.node.token}>"
+        subject = f"<{self.path} held by {self.node.holder!r}, token {self.node.token}>"
         self.validity = ValidityScope(subject, self._client.session.deadline, margin=self._margin)
         self.at_end.enter_context(self._client.session.lifetime.guarding(self.validity, self.node.session_id))
         self.at_end.callback(self.validity.give_up)
@@ -135,15 +135,25 @@ class Claim:
         """End the claim and delete its znode. Later calls do nothing."""
         if not self._is_over:
             self._end()
-            await self.node.leave()
+            await self.node.leave(self._delete)
 
-    def give_up(self) -> None:
-        """Stop the block, whose exit deletes the znode. Without a block, delete the znode in the background."""
+    def give_up(self, delete: Deletion | None = None) -> None:
+        """Stop the block, whose exit deletes the znode. Without a block, delete the znode in the background.
+
+        `delete` replaces the plain deletion of the znode.
+        """
         self._client.session.require_own_loop()
+        self._delete = delete or self._delete
         self.validity.give_up()
         if not self._has_block and not self._is_over:
             self._end()
-            self._client.session.start_soon(self.node.leave)
+            queued = self._client.session.lifetime.starting_release = new_event()
+            self._client.session.start_soon(self._leave_in_background, queued)
+
+    async def _leave_in_background(self, queued: Event) -> None:
+        self._client.session.lifetime.starting_release = None
+        queued.set()  # there is no checkpoint before the request is queued
+        await self.node.leave(self._delete)
 
     def _end(self) -> None:
         self._is_over = True
@@ -159,12 +169,12 @@ class Held:
 
     def __init__(self, claim: Claim) -> None:
         node = claim.node
-        assert node.znode is not None, "a holder has a znode"
+        assert node.presence is Presence.CREATED, "a holder has a znode"
         self.path: str = claim.path
         """Path of the lock."""
-        self.name: str = node.name
+        self.name: str = node.holder
         """Name of this client, as other clients see it."""
-        self.znode: str = node.znode
+        self.znode: str = node.path
         """Path of this client's own znode, which is below the lock's path."""
         self.token: int = node.token
         """Fencing token: the zxid at which our znode was created. It is higher than every earlier holder's token."""
@@ -235,10 +245,10 @@ class Held:
 class Contest(Protocol):
     """The znodes by which clients compete for a grant: a queue, or the permits of a semaphore."""
 
-    def new_contender(self, name: str) -> ContenderNode:
+    def new_contender(self, name: str) -> OwnZnode:
         """Return the znode of a new holder, which is not created yet."""
 
-    async def wait_for_turn(self, node: ContenderNode, *, may_wait: bool) -> bool:
+    async def wait_for_turn(self, node: OwnZnode, /, *, may_wait: bool) -> bool:
         """Wait until `node` holds the grant. Without `may_wait`, return False at once if the grant is not free."""
 
     async def first(self) -> Contender | None:
@@ -392,16 +402,18 @@ class Lockable(Generic[T]):
         if not may_wait and self._free.value == 0:
             return False
         with self._client.session.states.until_closed():
+            if (queued := self._client.session.lifetime.starting_release) is not None:
+                await queued.wait()  # otherwise our new znode would wait behind our own released znode
             await self._free.acquire()
         claim.at_end.callback(self._free.release)
         with contending_for(claim.lock):
             return await self._contest.wait_for_turn(claim.node, may_wait=may_wait)
 
-    async def _describe_holder(self, ours: ContenderNode, deadline: float) -> str:
+    async def _describe_holder(self, ours: OwnZnode, deadline: float) -> str:
         """Return the reason for a timeout."""
         with anyio.CancelScope(deadline=deadline), suppress(CoordError):
             holder = await self._contest.first()
-            if holder is not None and holder.znode != ours.znode:
+            if holder is not None and holder.znode != ours.path:
                 return f"held by {holder.name!r}"
             if self._entries:
                 return f"{self.name!r} has lost it, but has not released this object yet"

@@ -24,8 +24,7 @@ all of them again.
 A write returns when the map shows the written value or a newer value. If the connection is lost after the server's
 reply, but before the map shows the value, the write waits for the next connection. If there is no connection within the
 client's `retry_timeout`, the write returns anyway, and the map shows the value once it is live again. Session expiry
-deletes nothing, because the entries are persistent znodes. A write whose reply is lost raises `ConnectionLost`: it may
-have been applied.
+deletes nothing, because the entries are persistent znodes.
 """
 
 from __future__ import annotations

@@ -10,9 +10,8 @@ kazoo's `Lock` uses the same queue. With `layout="curator"`, the queue is shared
 instead.
 
 If the session is lost, the body is cancelled before another client can get the lock, and `LockLost` is raised after it
-(`coord_client.recipes.holding`). If a reply is lost, the client checks whether its znode exists before it creates
-another znode. A client that stops waiting deletes its znode. If the client has no connection at that time, it deletes
-the znode in the background after the reconnect (`coord_client.recipes._common.contenders`).
+(`coord_client.recipes.holding`). A client that stops waiting deletes its znode. If the client has no connection at that
+time, it deletes the znode in the background after the reconnect (`coord_client.recipes._common.own_znode`).
 
 Do not use this lock on the path of a `ReadWriteLock`: with kazoo's layout it ignores the readers, as kazoo's `Lock`
 does. Use `ReadWriteLock.write` there.

@@ -26,7 +26,6 @@ in the next period. The lock of a dead worker stays until its session expires. M
 Long jobs: calls during a run get None. With `wait`, the next run starts when the long run has ended.
 Delays: the time of a claim is the time at which the worker reads the cluster's clock. If a failover or a pause delays
 the worker after that, its run begins later, and so closer to the next run.
-Lost replies: a worker recognizes its own claim by a random id.
 Clock of the leader: a step forward shortens one period. After a step back, the current period ends at most one
 interval after the next call. The election of a leader with a different clock is such a step: if the servers'
 clocks differ by d seconds, two runs can be d seconds closer than stated above. The runs still do not overlap.
@@ -47,7 +46,7 @@ from coord_client._operations.transaction import Check, Set
 from coord_client._runtime.blocks import contending_for
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.retry import retry_forever, until_answered
+from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.timeouts import waiting
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes.holding import Claim, Held
@@ -144,19 +143,15 @@ class _Worker:
         start_ms = max(due_ms, now_ms - self._tolerance_ms)
         if self._waits and start_ms > due_ms:
             start_ms = now_ms
-        assert self.contender.znode is not None, "the holder of the lock has a znode"
         run = {"last_run": printable_time(now_ms).isoformat(timespec="milliseconds"), "worker": self._client.name}
-        return await self._write(run, start_ms, version, Check(self.contender.znode))
+        return await self._write(run, start_ms, version, Check(self.contender.path))
 
     async def _write(self, run: dict[str, Any], start_ms: int, version: int, *checks: Check) -> bool:
         """Store the last run with the start of its period. Return False if another client has interfered."""
-        client = self._client
-        data = json.dumps(run | {"period_start_ms": start_ms, "id": client.session.unique_name()}).encode()
+        data = json.dumps(run | {"period_start_ms": start_ms}).encode()
         try:
-            await until_answered(lambda: client.multi([*checks, Set(self._path, data, version)]))
-        except BadVersion:
-            return (await client.get(self._path)).data == data  # True if our first attempt was applied
-        except NoNode:
+            await self._client.multi([*checks, Set(self._path, data, version)])
+        except (BadVersion, NoNode):
             return False
         return True
 
@@ -167,9 +162,9 @@ class _Worker:
             try:
                 data, stat = await client.get(self._path)
                 run = self._run_in(data) if data else None
-                now_ms = (await until_answered(lambda: client.put(join(self._path, "clock"), b""))).mtime
+                now_ms = (await client.put(join(self._path, "clock"), b"")).mtime
             except NoNode:
-                await until_answered(lambda: client.ensure_path(self._path))
+                await client.ensure_path(self._path)
                 continue
             if run is None:
                 return _Schedule(now_ms, 0, stat.version)

@@ -39,7 +39,7 @@ from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.supervision import keep_running, require_async, takes_work
 from coord_client._session.watches import Change
 from coord_client.recipes._common.background import in_background
-from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_client.recipes.holding import Claim, Held, Lockable, require_margin
@@ -150,7 +150,7 @@ class Partitioner(Generic[Id]):
 
     # The first worker.
 
-    async def _assign_when_first(self, place: ContenderNode) -> None:
+    async def _assign_when_first(self, place: OwnZnode) -> None:
         """Wait until this worker is the first. Then correct the assignment, and wait until it may be wrong again."""
         await self._workers.wait_for_turn(place)
         old, version, rewritten = await self._read_assignment()
@@ -169,12 +169,11 @@ class Partitioner(Generic[Id]):
         finally:
             rewritten.cancel()
 
-    async def _write(self, place: ContenderNode, assignment: Mapping[str, list[Id]], version: int | None) -> None:
-        assert place.znode is not None, "the first worker has a znode"
+    async def _write(self, place: OwnZnode, assignment: Mapping[str, list[Id]], version: int | None) -> None:
         data = json.dumps(assignment, separators=(",", ":")).encode()
         write: Op = Create(self._assignment, data) if version is None else Set(self._assignment, data, version)
         with suppress(NoNode, NodeExists, BadVersion):  # the caller reads everything again
-            await self._client.multi([Check(place.znode), write])
+            await self._client.multi([Check(place.path), write])
 
 
 class _Share(Generic[Id]):
@@ -226,9 +225,9 @@ async def _forever(step: Callable[[], Awaitable[None]]) -> None:
         await retry_forever(step)
 
 
-def _id_of(place: ContenderNode) -> str:
+def _id_of(place: OwnZnode) -> str:
     """Return the name of a worker's znode without its number. The name stays the same in later sessions."""
-    return split(place.path)[1]
+    return split(place.prefix_path)[1]
 
 
 def _decode(data: bytes) -> dict[str, list[Id]]:

@@ -16,8 +16,7 @@ Session expiry: the member disappears for all clients, but its body is not cance
 exclusive. When a new session begins, the member joins again automatically, with the same znode name. It also joins
 again if another client deletes its znode. Watches of the members continue. A member that hangs or is disconnected stays
 visible until its session expires.
-Lost replies: znode names are unique, so that a member exists once even if its create is repeated. A member that leaves
-while disconnected is removed after the reconnect.
+A member that leaves while it is disconnected is removed after the reconnect.
 Fairness: not relevant, since the number of members is not limited.
 """
 
@@ -27,13 +26,14 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Check
+from coord_client._operations.parents import Parent
+from coord_client._operations.transaction import Check, fencing
 from coord_client._runtime.blocks import current_blocks, on_behalf_of
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import repeat_until_closed, retry_forever
 from coord_client._runtime.streams import Stream, changes_of
 from coord_client.recipes._common.background import running
-from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_protocol.errors import BadArguments, NoNode, SessionExpired
 from coord_protocol.paths import join
@@ -79,10 +79,11 @@ class Party:
             raise BadArguments(self.path, f"{self.name!r} cannot be part of a znode's name")
         unique = self._client.session.unique_name()
         znode = f"{unique}-{self.name}" if self.shallow else f"{unique}{PARTY_PATTERN}"
-        node = ContenderNode(self._client, self.path, znode, self.name, sequence=False, fence=fence)
+        node, checks = OwnZnode(self._client, Parent(self.path), znode, self.name, sequential=False), fencing(fence)
         try:
-            member = Member(self.name, await node.ensure_created())
-            keep = partial(on_behalf_of, current_blocks(), node.keep_until_changed)
+            await node.ensure_created(*checks)
+            member = Member(self.name, node.path)
+            keep = partial(on_behalf_of, current_blocks(), partial(node.keep_until_changed, *checks))
             async with running(self._client, partial(repeat_until_closed, keep)):
                 yield member
         finally:

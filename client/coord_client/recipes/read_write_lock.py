@@ -10,8 +10,7 @@ not starve. kazoo's `ReadLock` and `WriteLock` use the same queue. With `layout=
 Curator's `InterProcessReadWriteLock` instead.
 
 If the session is lost, the body is cancelled before another client can get a conflicting lock, and `LockLost` is raised
-after it (`coord_client.recipes.holding`). If a reply is lost, the client checks whether its znode exists before it
-creates another znode (`coord_client.recipes._common.contenders`).
+after it (`coord_client.recipes.holding`).
 
 Tokens increase in queue order: a writer's token is higher than the tokens of all readers and writers that held the lock
 before it.

@@ -4,38 +4,36 @@
         ...                                    # cancelled before another client can get our permit
 
 The layout is the same as in kazoo's `Semaphore`, so kazoo's clients can use the same semaphore. Each permit in use is
-an ephemeral child of the path.
+an ephemeral child of the path, whose name has 32 hex digits. Other children are not counted, so semaphores can be
+nested. kazoo's clients count all children.
 Fairness: clients that want a permit wait in a queue at `<path>-__lock__`, and only the first client in the queue may
 take a permit. Our client takes the permit and leaves the queue in one transaction. So a client that was delayed and has
 lost its place in the meantime cannot take a permit.
 
 If the session is lost, the body is cancelled before another client can get the permit, and `LockLost` is raised after
-it (`coord_client.recipes.holding`). If the reply to the transaction is lost, we check whether the permit exists. A
-client that stops waiting leaves neither a permit nor a place in the queue behind
-(`coord_client.recipes._common.contenders`).
+it (`coord_client.recipes.holding`). A client that stops waiting leaves neither a permit nor a place in the queue behind
+(`coord_client.recipes._common.own_znode`).
 
 The data of the znode at the path is the number of permits, as text. A client with another number gets `PermitsDiffer`.
 Text that is not a number is ignored, as in kazoo. To change the number, delete the znode while no permit is in use.
 If this recipe has created the znode, the servers delete it some time after the last permit.
 """
 
+from contextlib import suppress
+
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.parents import create_in_containers
-from coord_client._operations.transaction import Create, Delete
-from coord_client.recipes._common.contenders import ContenderNode
+from coord_client._operations.parents import Parent
+from coord_client._operations.transaction import Delete
+from coord_client._runtime.concurrency import for_each
+from coord_client._session.request import ANSWER_OFFSET, Request
+from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes._common.queueing import LOCK_RULES, QUEUE_SUFFIX, Contender, ContenderQueue, read_contenders
+from coord_client.recipes._recognition import is_permit
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.arguments import require_optional_seconds, require_type
-from coord_protocol.errors import (
-    BadVersion,
-    ConnectionLost,
-    LocalProtocolError,
-    NodeExists,
-    NoNode,
-    PermitsDiffer,
-    RequestTimeout,
-)
+from coord_protocol.errors import BadVersion, LocalProtocolError, NoAuth, NoNode, PermitsDiffer
 from coord_protocol.paths import join
+from coord_protocol.requests import GetDataRequest, GetDataResponse, OpCode
 
 
 class Semaphore(Lockable[Held]):
@@ -84,33 +82,42 @@ class _Permits:
         self.permits = permits
         self.queue = ContenderQueue(client, path + QUEUE_SUFFIX, LOCK_RULES["kazoo"])
         self._client = client
+        self._number = str(permits).encode()
+        self._known: set[str] = set()
+        """Names of the permits in the latest list of the children."""
 
-    def new_contender(self, name: str) -> ContenderNode:
+    def new_contender(self, name: str) -> OwnZnode:
         """Return the znode of a permit, which is not created yet."""
-        return ContenderNode(self._client, self.path, self._client.session.unique_name(), name)
+        client = self._client
+        return OwnZnode(client, Parent(self.path, self._number), client.session.unique_name(), name, sequential=False)
 
     async def taken(self) -> list[str]:
         """Return the znode names of the permits in use."""
         try:
-            return await self._client.get_children(self.path)
+            return await self._permits_among(await self._client.get_children(self.path))
         except NoNode:
             return []
 
     async def first(self) -> Contender | None:
         """Return one of the holders, or None if no permit is in use."""
-        for name in sorted(await self.taken()):
+        for name in await self.taken():
             for holder in await read_contenders(self._client, self.path, [name]):
                 return holder
         return None
 
-    async def wait_for_turn(self, node: ContenderNode, *, may_wait: bool) -> bool:
-        """Acquire the permit `node`. Without `may_wait`, return False at once if no permit is free."""
-        await self._ensure_permit_count()
-        place = self.queue.new_contender(node.name)
+    async def wait_for_turn(self, permit: OwnZnode, /, *, may_wait: bool) -> bool:
+        """Acquire `permit`. Without `may_wait`, return False at once if no permit is free."""
+        place, read = self.queue.new_contender(permit.holder), self._new_read()
         try:
+            is_first = await self.queue.join(place, read) == []
+            # The count is valid for the first contender, because it was read after the queue. Other contenders read it
+            # to learn at once if the number of permits differs.
+            children = await self._count_children(read)
+            if is_first and children < self.permits and await self._take(place, permit):
+                return True
             while await self.queue.wait_for_turn(place, may_wait=may_wait):
                 if await self._wait_for_permit(place, may_wait=may_wait):
-                    if await self._take(place, node):
+                    if await self._take(place, permit):
                         return True
                 elif not may_wait:
                     return False
@@ -118,72 +125,65 @@ class _Permits:
         finally:
             await place.leave()
 
-    async def _ensure_permit_count(self) -> None:
-        """Ensure that the number of permits is stored in the znode, and that it equals `self.permits`."""
-        while True:
-            try:
-                await self._store_or_compare(str(self.permits).encode())
-                return
-            except (NodeExists, BadVersion):
-                continue  # another client wrote it first
-            except (ConnectionLost, RequestTimeout) as error:
-                if error.definite:
-                    raise
+    def _new_read(self) -> Request:
+        full = self._client.session.chroot.to_server(self.path)
+        return Request(OpCode.GET_DATA, GetDataRequest(full, watch=False).encode(), full, is_repeatable=True)
 
-    async def _store_or_compare(self, number: bytes) -> None:
+    async def _count_children(self, read: Request) -> int:
+        """Call a `_new_read`, and return the number of children of the semaphore's znode. Raises `PermitsDiffer`."""
         try:
-            stored, stat = await self._client.get(self.path)
+            stored = GetDataResponse.decode((await self._client.session.call(read)).frame, ANSWER_OFFSET)
+            if not stored.data:  # kazoo creates the znode first and then writes the number
+                await self._client.set(self.path, self._number, stored.stat.version)
         except NoNode:
-            # Servers only delete a container that has had a child, and we may stop before we take a permit.
-            child = join(self.path, "new")
-            container = Create(self.path, number, automatic=True)
-            await create_in_containers(self._client, container, Create(child), Delete(child))
-            return
-        if not stored:  # kazoo creates the znode first and then writes the number
-            await self._client.set(self.path, number, stat.version)
-        elif stored != number and stored.isdigit():
+            return 0
+        except BadVersion:  # another client has written its number first
+            return await self._count_children(self._new_read())
+        if stored.data and stored.data != self._number and stored.data.isdigit():
             raise PermitsDiffer(
-                f"{self.path}: the existing semaphore has {stored[:20].decode()} permits, not {self.permits}"
+                f"{self.path}: the existing semaphore has {stored.data[:20].decode()} permits, not {self.permits}"
             )
+        return stored.stat.num_children
 
-    async def _wait_for_permit(self, place: ContenderNode, *, may_wait: bool) -> bool:
+    async def _wait_for_permit(self, place: OwnZnode, *, may_wait: bool) -> bool:
         """Wait until a permit is free. Only the first client of the queue does this.
 
         Return False if another client changes or deletes our znode in the queue, or if no permit is free and we
         may not wait.
         """
-        while True:
-            try:
-                taken, change = await self._client.get_children_and_watch(self.path)
-            except NoNode:
-                await self._ensure_permit_count()
-                continue
-            if len(taken) < self.permits or not may_wait:
-                change.cancel()
-                if taken:
-                    await self._ensure_permit_count()  # the znode may have been created again with another count
-                return len(taken) < self.permits
-            if not await place.wait_for(change):
-                return False
+        while await self._count_children(self._new_read()) >= self.permits:
+            with suppress(NoNode):
+                names, change = await self._client.get_children_and_watch(self.path)
+                try:
+                    if len(names) < self.permits or len(await self._permits_among(names)) < self.permits:
+                        return True
+                    if not may_wait or await place.wait_for(change) is None:
+                        return False
+                finally:
+                    change.cancel()
+        return True
 
-    async def _take(self, place: ContenderNode, permit: ContenderNode) -> bool:
-        """Exchange our place in the queue for a permit. Return False if our place or the path no longer exists."""
-        assert place.znode is not None, "the first contender of the queue has a znode"
-        permit.session_id = place.session_id
-        exchange = self._client.transaction(Delete(place.znode))
+    async def _permits_among(self, names: list[str]) -> list[str]:
+        """Return the permits among the children. A nested recipe may have a permit's name, but is not ephemeral."""
+        known = {name: name in self._known for name in names if is_permit(name)}
+
+        async def look_up(name: str) -> None:
+            known[name] = True
+            with suppress(NoAuth):
+                stat = await self._client.exists(join(self.path, name))
+                known[name] = stat is not None and stat.ephemeral_owner != 0
+
+        await for_each([name for name in known if name not in self._known], look_up)
+        self._known = {name for name, is_ephemeral in known.items() if is_ephemeral}
+        return sorted(self._known)
+
+    async def _take(self, place: OwnZnode, permit: OwnZnode) -> bool:
+        """Exchange our place in the queue for a permit. Return False if our place no longer exists."""
         try:
-            await exchange.create(permit.path, permit.name.encode(), ephemeral=True).commit()
+            await permit.create(Delete(place.path))
         except NoNode as error:
-            if error.op_index == 0:
+            if error.op_index == 1:
                 place.forget()
             return False
-        except (ConnectionLost, RequestTimeout) as error:
-            if error.definite:
-                raise
-            await permit.find()
-            if permit.znode is None:
-                return False
-        else:
-            permit.znode = permit.path
         place.forget()
-        return await permit.watch()
+        return await permit.watch_soon()

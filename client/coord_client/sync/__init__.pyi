@@ -670,8 +670,7 @@ class Leases:
     def revoke(self, key: LeaseKey) -> None:
         """End the lease with this `key` now, and delete its znodes. Without the key, see `Admin.revoke_lease`.
 
-        Raises `NoLease` if the lease has ended already. The cause may be an earlier attempt of this call whose answer
-        was lost."""
+        Raises `NoLease` if the lease has ended already."""
 
     def get(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
         """Return the lease or session `lease_id`. `with_znodes` is the same as in `list`. Raises `NoLease`."""
@@ -776,7 +775,6 @@ class _BaseClient:
 
     name: str
     default_acl: tuple[ACL, ...]
-    receipts: Any
 
     @property
     def state(self) -> SessionState:

@@ -13,8 +13,9 @@ from coord_client.recipes import Added, Applied, Codec, Contender, LogEntry, Mem
 from coord_client.recipes._common.queueing import Layout
 from coord_client.recipes.config_cache import ConfigState, RejectedData, T
 from coord_client.recipes.counter import Number
-from coord_client.recipes.key_value_map import Absent, MapChange, RejectedEntry, V
+from coord_client.recipes.key_value_map import Absent, MapChange, RejectedEntry
 from coord_client.recipes.partitioner import Id
+from coord_client.recipes.queue._item import V
 from coord_client.recipes.replicated._replica import S_co, StateMachine
 from coord_client.recipes.replicated._stream import C, R
 from coord_client.recipes.subtree import TreeChange
@@ -30,14 +31,12 @@ __all__ = [
     "ConfigCache",
     "Contender",
     "Counter",
-    "DoubleBarrier",
     "Election",
     "Held",
     "Item",
     "KeyValueMap",
     "Leadership",
     "Lock",
-    "LockingQueue",
     "Log",
     "LogEntry",
     "LogReader",
@@ -64,13 +63,10 @@ class Barrier:
 
     def __init__(self, client: _BaseClient, path: str) -> None: ...
     def create(self, *, fence: Check | None = None) -> None:
-        """Create the barrier if it does not exist. Missing parents become containers. `fence`: see `Held.fence`."""
+        """Create the barrier if it does not exist, with its missing parents. `fence`: see `Held.fence`."""
 
     def remove(self, *, fence: Check | None = None) -> bool:
-        """Remove the barrier. Return False if the barrier did not exist. `fence`: see `Held.fence`.
-
-        If a reply was lost and the barrier does not exist at the next attempt, the result is True: we assume that our
-        first attempt deleted it."""
+        """Remove the barrier. Return False if the barrier did not exist. `fence`: see `Held.fence`."""
 
     def wait(self, timeout: float | None = None) -> None:
         """Wait until the barrier is removed. Raises `WaitTimeout` after `timeout` seconds; with 0, after one read."""
@@ -164,47 +160,8 @@ class Counter(Generic[Number]):
     def add(self, amount: Number, *, fence: Check | None = None) -> Added[Number]:
         """Add `amount`, which may be negative. Creates the znode and its parents if they are missing.
 
-        `fence`: see `Held.fence`."""
-
-class DoubleBarrier:
-    """One participant of a computation that starts and ends together; see the module docstring.
-
-    - `client`: an open client.
-    - `path`: the znode below which the participants meet.
-    - `count`: number of participants.
-    - `name`: shown to other clients; by default the client's name.
-    - `timeout`: seconds to wait for the start; 0: start only if all other participants wait already; None: no limit.
-    - `end_timeout`: seconds to wait for the other participants after the body; None: no limit.
-
-    After either timeout, this participant leaves the barrier, and raises `WaitTimeout`."""
-
-    path: str
-    count: int
-    name: str
-    timeout: float | None
-    end_timeout: float | None
-
-    def __init__(
-        self,
-        client: _BaseClient,
-        path: str,
-        count: int,
-        *,
-        name: str | None = None,
-        timeout: float | None = None,
-        end_timeout: float | None = None,
-    ) -> None: ...
-    def fence(self) -> Check:
-        """Return a check that fails when this participant has left its latest round; see `Held.fence`."""
-
-    def __enter__(self) -> None:
-        """Return when `count` participants have entered.
-
-        Raises `WaitTimeout`. After any error, this client is not a participant."""
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> bool | None: ...
+        `fence`: see `Held.fence`. Raises `MarshallingError` if the znode's data is not a number, and `BadArguments` if
+        the sum would have more than 64 characters."""
 
 class Election(_Lockable[Leadership]):
     """A candidate in a leader election, or an observer of it; see the module docstring.
@@ -284,17 +241,23 @@ class Held:
 
         Use this in a thread, where nothing interrupts `time.sleep`."""
 
-class Item:
+class Item(Generic[V]):
     """An item that this client holds."""
 
     path: str
-    value: bytes
+    name: str
+    data: bytes
     attempt: int
-    token: Any
+    token: int
+    last_error: str | None
+
+    @property
+    def value(self) -> V:
+        """The item's data, decoded by the queue's codec. Raises `MarshallingError` if the codec refuses the data."""
 
     @property
     def is_over(self) -> bool:
-        """Whether the item was consumed or given back."""
+        """Whether the item was consumed, requeued or given back."""
 
     def check(self) -> None:
         """Raise `LockLost` if work on the item must stop. Use it in code that cancellation does not reach."""
@@ -308,11 +271,15 @@ class Item:
         If one of `operations` fails, raises its error, with `op_index` counted within `operations`; we still hold the
         item then. Raises `LockLost` if we no longer held the item. `fence`: the fence of another grant."""
 
+    def requeue(self) -> None:
+        """Move the item to the end of its queue, with all its attempts again. Leave the body after this.
+
+        A dead letter returns to the queue from which it came. Raises `LockLost` if we no longer held the item."""
+
     def give_back(self) -> None:
         """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`.
 
-        The take counts as an attempt. From the second attempt on, the item is free only after the delay that follows
-        a failure. After the end of the body, the call does nothing."""
+        The take counts like a failed attempt. After the end of the body, the call does nothing."""
 
 class KeyValueMap(Generic[V]):
     """A mapping that is stored in the children of a znode; see the module docstring.
@@ -444,64 +411,11 @@ class Lock(_Lockable[Held]):
     def holder(self) -> Contender | None:
         """Return the current holder, or None if the lock is free."""
 
-class LockingQueue:
-    """A queue with at-least-once delivery; see the module docstring. One object can serve several takes at once.
-
-    `client` is an open client, and `path` is the queue's znode. Two arguments apply to this object's takes:
-
-    - `max_attempts`: number of attempts after which an item moves to `dead_letters`; None: no limit.
-    - `retry_delay`: seconds between the second and the third attempt. The second attempt has no delay. Later delays
-      are 3, 7, 15, … times as long, up to a minute."""
-
-    path: str
-    max_attempts: int | None
-    retry_delay: float
-
-    def __init__(
-        self, client: _BaseClient, path: str, *, max_attempts: int | None = ..., retry_delay: float = 1.0
-    ) -> None: ...
-    @property
-    def dead_letters(self) -> LockingQueue:
-        """The queue of the items that had their last attempt. It has no limit of attempts itself."""
-
-    def put(self, value: bytes, priority: int = ..., *, fence: Check | None = None) -> None:
-        """Add an item with the data `value`. Returns when it is committed. Creates missing parents.
-
-        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `fence`: see `Held.fence`."""
-
-    def put_all(self, values: Iterable[bytes], priority: int = ..., *, fence: Check | None = None) -> None:
-        """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
-
-        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `fence`: see `Held.fence`."""
-
-    def size(self) -> int:
-        """Number of items, including those that consumers hold."""
-
-    def run(self, work: Callable[[Item], object]) -> NoReturn:
-        """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
-
-        An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
-        expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent a take."""
-
-    def running(self, work: Callable[[Item], object]) -> AbstractContextManager[None]:
-        """`with queue.running(work): …`: call `run` with `work` in the background, and log its errors.
-
-        The end of the scope stops `work`, and waits for it. The item returns to the queue, unless it was consumed."""
-
-    def take(self, *, timeout: float | None = None) -> AbstractContextManager[Item]:
-        """`with queue.take() as item: …`: take the first free item.
-
-        Raises `WaitTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
-        call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
-        `LockLost` if we no longer hold the item.
-
-        If the call is just taking an item when its timeout ends, it waits up to one more second for the server."""
-
 class Log:
     """A sequence of entries that all clients see in the same order; see `coord_client.recipes.log`.
 
     `client` is an open client, and `path` is the log's znode. Any number of tasks may use one object. Keep the object
-    for further appends: its first append takes one more write."""
+    for further appends: its first append takes four more reads."""
 
     path: str
 
@@ -514,8 +428,8 @@ class Log:
         `after`: append only if this is the log's last position (0 for an empty log). Raises `AppendConflict` otherwise.
         `fence`: append only while a lock is held; pass `held.fence()`. Raises `LockLost` otherwise.
 
-        The call continues through lost connections and expired sessions until it knows the outcome. After `timeout`
-        seconds it raises `OperationTimeout`. The entry is then appended once or not at all, as after a cancellation.
+        The call continues through lost connections. If its outcome is unknown, it raises `SessionExpired` or
+        `ConnectTimeout`, or `OperationTimeout` after `timeout` seconds. The entry is then appended once or not at all.
         Raises `RequestTooLarge` if the entry does not fit into a request, whose limit is 1 MiB by default.
         Raises `HistoryChanged` if the cluster's past changes during the call."""
 
@@ -615,27 +529,78 @@ class Party:
         Yields the current members, and again after each change. Changes in quick succession may be combined. Continues
         through connection loss and session expiry."""
 
-class Queue:
-    """A queue with priorities and at-most-once delivery; see the module docstring.
+class Queue(Generic[V]):
+    """A queue with at-least-once delivery; see `coord_client.recipes.queue`. Several tasks may share the object.
 
-    `client` is an open client, and `path` is the queue's znode."""
+    `client` is an open client, and `path` is the queue's znode. `codec` converts the values of the items to bytes. Two
+    arguments apply to this object's takes:
+
+    - `max_attempts`: number of attempts after which an item moves to `dead_letters`; None: no limit.
+    - `retry_delay`: seconds between the second and the third attempt. The second attempt has no delay. Later delays
+      are 3, 7, 15, … times as long, up to a minute. The pauses of a failing consumer grow alike, up to 30 times."""
 
     path: str
+    max_attempts: int | None
+    retry_delay: float
 
-    def __init__(self, client: _BaseClient, path: str) -> None: ...
-    def put(self, value: bytes, priority: int = ..., *, fence: Check | None = None) -> None:
-        """Add an item with the data `value`. Returns when it is committed. Creates missing parents.
+    @overload
+    def __init__(
+        self: Queue[bytes], client: _BaseClient, path: str, *, max_attempts: int | None = ..., retry_delay: float = ...
+    ) -> None: ...
+    @overload
+    def __init__(
+        self,
+        client: _BaseClient,
+        path: str,
+        *,
+        codec: Codec[V],
+        max_attempts: int | None = ...,
+        retry_delay: float = ...,
+    ) -> None: ...
+    def dead_letters(self) -> Queue[V]:
+        """The items that had their last attempt, as a queue without a limit of attempts. See `Item.requeue`."""
 
-        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `fence`: see `Held.fence`."""
+    def put(self, value: V, priority: int = ..., *, delay: float = 0.0, fence: Check | None = None) -> None:
+        """Add an item with `value`. Returns when it is committed. Creates missing parents.
 
-    def get(self, timeout: float | None = None, *, fence: Check | None = None) -> bytes:
-        """Take the first item, or wait for one. Raises `WaitTimeout` after `timeout` seconds, which may be 0.
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `delay`: seconds before the
+        item is due. Time without a leader does not count. `fence`: see `Held.fence`."""
 
-        If the item's deletion was sent by then, the call waits one more second for the reply. Without a reply it raises
-        `OperationTimeout`, and the item may be lost. `fence`: see `Held.fence`."""
+    def put_all(
+        self, values: Iterable[V], priority: int = ..., *, delay: float = 0.0, fence: Check | None = None
+    ) -> None:
+        """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
+
+        `put` explains `priority`, `delay` and `fence`."""
 
     def size(self) -> int:
-        """Number of items in the queue. It is the number of children of the queue's znode, whatever their names."""
+        """Return the number of items, including those that are held or delayed."""
+
+    def requeue_dead_letters(self) -> int:
+        """Move the dead letters back to the queue, with all their attempts again. Return their number.
+
+        Dead letters that a client holds stay."""
+
+    def run(self, work: Callable[[Item[V]], object]) -> NoReturn:
+        """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
+
+        An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
+        expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent all takes."""
+
+    def running(self, work: Callable[[Item[V]], object]) -> AbstractContextManager[None]:
+        """`with queue.running(work): …`: call `run` with `work` in the background, and log its errors.
+
+        The end of the scope stops `work`, and waits for it. The item returns to the queue, unless it was consumed."""
+
+    def take(self, *, timeout: float | None = None) -> AbstractContextManager[Item[V]]:
+        """`with queue.take() as item: …`: take the first item that is free and due.
+
+        Raises `WaitTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
+        call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
+        `LockLost` if we no longer hold the item. An item that this client may not read raises `NoAuth`, and counts as
+        a failed attempt.
+
+        If the call is just taking an item when its timeout ends, it waits up to one more second for the server."""
 
 class ReadWriteLock:
     """A lock for several readers or one writer; see the module docstring.
@@ -695,16 +660,16 @@ class Replicated(Generic[S_co]):
     ) -> R:
         """Let all replicas apply `command` exactly once. Return the result of `apply`, or raise its exception.
 
-        The call returns when this replica has applied the command. It continues through lost connections and expired
-        sessions. After `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may
-        still be applied, once. The same holds after a cancellation.
+        The call returns when this replica has applied the command. It continues through lost connections. After
+        `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may still be
+        applied, once. The same holds after a cancellation, `SessionExpired` and `ConnectTimeout`.
 
         A command from the block of a lock is not sent after the loss of that lock. With a `fence` from
         `held.fence()`, the servers also refuse a command that is already on its way. The call then raises `LockLost`.
 
         Raises `TypeError` if the command does not fit the annotations of `apply`, and `RequestTooLarge` if the command
         does not fit into a request. Raises `ResultLost` if the command was applied, but this replica was so far behind
-        that it has loaded a snapshot instead. For the rare `ConnectionLost`, see `coord_client.recipes.log`.
+        that it has loaded a snapshot instead.
 
         Raises `HistoryChanged` if the cluster's past changes during the call. Unless the error is `definite`, the
         restored state may contain the command."""

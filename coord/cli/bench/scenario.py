@@ -24,7 +24,8 @@ from coord.cli.bench.load import (
 )
 from coord.cli.bench.workloads import Workload, build, child_path, create_request, key_path, parent_path
 from coord_client._admin.four_letter_words import open_socket
-from coord_client._session.connection import Connection, Hello, Phase, Request, RequestState
+from coord_client._session.connection import Connection, Hello, Phase
+from coord_client._session.request import Request, RequestState
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH, Policy, policy_path

@@ -13,7 +13,7 @@ from coord.cli.subtrees.crdts import check_default_acl
 from coord.core.state.acl import is_admissible
 from coord_client import Client
 from coord_client._operations.transaction import Check
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.errors import InvalidAcl, NoAuth, NoNode, RequestTooLarge, error_for
 from coord_protocol.extensions import RaiseCountersRequest
 from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure

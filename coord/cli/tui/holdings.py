@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from coord_client import Actor, HoldingKind
-from coord_client._operations.receipts import is_receipt
 from coord_client.recipes._common.queueing import QUEUE_SUFFIX
 from coord_client.recipes._recognition import (
     CURATOR_PERMITS,
     CURATOR_QUEUE,
     has_identifier,
     identifier_in,
+    is_claim,
     is_curator_permit,
     is_party_member,
     is_permit,
@@ -29,9 +29,6 @@ from coord_protocol.paths import join, split
 
 LEASE_ID_PREFIX: Final = "#"
 """First character of the `Holding.id` of a session or lease without znodes. All other ids are paths."""
-
-NO_GROUPS: Final = frozenset({"", "taken"})
-"""Names of parents whose children are unrelated: the root, and the items that consumers of a queue have taken."""
 
 WITH_QUEUE: Final = frozenset({HoldingKind.LOCK, HoldingKind.ELECTION, HoldingKind.SEMAPHORE})
 
@@ -94,15 +91,14 @@ def holdings_of(leases: Iterable[LeaseInfo], data: Mapping[str, bytes]) -> list[
     """Return all holdings, in no particular order. Each znode is in at most one of them.
 
     `data` has the data of the znodes that `paths_to_read` names, as far as they have been read. Sessions without znodes
-    are included, with kind SESSION. The receipts of transactions are left out.
+    are included, with kind SESSION.
     """
     holdings = []
     directories: dict[str, list[QueuedZnode]] = {}
     for lease in leases:
-        znodes = [znode for znode in lease.znodes if not is_receipt(znode)]
-        if not znodes:
+        if not lease.znodes:
             holdings.append(Holding("", HoldingKind(lease.kind), (QueuedZnode("", lease),)))
-        for znode in znodes:
+        for znode in lease.znodes:
             parent, name = split(znode)
             identifier = identifier_in(data[znode]) if znode in data and has_identifier(name) else ""
             directories.setdefault(parent, []).append(QueuedZnode(znode, lease, identifier))
@@ -148,8 +144,7 @@ def _take_semaphore(
     """Remove and return the semaphore of coord or kazoo at `path`, or return None."""
     children, queue = directories[path], directories.get(path + QUEUE_SUFFIX, [])
     permits = int(data[path]) if is_permit_count(data.get(path, b"")) else 0
-    # The znodes of a double barrier have the same names as permits, but a barrier has no number of permits and no
-    # queue.
+    # The znodes of kazoo's double barrier are named like permits, but a barrier has no number of permits and no queue.
     if not ((permits or queue) and children and all(is_permit(child.basename) for child in children)):
         return None
     return Holding(path, HoldingKind.SEMAPHORE, _take(children, is_permit), _take(queue, is_queued), permits)
@@ -171,7 +166,9 @@ def _take_curator_semaphore(path: str, directories: Mapping[str, list[QueuedZnod
 
 
 def _holdings_below(path: str, children: list[QueuedZnode]) -> list[Holding]:
-    """Return the holdings that the children of `path` form: a group, or else a lock or election and single znodes."""
+    """Return the holdings that the children of `path` form: an item, a group, or a lock and single znodes."""
+    if len(children) == 1 and is_claim(children[0].znode):
+        return [Holding(path, HoldingKind.ITEM, children)]
     queue = _take(children, is_queued)
     # Other recipes name their znodes like permits, and may store other data than a name.
     children = [
@@ -189,7 +186,7 @@ def single_znode(child: QueuedZnode) -> Holding:
 
 
 def _is_group(path: str, children: Sequence[QueuedZnode]) -> bool:
-    if path.rpartition("/")[2] in NO_GROUPS:
+    if path == "/":  # the children of the root are unrelated
         return False
     owners = {child.lease.lease_id for child in children}
     return len(owners) > 1 or any(is_party_member(child.basename) for child in children)

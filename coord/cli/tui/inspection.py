@@ -4,6 +4,7 @@ A result is kept while its page is shown, and later reads fetch only what has ch
 """
 
 import json
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -27,10 +28,10 @@ from coord_client import Client, EventType, History, PastChange, Stat
 from coord_client._operations.pages import ChildPages
 from coord_client._runtime.concurrency import for_each
 from coord_client.recipes.log._layout import Layout, last_in
-from coord_client.recipes.queue import in_order
 from coord_client.recipes.replicated._repairs import RepairRefused, describe_machine
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join
+from coord_protocol.queues import DEAD, ITEMS, is_item_name
 
 MAX_LOCK_CHANGES: Final = 2000  # two for each holder
 MAX_NAMES: Final = 10_000  # of one directory; the newest are read
@@ -38,6 +39,8 @@ MAX_LISTED_BYTES: Final = 4096  # a longer value is read only for the selected z
 MAX_VERSIONS: Final = 50
 MAX_SHOWN_BYTES: Final = 16 * 1024  # of each version
 MAX_LINES: Final = 200  # of a value or of one change
+
+_is_kazoo_entry: Final = re.compile(r"entry-\d{3}-.+").fullmatch
 
 MAX_STATE_ZNODES: Final = 2500
 MAX_SNAPSHOT_ZNODES: Final = 4
@@ -122,13 +125,11 @@ async def _read_entry(client: Client, path: str, known: Entry | None) -> Entry:
 
 async def _summary(client: Client, path: str, stat: Stat, names: Sequence[str]) -> str:
     """Describe the queue, log or replicated object whose children include `names`; return "" for other znodes."""
-    if in_order(list(names[:10])):
+    if names and all(_is_kazoo_entry(name) or is_item_name(name) for name in names[:10]):
         return f"queue of {count(stat.num_children)}"
-    if "entries" in names and {"entries", "taken", "waiting", "attempts", "dead"}.issuperset(names):
-        entries = await client.exists(join(path, "entries"))
-        taken = await anext(_pages(client, join(path, "taken"))) if "taken" in names else []
-        busy = len({name.partition(".")[0] for name in taken})  # an item in `taken` can have a fence with a suffix
-        return f"queue of {count(entries.num_children if entries else 0)}, {count(busy)} taken"
+    if ITEMS in names and {ITEMS, DEAD}.issuperset(names):
+        items, dead = [await client.exists(join(path, name)) for name in (ITEMS, DEAD)]
+        return f"queue of {count(items.num_children if items else 0)}, {count(dead.num_children if dead else 0)} dead"
     if "log" in names and {"log", "checkpoint", "snapshots", "snapshot-lock", "consumers"}.issuperset(names):
         votes = await client.exists(join(path, "checkpoint"))
         if (position := await _last_position(client, join(path, "log"))) or votes:

@@ -21,7 +21,6 @@ from coord.cli.tui.events import Events, gap_event, tenure_events, znode_event
 from coord.cli.tui.holdings import WITH_QUEUE, Holding
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, ClusterView, ms_of
 from coord_client import Client, DeletionReason, EventType, History, PastChange
-from coord_client._operations.receipts import is_receipt
 from coord_client.recipes._common.queueing import QUEUE_SUFFIX
 from coord_client.recipes._recognition import CURATOR_PERMITS, CURATOR_QUEUE, is_curator_permit, is_permit, is_queued
 from coord_protocol.errors import CoordError, NoAuth
@@ -122,7 +121,7 @@ class HistoryFollower:
             self._events.add(gap_event(ms_of(found.items[0].time), NOT_LOADED))
         lost: dict[str, None] = {}
         for change in found.items:
-            if change.type not in (EventType.CREATED, EventType.DELETED) or is_receipt(change.path):
+            if change.type not in (EventType.CREATED, EventType.DELETED):
                 continue
             if (lock := _lock_of(change.path)) is not None:
                 self._changed.setdefault(lock, change.zxid - 1)

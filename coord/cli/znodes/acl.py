@@ -65,7 +65,7 @@ def set_(cluster: ClusterOptions, *, path: str, entries: tuple[ACL, ...], versio
         # The server replaces the scheme `auth` by the session's identities. A session on the operator socket has no
         # credentials, so this command makes the replacement itself.
         # Only a server knows the name that it gives to a SASL login.
-        replaced = None if client.session.credentials or cluster.logins else fix_up(entries, digests)
+        replaced = None if client.session.handshake.credentials or cluster.logins else fix_up(entries, digests)
         return await client.set_acl(path, replaced or entries, expected)
 
     stat = cluster.run(write, writes=True, or_as_operator=True)

@@ -15,6 +15,7 @@ These modules keep the state of connections:
 
     connection    the state of one connection
     connections   the table of all connections, and their watches
+    consumers     wakes the consumers that wait for an item of a queue
     sessions/     handshakes, signs of life, and the read-only mode
 
 These modules have shared types and helpers:

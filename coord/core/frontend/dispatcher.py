@@ -42,8 +42,10 @@ from coord.core.frontend.request import Caller, Request
 from coord.core.frontend.router import LONG_READ_BYTES, Router
 from coord.core.frontend.sessions.keep_alives import KeepAlives
 from coord.core.limits import Limit
+from coord.core.state import commands
 from coord_protocol.errors import Code
 from coord_protocol.frames import REQUEST_HEADER
+from coord_protocol.numbering import FIRST_NUMBERED_XID, NUMBERED_WRITES, WriteNumber, split_numbered
 
 LONG_MULTI_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 32 * 1024
 """Length in bytes above which a multi is decoded in steps. Decoding a shorter multi takes up to 5 ms."""
@@ -117,6 +119,8 @@ class Dispatcher:
             serve = self._entry_for_read(operation, handlers.reads.handlers[opcode])
         elif operation.kind is Kind.WRITE and opcode in handlers.writes:
             serve = self._entry_for_write(operation, handlers.writes[opcode])
+            if operation.runs_alone:
+                serve = partial(self._serve_alone, serve)
         else:
             assert opcode in handlers.connection, f"{opcode!r} has a row in `OPERATIONS`, but no handler of its kind"
             serve = partial(self._serve_control, operation, handlers.connection[opcode])
@@ -209,37 +213,51 @@ class Dispatcher:
     # Writes
 
     def _entry_for_write(self, operation: Operation, handler: WriteHandler) -> _Serve:
-        command_of, encode, command_in_steps = handler
+        command_of, encode, command_in_steps, encoder_for = handler
         clock, router, listener = self._clock, self._router, self._listener
 
         def serve_write(connection: Connection, xid: int, frame: bytes) -> Served:
             """Propose the command of a write, unless a backend serves the write."""
+            caller, queue, number = connection.caller, connection.queue, None
+            if xid >= FIRST_NUMBERED_XID and caller.has_extensions and operation.opcode in NUMBERED_WRITES:
+                frame, number = split_numbered(frame)
             if router.with_own_data and (backend := self._mounted.backend_for_write(operation, frame)):
-                return self._serve_by_backend(operation, backend, connection, xid, frame)
-            queue = connection.queue
+                return self._serve_by_backend(operation, backend, connection, xid, frame, number)
             if len(frame) > LONG_WRITE_BYTES:
                 if len(frame) > LONG_MULTI_BYTES and command_in_steps is not None:
-                    return self._serve_long_write(operation, handler, connection, xid, frame)
+                    return self._serve_long_write(operation, handler, connection, xid, frame, number)
                 queue.longest_write = max(queue.longest_write, len(frame))
-            observer = None if listener is None else listener.on_request(connection.caller, operation, frame)
+            observer = None if listener is None else listener.on_request(caller, operation, frame)
             try:
-                command, operations = command_of(connection.caller, frame)
+                command, operations = command_of(caller, frame)
             except REFUSALS as error:
                 self._refuse_write(connection, xid, observer, error)
                 return FAST
-            slot = Slot(connection, xid, clock.now, encode, observer)
+            if number is not None:
+                command = commands.numbered(command, number.number, number.acknowledged)
+            slot = Slot(connection, xid, clock.now, encoder_for(caller, frame) if encoder_for else encode, observer)
             queue.pending.append(slot)
             self._replies.propose(slot, command, slot, operations)
             return FAST
 
         return serve_write
 
+    def _serve_alone(self, serve: _Serve, connection: Connection, xid: int, frame: bytes) -> Served:
+        self._touch(connection)
+        return connection.block() if connection.queue.pending else serve(connection, xid, frame)
+
     def _refuse_write(self, connection: Connection, xid: int, observer: Observer | None, error: Exception) -> None:
         self._touch(connection)  # no command of this request tells the log that the client is alive
         Reply(self._context, connection, xid, observer).refuse(error)
 
     def _serve_long_write(
-        self, operation: Operation, handler: WriteHandler, connection: Connection, xid: int, frame: bytes
+        self,
+        operation: Operation,
+        handler: WriteHandler,
+        connection: Connection,
+        xid: int,
+        frame: bytes,
+        number: WriteNumber | None,
     ) -> Served:
         """Decode a write in steps, as soon as all earlier requests of its connection are answered."""
         queue, in_steps = connection.queue, handler.command_in_steps
@@ -257,6 +275,8 @@ class Dispatcher:
             except REFUSALS as error:
                 self._refuse_write(connection, xid, observe(), error)
                 return
+            if number is not None:
+                command = commands.numbered(command, number.number, number.acknowledged)
             assert not queue.pending, "later requests wait until this request is decoded"
             queue.longest_write = len(frame)
             slot = Slot(connection, xid, self._clock.now, handler.encode, observe())
@@ -269,10 +289,18 @@ class Dispatcher:
     # Other requests
 
     def _serve_by_backend(
-        self, operation: Operation, backend: Backend, connection: Connection, xid: int, frame: bytes
+        self,
+        operation: Operation,
+        backend: Backend,
+        connection: Connection,
+        xid: int,
+        frame: bytes,
+        number: WriteNumber | None = None,
     ) -> Served:
         self._touch(connection)
-        return self._mounted.write(backend, connection, operation, xid, frame)
+        return self._mounted.write(
+            backend, connection, operation, xid, Request(connection.caller, operation.opcode, frame, number)
+        )
 
     def _serve_control(
         self, operation: Operation, handler: ConnectionHandler, connection: Connection, xid: int, frame: bytes

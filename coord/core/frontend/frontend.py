@@ -21,6 +21,7 @@ from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.connection import Connection, Phase
 from coord.core.frontend.connections import Connections
+from coord.core.frontend.consumers import ConsumerWakeups
 from coord.core.frontend.dispatcher import Dispatcher, Handlers
 from coord.core.frontend.events import ClientEvent
 from coord.core.frontend.flow.backlog import Backlog
@@ -32,6 +33,7 @@ from coord.core.frontend.flow.read_scheduler import ReadScheduler
 from coord.core.frontend.flow.reply_queue import ReplyQueue
 from coord.core.frontend.gates import Gates, OutputBarrier
 from coord.core.frontend.handlers.authentication import Authentication
+from coord.core.frontend.handlers.claims import claim_handler
 from coord.core.frontend.handlers.control import ControlRequests
 from coord.core.frontend.handlers.leases import LeaseWrites
 from coord.core.frontend.handlers.reads import ReadHandler
@@ -56,6 +58,7 @@ from coord.core.frontend.sessions.keep_alives import KeepAlives
 from coord.core.frontend.sessions.read_only import ReadOnlyMode
 from coord.core.frontend.view import TreeView, View
 from coord.core.state.machine import Machine
+from coord_protocol.requests import OpCode
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +113,7 @@ class Frontend:
         """Other packages use this only to count and list the connections."""
         self.watches = connections.watches
         machine.use_watches(self.watches)
+        self._consumers = ConsumerWakeups(machine, self.watches, clock)
         self._backlog = backlog = Backlog(connections, output, config.limits.max_waiting_bytes)
         self._keep_alives = keep_alives = KeepAlives(config.timing.tick, clock, machine, queue, connections, output)
         self.on_committed = keep_alives.on_committed
@@ -144,6 +148,7 @@ class Frontend:
             writes={
                 **write_handlers(mounted.check_transactional, config.limits.multi_operations),
                 **LeaseWrites(machine).handlers,
+                OpCode.CLAIM: claim_handler(connections),
             },
             connection={**control.handlers, **self._logins.handlers},
             external=features.handlers,
@@ -230,6 +235,8 @@ class Frontend:
             if self._backlog.has_work:
                 self._intake.serve_scheduled()
             self._fair_queue.admit()
+            if self._consumers.checks:
+                self._consumers.tick()
         if self._keep_alives.touched:
             self._keep_alives.propose()
 
@@ -248,6 +255,8 @@ class Frontend:
         if has_requests or self._output.has_more() or self.watches.dropped:
             return self._context.clock.now
         deadline = min(self._keep_alives.next_deadline(), self._deadlines.next_deadline())
+        if may_serve and self._consumers.checks:
+            deadline = min(deadline, self._consumers.next_deadline())
         if connections.without_handshake:
             deadline = min(deadline, self._handshakes.next_deadline())
         return deadline if connections.has_leader else min(deadline, self.read_only.next_deadline())
@@ -271,10 +280,13 @@ class Frontend:
                 self.connections.close(connection)
 
     def on_applied(self) -> None:
-        """React to a completely applied entry batch: disconnect departed clients, and update the routes."""
+        """React to a completely applied entry batch: disconnect departed clients, update the routes, and wake
+        consumers."""
         if self._context.machine.departed:
             self.connections.close_departed()
         self._router.update()
+        if self._context.machine.tree.queues.freed:
+            self._consumers.on_applied()
         if self.connections.without_leader:
             self._handshakes.continue_waiting()
         if (latency := self._replies.take_latency()) is not None:

@@ -103,13 +103,14 @@ class MountedRequests:
                 " separately",
             )
 
-    def write(self, backend: Backend, connection: Connection, operation: Operation, xid: int, frame: bytes) -> Served:
+    def write(
+        self, backend: Backend, connection: Connection, operation: Operation, xid: int, request: Request
+    ) -> Served:
         """Give a write to `Backend.serve`, unless it must wait for the earlier requests of its connection."""
-        queue = connection.queue
+        queue, frame = connection.queue, request.frame
         if queue.pending and queue.pending[-1].backend is not backend:
             return connection.block()
         reply = self._context.reply_to(connection, operation, xid, frame, backend)
-        request = Request(connection.caller, operation.opcode, frame)
         reply.run(partial(self._check_and_serve, backend, operation), request)
         if queue.pending and len(frame) > LONG_WRITE_BYTES:
             queue.longest_write = max(queue.longest_write, len(frame))

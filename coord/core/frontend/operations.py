@@ -12,7 +12,7 @@ from typing import Final
 
 from coord.core.frontend.request import BODY
 from coord.core.state.acl import ADMIN, CREATE, DELETE, WRITE
-from coord_protocol import extensions, requests
+from coord_protocol import extensions, numbering, queues, requests
 from coord_protocol.errors import MarshallingError
 from coord_protocol.jute import Record
 from coord_protocol.multi import iterate_multi_read_request
@@ -55,14 +55,6 @@ def _first_path(frame: bytes) -> list[str]:
         return [requests.SyncRequest.decode_from(frame, BODY)[0].path or "/"]  # this record has only a path
     except MarshallingError:
         return []
-
-
-def _paths_of_range(frame: bytes) -> list[str]:
-    try:
-        request = extensions.ChildrenRangeRequest.decode(frame, BODY)
-    except MarshallingError:
-        return []
-    return [request.path or "/", request.unless_in] if request.unless_in else [request.path or "/"]
 
 
 def _paths_of_multi_read(frame: bytes) -> Iterator[str]:
@@ -161,7 +153,7 @@ _ROWS: Final = (
     _read(OpCode.GET_CHILDREN, requests.GetChildrenRequest, _first_path, ReplySize.CHILDREN),
     _read(OpCode.GET_CHILDREN2, requests.GetChildrenRequest, _first_path, ReplySize.CHILDREN),
     _read(OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest, _first_path),
-    _read(OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest, _paths_of_range),
+    _read(OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest, _first_path),
     _read(OpCode.GET_ACL, requests.GetACLRequest, _first_path),
     _read(OpCode.GET_ALL_CHILDREN_NUMBER, requests.GetAllChildrenNumberRequest, _first_path, shows_descendants=True),
     _read(OpCode.MULTI_READ, None, _paths_of_multi_read),
@@ -174,6 +166,7 @@ _ROWS: Final = (
     _write(OpCode.DELETE, requests.DeleteRequest, DELETE),
     _write(OpCode.SET_DATA, requests.SetDataRequest, WRITE),
     _write(OpCode.SET_ACL, requests.SetACLRequest, ADMIN),
+    _write(OpCode.CLAIM, queues.ClaimRequest, DELETE),
     # Only the log can apply a multi atomically, so it is never routed. Its handler checks each path as it decodes it.
     Operation(OpCode.MULTI, Kind.WRITE, is_audited=True),
     # The SDK's request for CRDT znodes also reads them. It counts as a write, so that it keeps its order with writes.
@@ -199,6 +192,8 @@ _ROWS: Final = (
     ),
     Operation(OpCode.CLOSE_SESSION, Kind.CONTROL, is_cheap=True, works_without_quorum=True, works_without_session=True),
     Operation(OpCode.NAME_SESSION, Kind.WRITE, extensions.NameSessionRequest),
+    # The reply to a recall may have megabytes, so a client cannot pipeline recalls.
+    Operation(OpCode.RECALL, Kind.WRITE, numbering.RecallRequest, runs_alone=True),
     _read(OpCode.GET_EPHEMERALS, requests.GetEphemeralsRequest),
     _read(OpCode.WHO_AM_I, None),
     # Leases. The lease clock does not advance without a leader, so a read would then report wrong remaining times.
@@ -234,6 +229,10 @@ _ROWS: Final = (
     # Parts of a multi or of a reply, and transactions that ZooKeeper creates itself.
     Operation(OpCode.CHECK, Kind.UNSERVED),
     Operation(OpCode.RAISE_COUNTERS, Kind.UNSERVED),
+    Operation(OpCode.ENSURE_PATH, Kind.UNSERVED),
+    Operation(OpCode.ADD, Kind.UNSERVED),
+    Operation(OpCode.SETTLE, Kind.UNSERVED),
+    Operation(OpCode.CREATE_DELAYED, Kind.UNSERVED),
     Operation(OpCode.ERROR, Kind.UNSERVED),
     Operation(OpCode.NOTIFICATION, Kind.UNSERVED),
     Operation(OpCode.CREATE_SESSION, Kind.UNSERVED),

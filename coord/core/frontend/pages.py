@@ -17,7 +17,6 @@ from coord.core.state.leases import Lease
 from coord.core.state.machine import Machine
 from coord.core.state.sorted_children import SortedChildren
 from coord.core.state.tree import ROOT
-from coord.core.state.znode import Znode
 from coord_protocol.extensions import ChildrenPage, ChildrenRange, ChildrenRangeRequest, LeaseInfo, LeaseListResponse
 from coord_protocol.paths import join
 
@@ -100,14 +99,13 @@ class Page:
         return self._items >= MAX_PAGE_ITEMS or self._characters >= MAX_PAGE_CHARACTERS or self._viewer.is_spent
 
 
-def range_of(children: SortedChildren, request: ChildrenRangeRequest, excluded: Znode | None) -> ChildrenRange:
-    """Return a range of sorted children. `excluded` is the znode at `request.unless_in`.
+def range_of(children: SortedChildren, request: ChildrenRangeRequest) -> ChildrenRange:
+    """Return a range of sorted children.
 
     The limits of work do not apply to the first two children, so that a client can read a long list in several ranges,
     however small the limits are. Each range begins with the last child of the previous range.
     """
-    below, other_below = join(request.path or ROOT, ""), join(request.unless_in or ROOT, "")
-    others, texts = (excluded and excluded.children) or (), request.containing.split("/", _MAX_TEXTS)
+    below, texts = join(request.path or ROOT, ""), request.containing.split("/", _MAX_TEXTS)
     if len(texts) > _MAX_TEXTS:
         return ChildrenRange([], is_cut=True)
     names: list[str] = []
@@ -117,10 +115,10 @@ def range_of(children: SortedChildren, request: ChildrenRangeRequest, excluded: 
         if len(names) >= request.limit:
             break
         name = path[len(below) :]
-        work += (len(name) + _WORK_PER_NAME) * (len(texts) + 1) + len(other_below)
+        work += (len(name) + _WORK_PER_NAME) * (len(texts) + 1)
         if examined > 1 and (work > MAX_RANGE_WORK or len(names) >= MAX_PAGE_ITEMS):
             return ChildrenRange(names, is_cut=True)
-        if other_below + name not in others and any(text in name for text in texts):
+        if any(text in name for text in texts):
             work += _WORK_PER_LISTED_CHARACTER * len(name)
             if examined > 1 and work > MAX_RANGE_WORK:
                 return ChildrenRange(names, is_cut=True)

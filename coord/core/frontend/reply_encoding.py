@@ -9,14 +9,14 @@ import struct
 from collections.abc import Callable
 from functools import lru_cache
 
-from coord.core.state.outcomes import Created, MultiDone, MultiFailed, Outcome
+from coord.core.state.outcomes import Created, MultiDone, MultiFailed, Outcome, Recalled
+from coord.core.state.reply_bodies import encoded_path, multi_body
 from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ExtensionFailure
-from coord_protocol.frames import LENGTH
-from coord_protocol.multi import END, encode_multi_failure, encode_result
+from coord_protocol.numbering import RecalledOutcome, RecallResponse
 from coord_protocol.records import STAT_STRUCT, KeeperState, WatcherEvent
-from coord_protocol.requests import OpCode, SetSASLResponse
+from coord_protocol.requests import SetSASLResponse
 
 EncodeOutcome = Callable[[int, int, Outcome], bytes]
 """Encodes the reply to a write: (xid, zxid, outcome of the command) → frame."""
@@ -84,8 +84,7 @@ def created(xid: int, zxid: int, outcome: Outcome) -> bytes:
     if type(outcome) is Code:
         return error(xid, zxid, outcome)
     assert isinstance(outcome, Created)
-    path = outcome.path.encode()
-    return ok(xid, zxid, LENGTH.pack(len(path)) + path)
+    return ok(xid, zxid, encoded_path(outcome))
 
 
 def created2(xid: int, zxid: int, outcome: Outcome) -> bytes:
@@ -93,28 +92,21 @@ def created2(xid: int, zxid: int, outcome: Outcome) -> bytes:
     if type(outcome) is Code:
         return error(xid, zxid, outcome)
     assert isinstance(outcome, Created)
-    path = outcome.path.encode()
-    return ok(xid, zxid, LENGTH.pack(len(path)) + path + outcome.znode.stat_bytes())
+    return ok(xid, zxid, encoded_path(outcome) + outcome.znode.stat_bytes())
 
 
 def multi(xid: int, zxid: int, outcome: Outcome) -> bytes:
     """Encode the reply to multi. If it failed, the header has no error code; the body says which operation failed."""
     if type(outcome) is Code:
         return error(xid, zxid, outcome)
-    if isinstance(outcome, MultiFailed):
-        return ok(xid, zxid, encode_multi_failure(outcome.count, outcome.position, outcome.code))
-    assert isinstance(outcome, MultiDone)
-    return ok(xid, zxid, b"".join([_multi_result(*result) for result in outcome.results]), END)
+    assert isinstance(outcome, MultiDone | MultiFailed)
+    return ok(xid, zxid, multi_body(outcome))
 
 
-def _multi_result(opcode: int, result: Outcome) -> bytes:
-    """Encode the result of one operation with this opcode (`coord.core.frontend.handlers.writes`)."""
-    if type(result) is Znode:
-        return encode_result(OpCode.SET_DATA, result.stat_bytes())
-    if type(result) is not Created:
-        return encode_result(opcode)
-    path = result.path.encode()
-    body = LENGTH.pack(len(path)) + path
-    if opcode == OpCode.CREATE:
-        return encode_result(OpCode.CREATE, body)
-    return encode_result(OpCode.CREATE2, body + result.znode.stat_bytes())
+def recalled(xid: int, zxid: int, outcome: Outcome) -> bytes:
+    """Encode the reply to recall."""
+    if type(outcome) is Code:
+        return error(xid, zxid, outcome)
+    assert isinstance(outcome, Recalled)
+    outcomes = [RecalledOutcome(each.number, each.zxid, each.code, each.body) for each in outcome.outcomes]
+    return ok(xid, zxid, RecallResponse(outcomes).encode())

@@ -7,6 +7,7 @@ import msgspec
 from coord.core.frontend.inputs import ConnectionId
 from coord.core.state.acl import Identity
 from coord_protocol.errors import Code
+from coord_protocol.numbering import WriteNumber
 
 BODY: Final = 8
 """Offset of the record in the frame of a request, after the xid and the opcode."""
@@ -66,6 +67,9 @@ class Request(msgspec.Struct, frozen=True):
 
     frame: bytes
     """The request's bytes, without their length. The record begins at `BODY`."""
+
+    number: WriteNumber | None = None
+    """The end of a numbered write, which `frame` does not include."""
 
 
 class RequestRefused(Exception):

@@ -115,6 +115,8 @@ def fix_up(acl: Acl, identities: tuple[Identity, ...]) -> Acl | None:
     """
     if acl == OPEN:
         return OPEN
+    if isinstance(acl, LongAcl):  # the result of an earlier call
+        return acl
     if any(entry.scheme == "auth" for entry in acl):
         return _fix_up(acl, identities)  # not cached: the cache would keep the identities of ended sessions
     return (_remembered_fix_up if _is_small(acl) else _fix_up)(acl, ())

@@ -21,9 +21,15 @@ from coord.core.state.commands import (
     BLOCK_HEAD,
     BODIES,
     EXTRAS,
+    FIRST_WITHOUT_SESSION,
     HEAD,
+    KINDS_IN_MULTI,
+    KINDS_WITH_PATH_AND_BODY,
+    LIKE_CREATE,
     MAX_BLOCK_BYTES,
     MAX_BLOCK_COUNT,
+    NUMBERS,
+    ONLY_IN_MULTI,
     OPCODE,
     CommandKind,
 )
@@ -39,9 +45,16 @@ _MAX_NUMBER: Final = (1 << 63) - 1
 _unpack_head: Final = struct.Struct("<BI16xii").unpack_from
 """Unpacks a command's `HEAD` without the session and the epoch, which may have any value."""
 
+_NUMBERED: Final = int(CommandKind.NUMBERED)
 _WITH_DATA: Final = frozenset({CommandKind.CREATE, CommandKind.SET_DATA})
 _ON_PATHS: Final = _WITH_DATA | {CommandKind.DELETE}
 _IN_MULTI: Final = _ON_PATHS | {CommandKind.CHECK}
+_UNNUMBERED: Final = frozenset(
+    {
+        *(CommandKind.NUMBERED, CommandKind.RECALL, CommandKind.CLOSE_SESSION),
+        *(CommandKind.CHANGE_MEMBERS, CommandKind.LEASE_KEEP_ALIVE),
+    }
+)
 
 
 _ERRORS: Final = (
@@ -132,6 +145,8 @@ def _check_commands(
             yield
         if is_multi:
             offset += OPCODE.size
+        elif block[offset] == _NUMBERED:
+            offset = _skip_number(block, offset)
         kind, size, number, path_length = _unpack_head(block, offset)
         body = offset + HEAD.size
         offset += size
@@ -151,14 +166,15 @@ def _check_commands(
             if path_length:
                 raise ValueError("a multi with a path of its own")
             yield from _check_commands(block, body, offset, sender, level, is_multi=True)
-        elif is_multi and kind not in (CommandKind.CREATE, CommandKind.RAISE_COUNTERS):
+        elif is_multi and kind not in KINDS_IN_MULTI:
             raise ValueError(f"kind {kind} in a multi")
-        elif kind == CommandKind.RAISE_COUNTERS and not is_multi:
+        elif kind in ONLY_IN_MULTI and not is_multi:
             raise ValueError(f"kind {kind} outside a multi")
         elif kind in BODIES:
-            if path_length:
-                raise ValueError(f"kind {kind} with a path")
-            _check_body(kind, block[body:offset], sender, level)
+            if not 0 <= path_length <= (offset - body if kind in KINDS_WITH_PATH_AND_BODY else 0):
+                raise ValueError(f"kind {kind} with a path of {path_length} bytes")
+            commands.decode_path(block, body, path_length)
+            _check_body(kind, block[body + path_length : offset], sender, level)
         else:
             again = _encode_again(kind, block, body, offset, number, path_length, sender)
             if path_length != _unpack_head(again)[-1] or block[body:offset] != again[HEAD.size :]:
@@ -167,6 +183,16 @@ def _check_commands(
     if offset != end:
         raise ValueError(f"{offset - end} bytes are missing")
     return count
+
+
+def _skip_number(block: bytes, offset: int) -> int:
+    """Check the frame of a numbered command, and return the offset of the command in it."""
+    inner = offset + HEAD.size + NUMBERS.size
+    _, size, _, path_length = _unpack_head(block, offset)
+    kind, inner_size, _, _ = _unpack_head(block, inner)
+    if path_length or offset + size != inner + inner_size or kind >= FIRST_WITHOUT_SESSION or kind in _UNNUMBERED:
+        raise ValueError(f"a numbered command of kind {kind} and {inner_size} bytes")
+    return inner
 
 
 def _check_body(kind: int, encoded: bytes, sender: int, level: int) -> None:
@@ -189,7 +215,7 @@ def _encode_again(kind: int, data: bytes, body: int, end: int, number: int, path
     The caller compares the body and the path length, so the other fields of the result's head are arbitrary.
     """
     match kind:
-        case CommandKind.CREATE:
+        case _ if kind in LIKE_CREATE:
             path, content, acl, mode, lease, ttl_ms = commands.decode_create(data, body, end, number, path_length)
             return commands.create(0, 0, path, content, acl, mode, lease, ttl_ms=ttl_ms)
         case CommandKind.SET_ACL:

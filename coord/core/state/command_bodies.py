@@ -13,6 +13,9 @@ import msgspec
 from msgspec import Meta
 
 from coord.core.state.acl import MAX_ID_LENGTH
+from coord.core.state.znode import MAX_ZNODE_TTL_MS
+from coord_protocol.extensions import MAX_NUMBER_LENGTH
+from coord_protocol.queues import MAX_TEXT_LENGTH, Settlement
 
 # Limits of what clients may store besides znodes: every member holds these values in memory, and the lists of leases
 # show them.
@@ -31,6 +34,9 @@ _UInt64 = Annotated[int, Meta(ge=0)]  # msgpack has no larger integers
 _Ttl = Annotated[int, Meta(ge=0, le=MAX_LEASE_TTL_MS)]
 _Name = Annotated[str, Meta(max_length=MAX_NAME_LENGTH)]
 _IdentityPart = Annotated[str, Meta(max_length=MAX_ID_LENGTH)]
+_Delay = Annotated[int, Meta(ge=0, le=MAX_ZNODE_TTL_MS)]
+_Text = Annotated[str, Meta(max_length=MAX_TEXT_LENGTH)]
+_Number = Annotated[str, Meta(max_length=MAX_NUMBER_LENGTH)]
 
 _SHORT_LIST: Final = Meta(max_length=10_000)
 """Limit for the lists that a leader creates, far above their real length. A body is decoded without a pause."""
@@ -42,7 +48,7 @@ class Body(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The arguments of a rare command."""
 
     def encode(self) -> bytes:
-        """Return the body as a msgpack map. The values are not checked."""
+        """Return the body in msgpack. The values are not checked."""
         return msgspec.msgpack.encode(self)
 
     @classmethod
@@ -82,6 +88,36 @@ class EndLease(Body, frozen=True):
     """The id of the lease to end. An operator may also give the id of a session."""
 
     lease: Int64
+
+
+class Recall(Body, frozen=True):
+    """The number below which the client has the outcomes of its writes."""
+
+    acknowledged: Int64
+
+
+class Add(Body, frozen=True, array_like=True):
+    """An addition: see `AddRequest`."""
+
+    amount: _Number
+    default: _Number
+    is_float: bool
+
+
+class Claim(Body, frozen=True, array_like=True):
+    """A claim of an item: see `ClaimRequest`."""
+
+    holder: _Text
+    retry_delay_ms: _Delay
+    only_new: bool = False
+
+
+class Settle(Body, frozen=True, array_like=True):
+    """The end of a claim: see `SettleRequest`."""
+
+    how: Settlement
+    delay_ms: _Delay
+    error: _Text
 
 
 class CreateSession(Body, frozen=True):

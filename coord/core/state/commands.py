@@ -21,8 +21,10 @@ The frequent commands have packed bodies:
     SET_DATA          path · data
     SET_ACL           path · acl
     RAISE_COUNTERS    path · creates i64; `number` is the new version
-    MULTI             commands CREATE, DELETE, SET_DATA, CHECK, RAISE_COUNTERS; their session fields are ignored and
-                      returned unchanged with the results
+    ENSURE_PATH       as CREATE
+    CREATE_DELAYED    as CREATE with a TTL, which is the delay
+    MULTI             commands of the `KINDS_IN_MULTI`; their session fields are ignored
+    NUMBERED          number i64 · acknowledged i64 · a command of the same session, whose outcome is remembered
     CLOSE_SESSION     –
     ERASE_HISTORY     –
     LEASE_KEEP_ALIVE  ids i64 …
@@ -33,7 +35,8 @@ znode. An empty list is therefore encoded as one byte, NO_ENTRIES. A text is a u
 UTF-8.
 
 The other commands have bodies in msgpack. The body of MERGE is a `Delta` (`coord.core.crdt`), and `BODIES` has the
-remaining types. In a command without a session, session and epoch are 0.
+remaining types. In ADD, CLAIM and SETTLE, a path precedes the body. In a command without a session, session and epoch
+are 0.
 
 `coord.core.state.feature_levels` defines the feature level that each kind of command needs.
 """
@@ -77,6 +80,13 @@ class CommandKind(IntEnum):
     CHANGE_MEMBERS = 13
     RAISE_COUNTERS = 14
     ERASE_HISTORY = 15
+    NUMBERED = 16
+    RECALL = 17
+    ENSURE_PATH = 18
+    ADD = 19
+    CLAIM = 20
+    SETTLE = 21
+    CREATE_DELAYED = 22
 
     CREATE_SESSION = 32
     ATTACH_SESSION = 33
@@ -99,6 +109,10 @@ BODIES: Final[dict[int, type[bodies.Body]]] = {
     CommandKind.LEASE_REVOKE: bodies.EndLease,
     CommandKind.END_LEASE: bodies.EndLease,
     CommandKind.CHANGE_MEMBERS: MembersChange,
+    CommandKind.RECALL: bodies.Recall,
+    CommandKind.ADD: bodies.Add,
+    CommandKind.CLAIM: bodies.Claim,
+    CommandKind.SETTLE: bodies.Settle,
     CommandKind.CREATE_SESSION: bodies.CreateSession,
     CommandKind.ATTACH_SESSION: bodies.AttachSession,
     CommandKind.INIT_CLUSTER: bodies.InitCluster,
@@ -112,13 +126,22 @@ BODIES: Final[dict[int, type[bodies.Body]]] = {
 }
 """Type of the body of each rare command."""
 
-_KINDS_IN_MULTI: Final = frozenset(
-    {CommandKind.CREATE, CommandKind.DELETE, CommandKind.SET_DATA, CommandKind.CHECK, CommandKind.RAISE_COUNTERS}
-)
+KINDS_WITH_PATH_AND_BODY: Final = frozenset({CommandKind.ADD, CommandKind.CLAIM, CommandKind.SETTLE})
 
-_GROWING: Final = frozenset(
-    {CommandKind.CREATE, CommandKind.SET_DATA, CommandKind.SET_ACL, CommandKind.LEASE_GRANT, CommandKind.NAME_SESSION}
+LIKE_CREATE: Final = frozenset({CommandKind.CREATE, CommandKind.ENSURE_PATH, CommandKind.CREATE_DELAYED})
+
+ONLY_IN_MULTI: Final = frozenset(
+    {
+        *(CommandKind.CHECK, CommandKind.RAISE_COUNTERS, CommandKind.ENSURE_PATH),
+        *(CommandKind.ADD, CommandKind.SETTLE, CommandKind.CREATE_DELAYED),
+    }
 )
+KINDS_IN_MULTI: Final = ONLY_IN_MULTI | {CommandKind.CREATE, CommandKind.DELETE, CommandKind.SET_DATA}
+
+_GROWING: Final = LIKE_CREATE | {
+    *(CommandKind.SET_DATA, CommandKind.SET_ACL, CommandKind.ADD),
+    *(CommandKind.LEASE_GRANT, CommandKind.NAME_SESSION),
+}
 """Kinds of commands that can enlarge the state, and so need disk space beyond their own log entry."""
 
 FIRST_WITHOUT_SESSION: Final = 32
@@ -132,6 +155,9 @@ LENGTH_OF_COMMAND: Final = struct.Struct("<I")  # at offset 1 of a command
 
 OPCODE: Final = struct.Struct("<i")
 """The opcode of the client's request, which precedes each operation of a multi."""
+
+NUMBERS: Final = struct.Struct("<qq")
+"""The start of the body of a numbered command: see `WriteNumber`."""
 
 _EXTRAS: Final = struct.Struct("<qI")
 _NUMBER: Final = struct.Struct("<q")
@@ -189,8 +215,9 @@ class CannotApply(CoordError):
 def describe(command: bytes) -> str:
     """Return a one-line description of a command for error messages: kind, path, session and length."""
     try:
+        command = command[without_number(command, 0) :]
         kind, length, session, _, _, path_length = HEAD.unpack_from(command)
-    except struct.error:
+    except (struct.error, IndexError):
         return f"{len(command)} bytes that are not a command"
     name = CommandKind(kind).name if kind in CommandKind._value2member_map_ else f"kind {kind}"
     path_end = HEAD.size + min(max(path_length, -1 - path_length), MAX_DESCRIBED_BYTES)
@@ -283,8 +310,9 @@ def create(
     lease: int = 0,
     *,
     ttl_ms: int = 0,
+    kind: int = CommandKind.CREATE,
 ) -> bytes:
-    """Return a create command.
+    """Return a create command, or a command of another `kind` with the same fields.
 
     `mode` holds ZooKeeper's flags. An unknown mode is encoded as `NO_SUCH_MODE`, and is refused when it is applied.
     `lease` is the id of the lease that will own the znode, or 0. `ttl_ms` is the TTL for the `TTL_MODES`.
@@ -294,9 +322,9 @@ def create(
     number = mode if 0 <= mode <= TTL_MODES[-1] or mode == AUTOMATIC else NO_SUCH_MODE
     raw_acl = _encode_acl(acl)
     if not lease_or_ttl and not raw_acl:
-        return _on_path(CommandKind.CREATE, session, epoch, number, path, data)
+        return _on_path(kind, session, epoch, number, path, data)
     extras = _EXTRAS.pack(lease_or_ttl, len(raw_acl)) + raw_acl
-    return _on_path(CommandKind.CREATE, session, epoch, number | EXTRAS, path, data, extras)
+    return _on_path(kind, session, epoch, number | EXTRAS, path, data, extras)
 
 
 def refused(session: int, epoch: int, reason: int = NO_SUCH_MODE) -> bytes:
@@ -312,6 +340,7 @@ def kinds_and_paths(data: bytes) -> Iterator[tuple[int, str]]:
         count = BLOCK_HEAD.unpack_from(data, offset)[3]
         offset += BLOCK_HEAD.size
         for _ in range(count):
+            offset = without_number(data, offset)
             kind, length, *_ = HEAD.unpack_from(data, offset)
             start = offset + HEAD.size + OPCODE.size if kind == CommandKind.MULTI and length > HEAD.size else offset
             path_length = HEAD.unpack_from(data, start)[-1]
@@ -326,11 +355,15 @@ def without_growth(before: bytes) -> bytes:
     encoded = []
     offset = BLOCK_HEAD.size
     for _ in range(count):
-        kind, length, session, epoch, _, _ = HEAD.unpack_from(before, offset)
-        command = before[offset : offset + length]
-        grows = kind in _GROWING or (kind == CommandKind.MULTI and _has_growing_operation(command))
-        encoded.append(refused(session, epoch, NO_SPACE) if grows else command)
-        offset += length
+        start = without_number(before, offset)
+        kind, length, session, epoch, _, _ = HEAD.unpack_from(before, start)
+        command = before[start : start + length]
+        if kind in _GROWING or (kind == CommandKind.MULTI and _has_growing_operation(command)):
+            command = refused(session, epoch, NO_SPACE)
+        if start > offset:
+            command = numbered(command, *NUMBERS.unpack_from(before, offset + HEAD.size))
+        encoded.append(command)
+        offset = start + length
     return block(member, incarnation, first_seq, encoded)
 
 
@@ -343,6 +376,36 @@ def _has_growing_operation(multi: bytes) -> bool:
             return True
         offset += length
     return False
+
+
+def numbered(command: bytes, number: int, acknowledged: int) -> bytes:
+    """Return a command that applies `command`, and remembers its outcome (`coord.core.state.remembered`)."""
+    _, length, session, epoch, _, _ = HEAD.unpack_from(command)
+    head = HEAD.pack(CommandKind.NUMBERED, HEAD.size + NUMBERS.size + length, session, epoch, 0, 0)
+    return b"".join((head, NUMBERS.pack(number, acknowledged), command))
+
+
+def without_number(data: bytes, offset: int) -> int:
+    """Return the offset of the command that the command at `offset` numbers; `offset` itself for other commands."""
+    return offset + HEAD.size + NUMBERS.size if data[offset] == CommandKind.NUMBERED else offset
+
+
+def recall(session: int, epoch: int, acknowledged: int) -> bytes:
+    return _with_body(CommandKind.RECALL, bodies.Recall(acknowledged), session, epoch)
+
+
+def add(session: int, epoch: int, path: str, body: bodies.Add) -> bytes:
+    """Return an addition. Allowed only as part of a multi."""
+    return _with_body(CommandKind.ADD, body, session, epoch, path)
+
+
+def claim(session: int, epoch: int, directory: str, body: bodies.Claim) -> bytes:
+    return _with_body(CommandKind.CLAIM, body, session, epoch, directory)
+
+
+def settle(session: int, epoch: int, path: str, body: bodies.Settle) -> bytes:
+    """Return the end of the claim whose znode is `path`. Allowed only as part of a multi."""
+    return _with_body(CommandKind.SETTLE, body, session, epoch, path)
 
 
 def delete(session: int, epoch: int, path: str, version: int) -> bytes:
@@ -385,9 +448,7 @@ def set_acl(session: int, epoch: int, path: str, acl: Sequence[tuple[int, str, s
 def multi(session: int, epoch: int, operations: Sequence[tuple[int, bytes]]) -> bytes:
     """Return a multi: either all of `operations` are applied, or none. Each operation is a pair of the opcode
     of the client's request and the command. The opcode determines the form of the result."""
-    assert all(operation[0] in _KINDS_IN_MULTI for _, operation in operations), (
-        "a multi contains only create, delete, set_data, check and raise_counters"
-    )
+    assert all(operation[0] in KINDS_IN_MULTI for _, operation in operations), "a multi contains only its operations"
     parts = [part for opcode, operation in operations for part in (OPCODE.pack(opcode), operation)]
     return _command(CommandKind.MULTI, session, epoch, *parts)
 
@@ -513,14 +574,14 @@ def plain(kind: CommandKind, body: bytes) -> bytes:
     return _command(kind, 0, 0, body)
 
 
-def _with_body(kind: CommandKind, body: bodies.Body, session: int = 0, epoch: int = 0) -> bytes:
+def _with_body(kind: CommandKind, body: bodies.Body, session: int = 0, epoch: int = 0, path: str = "") -> bytes:
     """Return a rare command. Raises `MarshallingError` if a value is out of range."""
     try:
         encoded = body.encode()
         BODIES[kind].decode(encoded)  # msgspec checks values only when it decodes them
     except (msgspec.ValidationError, OverflowError) as error:
         raise MarshallingError(detail=f"invalid {kind.name} command: {error}") from error
-    return _command(kind, session, epoch, encoded)
+    return _on_path(kind, session, epoch, 0, path, encoded)
 
 
 def _command(kind: CommandKind, session: int, epoch: int, *parts: bytes) -> bytes:

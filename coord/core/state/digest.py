@@ -50,6 +50,7 @@ class StateDigest:
                 znode.expiry,
                 znode.child_count,
                 znode.renewed_ms,
+                znode.attempts,
                 *(() if znode.siblings is None else (znode.siblings,)),
             )
         )

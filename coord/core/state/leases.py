@@ -28,6 +28,7 @@ from sortedcontainers import SortedList
 
 from coord.core.limits import Limit
 from coord.core.state.acl import SUPER, Identity
+from coord.core.state.remembered import OutcomeMemory, SessionOutcomes
 from coord.core.state.sizes import compact
 from coord_protocol.extensions import LeaseInfo
 
@@ -54,7 +55,7 @@ def grace_ms(ttl_ms: int) -> int:
 
 
 MAX_SESSIONS_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024 * 1024
-"""Memory limit for all sessions: about 400,000 sessions. More clients are not supported."""
+"""Memory limit for all sessions: about 350,000 sessions. More clients are not supported."""
 
 MAX_LEASES_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024 * 1024
 """Memory limit for all plain leases, with their names and metadata. It is separate from the limit for sessions, because
@@ -77,7 +78,7 @@ MAX_SORTED: Final[Annotated[int, Limit(smallest=1)]] = 5000
 SPARE_DEADLINES: Final[Annotated[int, Limit(smallest=1)]] = 1000
 """Number of entries that the heap of deadlines may have beyond two for each lease, before it is rebuilt."""
 
-LEASE_BYTES: Final = 600
+LEASE_BYTES: Final = 700
 """Memory of a session or lease in bytes, without its name, metadata and identities (measured)."""
 
 
@@ -120,6 +121,9 @@ class Lease:
 
     identities: tuple[Identity, ...] = ()
     """Identities of the session's client. Each attach resets them to the client's address."""
+
+    outcomes: SessionOutcomes = field(default_factory=SessionOutcomes)
+    """Outcomes of the session's numbered writes that its client may still need."""
 
     znodes: dict[str, int] = field(default_factory=dict)
     """Paths of the znodes that are deleted with the lease, each with its creation number."""
@@ -273,14 +277,10 @@ class Leases:
         self.bytes_by_kind = {"session": 0, "lease": 0}
         """Memory of all sessions, and of all plain leases, by `Lease.kind`."""
 
+        self.outcomes = OutcomeMemory()
+
         self._sessions = 0
         self._znodes = 0
-
-    @property
-    def next_deadline_ms(self) -> int | None:
-        """Lease clock at which to check for expired leases, or None without leases. This is a lower bound: no lease may
-        have expired by then."""
-        return self.bound_ms if self.table else None
 
     @property
     def plain_bytes(self) -> int:
@@ -395,6 +395,7 @@ class Leases:
         assert self.table[lease.id] is lease, "a lease ends once"
         del self.table[lease.id]
         compact(self.table)
+        self.outcomes.forget_all(lease.outcomes)
         self.imported.discard(lease.id)
         self._ids[lease.kind].remove(lease.id)
         self.bytes_by_kind[lease.kind] -= lease.size

@@ -1,6 +1,6 @@
 """Apply committed log entries to the replicated state. The result is the same on every member.
 
-    for each entry batch:  advance the lease clock; end the sessions and leases whose deadline has passed
+    for each entry batch:  advance the lease clock; end the sessions, leases and delays whose time has passed
       each block:          skip commands that are already applied, so a member may safely send commands again
         each command:      check that its session is alive and that this is its current connection, then apply it
 
@@ -23,6 +23,7 @@ batch.
 """
 
 from collections.abc import Callable, Generator, Iterable, Iterator
+from functools import partial
 from itertools import islice
 from types import GeneratorType
 
@@ -32,6 +33,7 @@ from coord.core.crdt.delta import decode_delta
 from coord.core.raft.membership import Membership, decode_configuration
 from coord.core.raft.types import EntryBatch, MemberId
 from coord.core.state import command_bodies as bodies
+from coord.core.state import queue_operations
 from coord.core.state.acl import SUPER
 from coord.core.state.chain import Chain, LeaseRequest
 from coord.core.state.commands import (
@@ -40,6 +42,7 @@ from coord.core.state.commands import (
     FIRST_WITHOUT_SESSION,
     HEAD,
     LENGTH_OF_COMMAND,
+    NUMBERS,
     VERSION,
     CannotApply,
     CommandKind,
@@ -56,10 +59,10 @@ from coord.core.state.digest import StateDigest
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL, FeatureLevels, may_activate
 from coord.core.state.history.change_history import MEMORY_BYTES, ChangeHistory
 from coord.core.state.history.recorder import Recorder
-from coord.core.state.leases import ZNODES_NAMED, EndedLease, EndReason, Lease, Leases, Session
+from coord.core.state.leases import NEVER_MS, ZNODES_NAMED, EndedLease, EndReason, Lease, Leases, Session
 from coord.core.state.members import ClusterIdentity, Members, MembersChange, encode_members
 from coord.core.state.merging import HandOver, Merging
-from coord.core.state.multi import Multi
+from coord.core.state.multi import apply_multi
 from coord.core.state.origins import LastApplied, Origin
 from coord.core.state.outcomes import (
     MAX_EVENTS_PER_STEP,
@@ -70,10 +73,14 @@ from coord.core.state.outcomes import (
     MultiDone,
     MultiFailed,
     Outcome,
+    Recalled,
     Steps,
 )
+from coord.core.state.remembered import Remembered
 from coord.core.state.replicated_state import ReplicatedState
+from coord.core.state.reply_bodies import body_fits, body_of
 from coord.core.state.system import is_system_path
+from coord.core.state.transaction import Transaction
 from coord.core.state.tree import CONFIG_PATH, ROOT, Tree
 from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
@@ -203,6 +210,7 @@ class Machine:
         assert zxid == self.applied_index + 1, "entry batches are applied once, in the order of the log"
         self.departed = []
         self.ended = []
+        self.tree.queues.freed.clear()
         data = batch.data
         if batch.is_configuration:
             self._configure(batch)
@@ -217,15 +225,27 @@ class Machine:
                 )
             if clock_ms > self.clock_ms:
                 self.clock_ms = self.tree.clock_ms = clock_ms
-                if clock_ms > self.leases.bound_ms:
-                    for lease in (yield from self.leases.overdue(clock_ms)):
-                        yield from self._end(lease, EndReason.EXPIRED, zxid, None)
-                    self.tree.update_stats()
-                    self._note_chain_access(zxid)
+                if clock_ms > self.leases.bound_ms or clock_ms > self.tree.queues.next_end_ms:
+                    yield from self._expire(zxid)
             if len(data) > _BATCH_HEAD_BYTES:
                 zxid = yield from self._apply_blocks(data, zxid, origin, on_outcome)
                 assert zxid == batch.first + batch.count, "an entry batch has an index for each command"
         self.applied_index = batch.first + batch.count - 1
+
+    def _expire(self, zxid: int) -> Iterator[None]:
+        """End the sessions, leases and delays whose time has passed by the lease clock."""
+        for lease in (yield from self.leases.overdue(self.clock_ms)):
+            yield from self._end(lease, EndReason.EXPIRED, zxid, None)
+        delays = iter(partial(self.tree.queues.first_ended_delay, self.clock_ms), None)
+        yield from self._remove_all(delays, zxid, None, None, EndReason.EXPIRED)
+        self.tree.update_stats()
+        self._note_chain_access(zxid)
+
+    @property
+    def next_deadline_ms(self) -> int | None:
+        """Lease clock after which a session, a lease or a delay may have ended; None if nothing can end."""
+        deadline_ms = min(self.leases.bound_ms if self.leases.table else NEVER_MS, self.tree.queues.next_end_ms)
+        return None if deadline_ms == NEVER_MS else deadline_ms
 
     def adopt(self, state: ReplicatedState) -> None:
         """Replace the replicated state by `state`, which comes from a snapshot or an import. No watch fires."""
@@ -258,7 +278,7 @@ class Machine:
         digest = self.begin_digest()
         for lease in self.leases.table.values():
             row = lease.id, lease.ttl_ms, lease.deadline_ms, lease.name, lease.meta, lease.epoch, lease.identities
-            digest.add_lease(row, lease.znodes_in_order())
+            digest.add_lease((*row, tuple(lease.outcomes)), lease.znodes_in_order())
         for path, znode in self.znodes.items():
             digest.add_znode(path, znode)
         return digest.result()
@@ -390,8 +410,9 @@ class Machine:
         )
         if not isinstance(outcome, Created):
             if outcome == Code.NO_NODE and is_system_path(path):
-                # The missing parents of a system znode are created with it, which needs the undo of a multi.
-                return self._new_multi(session, zxid).create_with_parents(data, body, end, number, path_length)
+                # The missing parents of a system znode are created with it, which needs the undo of a transaction.
+                transaction = self._begin(session, zxid)
+                return transaction.finish(transaction.create(path, content, acl, mode, lease_id, ttl_ms))
             return outcome
         path = outcome.path
         self.history.record(self._recorder.written(path, zxid, outcome.znode, None, session))
@@ -443,10 +464,17 @@ class Machine:
         return outcome
 
     def _multi(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
-        return self._new_multi(session, zxid).apply(data, body, end)
+        return apply_multi(self._begin(session, zxid), data, body, end)
 
-    def _new_multi(self, session: Session, zxid: int) -> Multi:
-        return Multi(self.tree, self.leases, self.watches, self.history, self._recorder, session, zxid)
+    def _claim(
+        self, data: bytes, body: int, end: int, session: Session, zxid: int, number: int, path_length: int
+    ) -> Outcome:
+        directory, request = decode_path(data, body, path_length), bodies.Claim.decode(data[body + path_length : end])
+        transaction = self._begin(session, zxid)
+        return transaction.finish(queue_operations.claim(transaction, directory, request))
+
+    def _begin(self, session: Session, zxid: int) -> Transaction:
+        return Transaction(self.tree, self.leases, self.watches, self.history, self._recorder, session, zxid)
 
     def _erase_history(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
         """Erase the history. This is a command, so that it also reaches members that are down, and so that applying the
@@ -455,6 +483,32 @@ class Machine:
             return Code.NOT_OPERATOR
         self.history.restart(zxid, self.wall_ms)
         return None
+
+    # Numbered writes
+
+    def _numbered(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:
+        """Apply the command in a numbered command, and remember its outcome."""
+        write_number, acknowledged = NUMBERS.unpack_from(data, body)
+        start, memory = body + NUMBERS.size, self.leases.outcomes
+        kind, _, _, _, number, path_length = _unpack_head(data, start)
+        outcomes = session.outcomes
+        memory.acknowledge(outcomes, acknowledged)
+        if not (memory.has_room(outcomes) or body_fits(data, start, end, memory.scarce_room(outcomes))):
+            return Code.THROTTLED_OP
+        if outcomes.is_overtaken(write_number):  # it was refused before, and the client has lost that reply
+            return Code.THROTTLED_OP
+        result = self._handlers[kind](data, start + _HEAD_BYTES, end, session, zxid, number, path_length)
+        outcome: Outcome = (yield from result) if isinstance(result, GeneratorType) else result
+        if session.id in self.leases.table:  # an operator may have ended its own session
+            code, reply = int(outcome) if type(outcome) is Code else 0, body_of(outcome, self.cluster)
+            memory.add(outcomes, Remembered(write_number, zxid, code, reply, self.tree.touches_chain))
+        return outcome
+
+    def _recall(self, data: bytes, offset: int, end: int, session: Session, zxid: int, *_: int) -> Outcome:
+        self.leases.outcomes.acknowledge(session.outcomes, bodies.Recall.decode(data[offset:end]).acknowledged)
+        # The reply reveals the writes, so it waits for the chain as their own replies would have.
+        self.tree.touches_chain = any(outcome.touches_chain for outcome in session.outcomes)
+        return Recalled(tuple(session.outcomes))
 
     # Sessions
 
@@ -693,6 +747,9 @@ class Machine:
             CommandKind.END_LEASE: self._end_lease,
             CommandKind.CHANGE_MEMBERS: self._change_members,
             CommandKind.ERASE_HISTORY: self._erase_history,
+            CommandKind.NUMBERED: self._numbered,
+            CommandKind.RECALL: self._recall,
+            CommandKind.CLAIM: self._claim,
         }
         without_session: dict[int, HandlerWithoutSession] = {
             CommandKind.CREATE_SESSION: self._create_session,

@@ -9,6 +9,7 @@
 A new leader continues from `target`, so a change survives the loss of its leader.
 """
 
+import hmac
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
 from typing import Annotated, Any, Final
@@ -24,6 +25,7 @@ from coord.core.state.configuration import Addresses, requested_text
 from coord.core.state.origins import CLUSTER_SENDER
 from coord.core.state.outcomes import MembersRefusal
 from coord_protocol.errors import Code
+from coord_protocol.extensions import LEASE_SECRET_BYTES
 
 MAX_MEMBERS: Final[Annotated[int, Limit(smallest=12)]] = 255
 """Maximum number of members, including learners. A configuration of this size is still a small log entry."""
@@ -37,6 +39,10 @@ class ClusterIdentity:
     id: int
     secret: bytes
     """Empty in a state that was imported from ZooKeeper, until the first leader has generated the secret."""
+
+    def password_of(self, lease: int) -> bytes:
+        """Return the password of a session, or the secret of a lease, with the id `lease`."""
+        return hmac.digest(self.secret, lease.to_bytes(8, "big", signed=True), "sha256")[:LEASE_SECRET_BYTES]
 
 
 class Joining(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):

@@ -1,14 +1,17 @@
 """Outcomes of commands: the values that `Machine.apply` reports.
 
-    Code          the command was refused with this error: nothing changed
-    None          success without a result: delete, close_session, keep_alive, add_auth …
-    Znode         set_data, set_acl: the new znode
-    Created       create
-    Lease         create_session, attach_session, lease_grant
-    list[int]     lease_keep_alive: remaining milliseconds of each requested lease, -1 if it does not exist
-    MultiDone     a multi that was applied
-    MultiFailed   a multi that was refused, and why
-    Refusal       a change_members that was refused, and why
+    Code            the command was refused with this error: nothing changed
+    None            success without a result: delete, close_session, keep_alive, add_auth …
+    Znode           set_data, set_acl: the new znode
+    Created         create
+    Lease           create_session, attach_session, lease_grant
+    list[int]       lease_keep_alive: remaining milliseconds of each requested lease, -1 if it does not exist
+    Claimed         claim; None if no item was free
+    Recalled        recall
+    str             add, in a multi: the number before the addition
+    MultiDone       a multi that was applied
+    MultiFailed     a multi that was refused, and why
+    MembersRefusal  a change_members that was refused, and why
 
 Test for an error with `type(outcome) is Code`.
 """
@@ -20,6 +23,7 @@ import msgspec
 
 from coord.core.limits import Limit
 from coord.core.state.leases import Lease
+from coord.core.state.remembered import Remembered
 from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 
@@ -33,6 +37,21 @@ class Created(msgspec.Struct, frozen=True, gc=False):
 
     path: str
     znode: Znode
+
+
+class Claimed(msgspec.Struct, frozen=True, gc=False):
+    """Result of a claim that has found an item: see `ClaimResponse`."""
+
+    path: str
+    attempt: int
+    data: bytes | None
+    error: str
+
+
+class Recalled(msgspec.Struct, frozen=True, gc=False):
+    """Result of a recall: the outcomes that the session remembers."""
+
+    outcomes: tuple[Remembered, ...]
 
 
 class MultiDone(msgspec.Struct, frozen=True, gc=False):
@@ -58,7 +77,20 @@ class MembersRefusal(msgspec.Struct, frozen=True, gc=False):
     text: str
 
 
-Outcome = Code | None | Znode | Created | Lease | list[int] | MultiDone | MultiFailed | MembersRefusal
+Outcome = (
+    Code
+    | None
+    | Znode
+    | Created
+    | Lease
+    | list[int]
+    | str
+    | Claimed
+    | Recalled
+    | MultiDone
+    | MultiFailed
+    | MembersRefusal
+)
 
 Steps = Generator[None, None, Outcome]
 """A generator that applies a long command: it yields at each pause, and returns the outcome."""

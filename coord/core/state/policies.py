@@ -21,6 +21,7 @@ from coord.core.state.znode import Znode
 from coord_protocol.errors import Code, LocalProtocolError
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
 from coord_protocol.policies import POLICY_PATH, DataType, Policy, SubtreeConsistency, parse_policy, subtrees_containing
+from coord_protocol.queues import is_item_name
 
 T = TypeVar("T")
 
@@ -84,7 +85,8 @@ class Policies:
             return Code.NO_NODE
         if old_type == policy.type:
             return None
-        if not self._nests(subtree, policy):
+        # Claims create and delete items and their children, whatever the policies of these znodes are.
+        if not self._nests(subtree, policy) or any(map(is_item_name, subtree.split("/")[-2:])):
             return Code.BAD_ARGUMENTS
         return None if _is_empty(root) and not root.owner and not root.expiry else Code.NOT_EMPTY
 

@@ -10,7 +10,8 @@ A piece is one msgpack array that starts with its kind. Znodes are stored as col
     0  HEAD    level, applied_index, clock_ms, wall_ms, cluster or nil, members, origins, leases, znodes (how many),
                the state of `coord.core.state.merging`, the chain, the limit of the state, the ids of the imported
                sessions
-    1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, znodes in order, their numbers, znodes_made] …
+    1  LEASES  [id, ttl_ms, deadline_ms, name, meta, epoch, identities, remembered outcomes, znodes in order, their
+               numbers, znodes_made] …
     2  ZNODES  paths, data, ACLs, position of each znode's ACL among them, the siblings of CRDT registers by row,
                then a column for each number of a znode
 
@@ -40,6 +41,7 @@ from coord.core.state.leases import Lease
 from coord.core.state.machine import Machine
 from coord.core.state.members import ClusterIdentity, Members, decode_members, encode_members
 from coord.core.state.origins import LastApplied
+from coord.core.state.remembered import Remembered
 from coord.core.state.replicated_state import ReplicatedState
 from coord.core.state.sizes import DATA_BYTE, ZNODE, Sizes, overhead_of
 from coord.core.state.tree import ROOT, SYSTEM_PATHS
@@ -48,6 +50,7 @@ from coord_protocol.errors import CoordError
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import DataType
+from coord_protocol.queues import ITEM_MARK
 from coord_protocol.records import ACL
 
 HEAD: Final = 0
@@ -68,7 +71,12 @@ ZNODES_LIKE_A_LEASE: Final = 50
 MAX_PARENTS: Final[Annotated[int, Limit(smallest=1)]] = 2000
 """Number of parents that one call of `Loader.finish_some` completes: a millisecond of work."""
 
-_LeaseRow = tuple[int, int, int, str, bytes, int, tuple[Identity, ...], Sequence[str], Sequence[int], int]
+MAX_INDEXED_ITEMS: Final[Annotated[int, Limit(smallest=1)]] = 300
+"""Number of znodes of queues that one call of `Loader.finish_some` indexes: a millisecond or two of work."""
+
+_LeaseRow = tuple[
+    int, int, int, str, bytes, int, tuple[Identity, ...], Sequence[Remembered], Sequence[str], Sequence[int], int
+]
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 
@@ -91,6 +99,7 @@ _NUMBERS: Final = {
     "expiry": _Expiry,
     "child_count": _Count,
     "renewed_ms": _Count,
+    "attempts": Annotated[int, msgspec.Meta(ge=0, le=MAX_INT32)],
 }
 """The columns of numbers in a piece of znodes, and their types."""
 
@@ -122,9 +131,10 @@ class _Head(msgspec.Struct, array_like=True, tag=HEAD, forbid_unknown_fields=Tru
 _decode_start: Final = msgspec.msgpack.Decoder(_Start).decode
 _decode_level: Final = msgspec.msgpack.Decoder(int).decode
 _decode_head: Final = msgspec.msgpack.Decoder(_Head).decode
-_decode_leases: Final = msgspec.msgpack.Decoder(
-    tuple[int, list[tuple[Int64, _Count, _Count, str, bytes, Int64, list[Identity], list[str], list[int], int]]]
-).decode
+_StoredLease = tuple[
+    Int64, _Count, _Count, str, bytes, Int64, list[Identity], list[Remembered], list[str], list[int], int
+]
+_decode_leases: Final = msgspec.msgpack.Decoder(tuple[int, list[_StoredLease]]).decode
 _ZNODE_FIELDS: Final = (
     int,
     list[str],
@@ -188,7 +198,7 @@ class FrozenState:
         copied = 0
         for lease in machine.leases.table.values():
             self._leases.append(_lease_row(lease))
-            copied += 1 + len(lease.znodes) // ZNODES_LIKE_A_LEASE
+            copied += 1 + (len(lease.znodes) + len(lease.outcomes)) // ZNODES_LIKE_A_LEASE
             if copied >= MAX_COPIED_LEASES:
                 yield False
                 copied = 0
@@ -275,6 +285,8 @@ class Loader:
         path is in memory only once."""
         self._expected: tuple[int, int] | None = None
         """Number of leases and of znodes that the head announces; None until the head is added."""
+        self._in_queues: list[str] = []
+        """Paths that the index of the queues has not seen yet. The index needs the whole tree."""
         self._child_count = 0
         """Sum of the numbers of children that the znodes claim to have."""
 
@@ -331,6 +343,10 @@ class Loader:
             force_setattr(parent, "children", children)
         if self._children:
             return None
+        for _ in range(min(MAX_INDEXED_ITEMS, len(self._in_queues))):
+            state.tree.queues.update(self._znodes, self._in_queues.pop())
+        if self._in_queues:
+            return None
         if self._child_count != len(self._znodes) - 1:
             raise DamagedState("a znode counts children that do not exist")
         state.tree.znodes = self._znodes
@@ -357,12 +373,15 @@ class Loader:
         meta: bytes,
         epoch: int,
         identities: list[Identity],
+        outcomes: list[Remembered],
         paths: list[str],
         orders: list[int],
         znodes_made: int,
     ) -> None:
         lease = Lease(id_, ttl_ms, name=name, meta=meta, epoch=epoch)
         lease.identities = tuple(identities)
+        for outcome in outcomes:
+            self._state.leases.outcomes.add(lease.outcomes, outcome)
         lease.znodes = dict(zip(paths, orders, strict=True))
         self._owned.update(zip(paths, paths, strict=True))
         lease.znodes_made = znodes_made
@@ -383,9 +402,7 @@ class Loader:
         if EXTENSIONS_PATH in paths:
             datas[paths.index(EXTENSIONS_PATH)] = extensions_document()
         none = [None] * len(paths)
-        czxids, mzxids, pzxids, ctimes, mtimes, versions, aversions, creates, owners, expiries, counts, renewals = (
-            columns
-        )
+        czxids, mzxids, pzxids, ctimes, mtimes, versions, aversions, creates, owners, expiries, counts, *rest = columns
         own_acls = [known[place] for place in places]
         mine = map(
             Znode,
@@ -403,7 +420,7 @@ class Loader:
             expiries,
             none,
             counts,
-            renewals,
+            *rest,
         )
         znodes = self._znodes
         before = len(znodes)
@@ -415,6 +432,7 @@ class Loader:
                 raise DamagedState(f"the siblings of {paths[row]} do not match its data")
             force_setattr(znodes[paths[row]], "siblings", encoded)
         self._child_count += sum(counts)
+        self._in_queues += [path for path in paths if ITEM_MARK in path]
         # Few pieces have a znode that `Tree.index` records, and calling it for each of a million znodes takes 0.1 s.
         if any(expiries) or max(*creates, *versions) >= NEAR_OVERFLOW:
             for path in paths:
@@ -467,6 +485,7 @@ def _lease_row(lease: Lease) -> _LeaseRow:
         lease.meta,
         lease.epoch,
         lease.identities,
+        tuple(lease.outcomes),
         list(lease.znodes) if lease.znodes else (),  # the garbage collector scans lists, but not empty tuples
         list(lease.znodes.values()) if lease.znodes else (),
         lease.znodes_made,
@@ -474,8 +493,9 @@ def _lease_row(lease: Lease) -> _LeaseRow:
 
 
 def _size_of_row(row: _LeaseRow) -> int:
-    _, _, _, name, meta, _, identities, paths, _, _ = row
-    return len(name) + len(meta) + sum(len(user) for _, user in identities) + sum(map(len, paths))
+    _, _, _, name, meta, _, identities, outcomes, paths, _, _ = row
+    size = len(name) + len(meta) + sum(len(user) for _, user in identities) + sum(map(len, paths))
+    return size + sum(outcome.size for outcome in outcomes)
 
 
 def _size_of_acl(acl: Acl) -> int:

@@ -1,7 +1,7 @@
 """The children of a znode in the order of their names or sequence numbers, for ranges. Not replicated.
 
-A lock with 1,000 waiters, or a queue with a million items, reads a short range after each change. So a znode with many
-children gets an index when the first range is requested, and the tree updates that index. Other znodes cost nothing.
+A lock with 1,000 waiters reads a short range after each change. So a znode with many children gets an index when the
+first range is requested, and the tree updates that index. Other znodes cost nothing.
 
 The order of creation cannot replace the index. A migration, an import and a failed multi all change that order.
 

@@ -15,6 +15,7 @@ from coord.core.limits import Limit
 from coord.core.state.acl import CLOSED, OPEN, READ, READ_ONLY, Acl, permits
 from coord.core.state.alerts import Alert, CounterNearOverflow, WritesRefused
 from coord.core.state.policies import Policies
+from coord.core.state.queue_index import QueueIndex
 from coord.core.state.quotas import QUOTA_PATH, Quotas
 from coord.core.state.sizes import DATA_BYTE, ZNODE, Size, Sizes, compact, overhead_of
 from coord.core.state.sorted_children import ChildIndexes
@@ -22,6 +23,7 @@ from coord.core.state.znode import NEAR_OVERFLOW, Znode
 from coord_protocol.extensions import EXTENSIONS_PATH, extensions_document
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import POLICY_PATH
+from coord_protocol.queues import ITEM_MARK
 
 ROOT: Final = "/"
 SYSTEM_ROOT: Final = "/zookeeper"
@@ -107,6 +109,9 @@ class Tree:
 
         self.child_indexes = ChildIndexes()
         """Sorted children of the znodes whose ranges clients have read at this member. Not replicated."""
+
+        self.queues = QueueIndex()
+        """Free items and delays of the queues. Derived."""
 
         self.alerts: list[Alert] = []
         """Alerts since the caller last cleared the list. Not replicated."""
@@ -265,8 +270,8 @@ class Tree:
 
     def changed(self, path: str, old: Znode, znode: Znode) -> None:
         """Update the derived values after a write of data or of an ACL. The caller may skip this after a write of data
-        if the data's length is unchanged, the znode is not a system znode, and its version has not just reached
-        `NEAR_OVERFLOW`."""
+        if the data's length is unchanged, the znode is not a system znode and has no TTL, and its version has not just
+        reached `NEAR_OVERFLOW`."""
         assert self.znodes[path] is znode, "the tree contains the written znode"
         length = len(znode.data or b"")
         if znode.acl is not old.acl:
@@ -277,6 +282,8 @@ class Tree:
         self.longest_data = max(self.longest_data, length)
         if znode.version == NEAR_OVERFLOW and old.version < NEAR_OVERFLOW:  # not again for a new ACL or an undo
             self._runs_out(path, "versions")
+        if znode.renewed_ms != old.renewed_ms and ITEM_MARK in path:
+            self.queues.update(self.znodes, path)
         if self.quotas is not None:
             self.quotas.changed(path)
         if self.policies is not None:
@@ -330,6 +337,8 @@ class Tree:
         self.longest_data = max(self.longest_data, length)
         if parent_path in self.child_indexes.by_parent:
             self.child_indexes.on_added(parent_path, path)
+        if ITEM_MARK in path:
+            self.queues.update(self.znodes, path)
         if znode.expiry:
             self.expirable[path] = None
         if self.quotas is not None:
@@ -347,6 +356,8 @@ class Tree:
         self._ancestor_acls.pop(path, None)
         if parent_path in self.child_indexes.by_parent:
             self.child_indexes.on_removed(parent_path, path)
+        if ITEM_MARK in path:
+            self.queues.update(self.znodes, path)
         if znode.expiry:
             del self.expirable[path]
         if self.quotas is not None:

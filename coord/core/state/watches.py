@@ -21,6 +21,8 @@ Two more tables wake the clients that have read all changes in the history (`coo
     resuming_recursive  readChanges       one-shot     any change of the znode or its descendants
 
 Their event has the type `HISTORY_GREW`. It names the watched path, not the changed znode, so no ACL withholds it.
+
+The last table has the consumers that wait for a free item of a queue. `coord.core.frontend.consumers` fires them.
 """
 
 from collections import OrderedDict, deque
@@ -55,6 +57,7 @@ _PERSISTENT: Final = WatchTable(2)
 _RECURSIVE: Final = WatchTable(3)
 _RESUMING: Final = WatchTable(4)
 _RESUMING_RECURSIVE: Final = WatchTable(5)
+_CONSUMERS: Final = WatchTable(6)
 
 _TABLES_OF: Final = {
     WatcherType.CHILDREN: (_CHILD,),
@@ -134,9 +137,9 @@ class Watches:
         self._size = 0
         self._count = 0
         """Number of watches of open connections."""
-        self._tables: tuple[dict[str, dict[int, None]], ...] = ({}, {}, {}, {}, {}, {})
+        self._tables: tuple[dict[str, dict[int, None]], ...] = ({}, {}, {}, {}, {}, {}, {})
         self._data, self._child, self._persistent, self._recursive, self._resuming, self._resuming_recursive = (
-            self._tables
+            self._tables[:_CONSUMERS]
         )
 
         self.events_since_pause = 0
@@ -172,6 +175,23 @@ class Watches:
     def add_resuming(self, connection: int, path: str, *, is_recursive: bool) -> None:
         """Add a watch for readChanges."""
         self._add(_RESUMING_RECURSIVE if is_recursive else _RESUMING, connection, path)
+
+    def add_consumer(self, connection: int, directory: str) -> None:
+        """Add a watch for a claim that has found no free item."""
+        self._add(_CONSUMERS, connection, directory)
+
+    def has_consumers(self, directory: str) -> bool:
+        return directory in self._tables[_CONSUMERS]
+
+    def wake_consumers(self, directory: str, count: int, zxid: int, acl: Acl) -> None:
+        """Fire the watches of up to `count` consumers, the oldest first."""
+        waiting = (each for each in self._tables[_CONSUMERS].get(directory, ()) if each not in self.dropped)
+        woken = list(islice(waiting, count))
+        for connection in woken:
+            self._forget(_CONSUMERS, connection, directory)
+            self._remove(_CONSUMERS, connection, directory)
+        for connection in woken:
+            self._deliver(connection, EventType.ITEM_FREE, directory, zxid, acl)
 
     def contains(self, connection: int, path: str, watcher_type: WatcherType) -> bool:
         """Return whether the connection has such a watch (checkWatches)."""

@@ -107,6 +107,9 @@ class Znode(msgspec.Struct, frozen=True, gc=False):
     """Lease clock (`Machine.clock_ms`) at the creation or the latest set_data of a znode with a TTL; unused for other
     znodes. TTLs do not use `mtime_ms`, because the wall clock may jump."""
 
+    attempts: int = 0
+    """For an item of a queue: the number of its claims (`coord_protocol.queues`). It is not part of the Stat."""
+
     body: bytes | None = None
     """Cached result of `get_data_body`; None before the first getData, and for long data."""
 

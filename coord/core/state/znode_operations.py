@@ -214,7 +214,7 @@ def set_data(
     )
     tree.znodes[path] = znode
     # `Tree.changed` takes 1.1 µs, a tenth of a pipelined write (measured), and most writes change no derived value.
-    if growth or is_system or version == NEAR_OVERFLOW:
+    if growth or is_system or old.expiry or version == NEAR_OVERFLOW:
         tree.changed(path, old, znode)
     return znode
 

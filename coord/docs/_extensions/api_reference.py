@@ -48,7 +48,7 @@ FIXTURES: Final = "coord.testing.local.pytest_plugin"
 INTERNAL: Final = {
     "Answer": {"with_value"},
     "ApiError": {"summary"},
-    "BaseClient": {"session", "receipts"},
+    "BaseClient": {"session"},
     "Change": {"armed", "fire", "fail", "is_cancelled"},
     "ChangeStream": {"fetch"},
     "Check": {"request"},

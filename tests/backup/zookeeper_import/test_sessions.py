@@ -5,7 +5,7 @@ import pytest
 from coord.backup.bootstrap import machine_without_clients
 from coord.backup.validation import validate
 from coord.backup.zookeeper_import.conversion import convert
-from coord.core.frontend.sessions.passwords import password_of, zookeeper_password_of
+from coord.core.frontend.sessions.passwords import zookeeper_password_of
 from coord.core.raft.stored import Stored
 from coord.core.raft.types import HardState, Index, LogId, MemberId, Term
 from coord.core.state.machine import Machine
@@ -68,7 +68,7 @@ def test_imported_session_refuses_other_passwords(session: int) -> None:
     cluster = machine_of(world).cluster
     assert cluster is not None
 
-    for password in (bytes(16), zookeeper_password_of(session + 1), password_of(cluster.secret, session)):
+    for password in (bytes(16), zookeeper_password_of(session + 1), cluster.password_of(session)):
         assert world.client().connect(session, password).session_id == 0
 
 

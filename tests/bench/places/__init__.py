@@ -158,6 +158,7 @@ def _compiled(name: str) -> str:
     require("gcc", "A C compiler", "gcc libc6-dev")
     directory = mkdtemp(prefix="bench-places-")
     atexit.register(shutil.rmtree, directory)
+    Path(directory).chmod(0o755)  # PostgreSQL runs as another user
     program = f"{directory}/{name}"
     subprocess.run(["gcc", "-O2", "-pthread", "-o", program, Path(__file__).with_name(f"{name}.c")], check=True)
     return program

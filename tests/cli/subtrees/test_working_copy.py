@@ -13,7 +13,7 @@ from kazoo.client import KazooClient
 
 import coord
 from coord.core.state.acl import MAX_ID_LENGTH, digest_of
-from coord_client import ACL, recipes
+from coord_client import ACL, LockLost, recipes
 from coord_client._history import scanning
 from coord_client.sync import Client, connect
 from coord_client.sync.recipes import Log, Queue
@@ -101,7 +101,30 @@ def test_load_replaces_the_items_of_another_queue_only_with_prune(shell: Shell, 
     Queue(client, "/new").put(b"new")
 
     assert (copy(shell).code, copy(shell, "--prune").code) == (1, 0)
-    assert Queue(client, "/new").get() == b"old"
+    with Queue(client, "/new").take(timeout=0) as item:
+        assert item.value == b"old"
+
+
+@on_coord
+def test_held_and_delayed_items_are_free_in_a_copy_and_can_be_removed(shell: Shell, client: Client) -> None:
+    old, new = Queue(client, "/old", max_attempts=1), Queue(client, "/new")
+    old.put_all([b"dead", b"held"])
+    old.put(b"delayed", delay=3600)
+    with pytest.raises(ValueError, match="broken"), old.take():
+        raise ValueError("broken")
+
+    with pytest.raises(LockLost), old.take():  # noqa: PT012
+        assert copy(shell).code == 0
+        assert shell.ask("rm", "-r", "--yes", "/old").code == 0
+
+    assert client.exists("/old") is None
+    new.put(b"later")
+    assert new.requeue_dead_letters() == 1
+    taken = []
+    for _ in range(new.size()):
+        with new.take(timeout=0) as item:
+            taken.append((item.value, item.attempt, item.last_error))
+    assert taken == [(b"held", 1, None), (b"delayed", 1, None), (b"later", 1, None), (b"dead", 1, "ValueError: broken")]
 
 
 @on_coord
@@ -124,9 +147,9 @@ def test_interrupted_load_of_a_log_continues(coord_address: str) -> None:
         client.create("/new")
         shell.ask("quota", "set", "/new", "--max-bytes", "400000")
         assert copy(shell).code != 0
+        shell.ask("quota", "clear", "/new")
         with pytest.raises(DataInconsistency):
             Log(client, "/new").append(b"", timeout=30)
-        shell.ask("quota", "clear", "/new")
 
         assert copy(shell).code == 0
 

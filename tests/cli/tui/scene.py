@@ -167,7 +167,7 @@ ENTRIES: Final = {
     "bank": entry(children=3, summary="replicated at 812, replicas 3"),
     "catalogue": entry(children=3),
     "config": entry(b"pool: 20\nhost: db2"),
-    "jobs": entry(children=2, summary="queue of 1,200, 3 taken"),
+    "jobs": entry(children=2, summary="queue of 1,200, 3 dead"),
     "logo": entry(b"\x89PNG"),
     "pool": entry(children=2),
 }

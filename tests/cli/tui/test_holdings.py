@@ -90,7 +90,7 @@ def test_other_siblings_form_a_group_without_a_queue(name: str) -> None:
     assert [each.name for each in holding.holders] == [name.format(1), name.format(2)]
 
 
-PARENTS = ["", "/-__lock__", "/leases", "/a", "/a-__lock__", "/a/leases", "/a/locks", "/a/leases/leases", "/a/taken"]
+PARENTS = ["", "/-__lock__", "/leases", "/a", "/a-__lock__", "/a/leases", "/a/locks", "/a/leases/leases"]
 NAMES = ["w", "0" * 32, "0" * 32 + "__party__", *(word + "0" * 10 for word in ("", "lock-", "lease-", "read-", "n_"))]
 
 

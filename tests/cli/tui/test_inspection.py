@@ -1,6 +1,7 @@
 """Tests of reading the data of one page from a real server: timelines, directories and versions."""
 
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from dataclasses import dataclass
 
 import pytest
@@ -9,7 +10,7 @@ from coord.cli.tui import inspection
 from coord.cli.tui.inspection import read_entries, read_names, read_timeline, read_versions
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Timeline, Versions
 from coord_client import ACL, Client, Create, DeletionReason, connect
-from coord_client.recipes import LockingQueue, Queue
+from coord_client.recipes import Queue
 from coord_protocol.records import Permission
 
 
@@ -81,9 +82,12 @@ async def test_directory_has_values_queues_and_replicated_objects(client: Client
     await client.create("/closed", b"secret", acl=[ACL(Permission.WRITE, "world", "anyone")])
     await client.ensure_path("/app/log")
     for _ in range(3):
-        await Queue(client, "/mails").put(b"hello")
-        await LockingQueue(client, "/jobs").put(b"resize")
-    async with client.replicated("/visits", Visits) as visits, LockingQueue(client, "/jobs").take():
+        await client.create("/mails/entry-100-", b"a job of kazoo", sequence=True, make_parents=True)
+        await Queue(client, "/jobs").put(b"resize")
+    with suppress(ValueError):
+        async with Queue(client, "/jobs", max_attempts=1).take():
+            raise ValueError
+    async with client.replicated("/visits", Visits) as visits, Queue(client, "/jobs").take():
         await visits.submit(5)
         first = await listed(client, Directory("/"))
     await client.set("/config", b"off")
@@ -94,7 +98,7 @@ async def test_directory_has_values_queues_and_replicated_objects(client: Client
     assert first.entries["closed"].stat is None
     assert first.entries["app"].summary == ""
     assert first.entries["mails"].summary == "queue of 3"
-    assert [each.entries["jobs"].summary for each in (first, second)] == ["queue of 3, 1 taken", "queue of 2, 0 taken"]
+    assert [each.entries["jobs"].summary for each in (first, second)] == ["queue of 2, 1 dead", "queue of 1, 1 dead"]
     assert first.entries["visits"].summary.startswith(f"{inspection.REPLICATED} at 1")
 
 

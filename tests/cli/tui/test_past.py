@@ -72,12 +72,13 @@ async def test_loss_names_the_lock_and_the_reason_but_no_waiting_client(client: 
     assert not any(holder in event.text for event in model.events)
 
 
-async def test_receipts_cause_no_events(client: Client, coord_address: str) -> None:
-    async with connect(coord_address, name="producer") as producer:
-        await Queue(producer, "/mails").put(b"hello")
-        await producer.create("/online", ephemeral=True)
+async def test_consumed_items_cause_no_events(client: Client, coord_address: str) -> None:
+    async with connect(coord_address, name="worker") as worker:
+        await Queue(worker, "/mails").put(b"hello")
+        async with Queue(worker, "/mails").take():
+            await worker.create("/online", ephemeral=True)
 
-    assert stories(await updated(HistoryFollower(), client)) == ["producer hand-over /online"]
+    assert stories(await updated(HistoryFollower(), client)) == ["worker hand-over /online"]
 
 
 @pytest.mark.parametrize("most", [past.MAX_CHANGES, 1], ids=["within the look back", "before the look back"])

@@ -18,7 +18,7 @@ from coord.cli.tui.reading import MAX_DATA_BYTES, DetailReader
 from coord.cli.tui.screen import Page, Screen
 from coord.cli.tui.view import ScreenSize, view
 from coord_client import Client, connect
-from coord_client.recipes import DoubleBarrier, Election, Party, Queue, Semaphore
+from coord_client.recipes import Election, Party, Queue, Semaphore
 from tests.e2e.clusters import TEST_TIMEOUT
 
 
@@ -61,13 +61,15 @@ async def test_recipes_of_coord(coord_address: str) -> None:
         Election(client, "/c", layout="curator"),
         Semaphore(client, "/d", 2),
         Party(client, "/e").join(),
-        DoubleBarrier(client, "/f", 1),
     ):
-        seen = summary(await observed(client))
+        await Queue(client, "/f").put(b"job")
+        async with Queue(client, "/f").take() as item:
+            seen = summary(await observed(client))
 
     assert [seen[path] for path in sorted(seen)] == [
-        f"{kind} w" for kind in ("lock", "election", "election", "semaphore", "group", "znode")
+        f"{kind} w" for kind in ("lock", "election", "election", "semaphore", "group", "item")
     ]
+    assert item.path in seen
 
 
 async def test_own_name_of_a_contender_precedes_the_name_of_its_session(coord_address: str) -> None:
@@ -80,7 +82,6 @@ async def test_own_name_of_a_contender_precedes_the_name_of_its_session(coord_ad
         client.lease(10.0, name="e1") as lease,
     ):
         await lease.create("/e")
-        await Queue(client, "/mails").put(b"leaves a receipt")
         seen = summary(await observed(client))
 
     assert seen == {"/a": "lock a1", "/b": "election b1", "/c": "semaphore c1", "/d": "group d1", "/e": "lease e1"}

@@ -244,11 +244,27 @@ def test_export_and_load_undo_a_bad_configuration(shell: Shell, client: Client) 
     assert client.exists("/app/worker")
 
 
+def test_consumers_of_an_item_are_listed_as_its_holders(shell: Shell, client: Client) -> None:
+    queue = Queue(client, "/jobs")
+    queue.put(b"job")
+    with pytest.raises(ValueError, match="fails"), queue.take() as first:
+        raise ValueError("the first attempt fails")
+
+    with queue.take() as second:
+        for arguments in [second.path], ["/jobs", "--recursive"]:
+            holders = shell.ask("history", *arguments, "--json").document["holders"]
+
+            assert [(each["path"], each["kind"], each["token"]) for each in holders] == [
+                (second.path, "item", item.token) for item in (first, second)
+            ]
+
+
 def test_deleted_log_and_emptied_queue_continue_at_their_positions(shell: Shell, client: Client) -> None:
     log, queue = Log(client, "/app/log"), Queue(client, "/app/queue")
     positions = [log.append(b"entry %d" % number) for number in range(3)]
     queue.put(b"taken")
-    queue.get()
+    with queue.take():
+        pass
     good, before = shell.ask("export", "/app").stdout, now(client)
     log.append(b"bad")
     queue.put(b"bad")

@@ -10,7 +10,7 @@ from anyio.abc import TaskGroup
 from kazoo.client import KazooClient
 
 from coord_client import Client, DeletionReason, HoldingKind, Tenure, connect
-from coord_client.recipes import DoubleBarrier, ReadWriteLock, Semaphore
+from coord_client.recipes import Party, ReadWriteLock, Semaphore
 from coord_client.recipes.holding import Lockable
 from coord_protocol.paths import OVERFLOW_SEQUENCE
 from tests.client.backends import on_both_backends
@@ -151,7 +151,7 @@ async def test_holders_are_found_after_their_containers_are_deleted() -> None:
     async with scene() as at:
         a, b, c, _ = at.clients.values()
         for client in a, b:  # both get the sequence number 0
-            async with client.lock("/jobs/lock"), Semaphore(client, "/jobs/slots", 2), DoubleBarrier(c, "/jobs/go", 1):
+            async with client.lock("/jobs/lock"), Semaphore(client, "/jobs/slots", 2), Party(c, "/jobs/go").join():
                 await anyio.sleep(1)
             await anyio.sleep(60)
             assert not {"/jobs/lock", "/jobs/slots"} & set(at.server.znodes)

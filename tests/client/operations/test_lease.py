@@ -7,7 +7,6 @@ from coord.core.state.leases import grace_ms
 from coord_client import Client, LeaseKey
 from coord_protocol.errors import (
     Code,
-    ConnectionLost,
     ExtensionError,
     ExtensionUnavailable,
     LocalProtocolError,
@@ -131,19 +130,21 @@ async def test_znodes_of_a_lease_are_deleted_with_it() -> None:
 
 
 @on_both_backends
-async def test_create_with_lost_reply_has_unknown_outcome() -> None:
-    """The owner of the znode tells whether it was created, as with `Client.create`."""
+async def test_grant_with_a_lost_reply_makes_one_lease_with_its_full_time() -> None:
     server = InlineServer()
-    async with client_of(server) as client, client.lease() as lease:
-        server.on_request = Once(Action.CUT_AFTER, OpCode.CREATE_WITH_LEASE)
 
-        with pytest.raises(ConnectionLost) as lost:
-            await lease.create("/owner")
+    async def come_back() -> None:
+        await anyio.sleep(4)
+        server.is_reachable = True
 
-        assert not lost.value.definite
-        stat = await client.exists("/owner")
-        assert stat is not None
-        assert stat.ephemeral_owner == lease.id
+    async with client_of(server, timeout=30) as client, server.expiring_in_time():
+        server.on_request, server.is_reachable = Once(Action.CUT_AFTER, OpCode.LEASE_GRANT), False
+        client.session.start_soon(come_back)
+
+        async with client.lease(ttl=10) as lease:
+            assert list(server.leases) == [lease.id]
+            assert lease.remaining() > 8
+            assert server.count(OpCode.LEASE_GRANT) == 1
 
 
 @on_both_backends

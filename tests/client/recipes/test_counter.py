@@ -5,7 +5,7 @@ import pytest
 
 import coord
 from coord_client.recipes import Counter
-from coord_protocol.errors import LocalProtocolError, MarshallingError
+from coord_protocol.errors import ExtensionUnavailable, LocalProtocolError, MarshallingError
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
@@ -17,7 +17,7 @@ PATH = "/visits/today"
 ADDITIONS = 10  # per client
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_add_returns_previous_and_new_value(world: ClientWorld) -> None:
     async with world.connect() as client:
         counter = world.recipes.Counter(client, PATH)
@@ -30,7 +30,7 @@ async def test_add_returns_previous_and_new_value(world: ClientWorld) -> None:
             await counter.add(0.5)
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_float_default_creates_float_counter(world: ClientWorld) -> None:
     async with world.connect() as client:
         counter = world.recipes.Counter(client, PATH, default=1.5)
@@ -38,7 +38,7 @@ async def test_float_default_creates_float_counter(world: ClientWorld) -> None:
         assert (await client.get(PATH)).data == b"3.5"
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_sum_is_exact_with_concurrent_clients(world: ClientWorld) -> None:
     async with world.connect() as first, world.connect() as second, anyio.create_task_group() as tasks:
 
@@ -54,7 +54,7 @@ async def test_sum_is_exact_with_concurrent_clients(world: ClientWorld) -> None:
         assert await world.recipes.Counter(client, PATH).value() == 6 * ADDITIONS
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_counter_works_with_kazoo(world: ClientWorld) -> None:
     def add_in_kazoo() -> int:
         counter = kazoo.Counter(PATH)
@@ -105,6 +105,17 @@ async def test_counter_refuses_and_keeps_non_numeric_data() -> None:
             assert server.znodes[PATH].data == data
 
 
+@on_both_backends
+async def test_only_the_addition_needs_coord() -> None:
+    server = InlineServer(extensions=False)
+    server.create("/count", b"7")
+    async with client_of(server) as client:
+        with pytest.raises(ExtensionUnavailable):
+            await Counter(client, "/count").add(1)
+
+        assert await Counter(client, "/count").value() == 7
+
+
 async def test_counter_expires_after_its_last_addition() -> None:
     async with coord.simulated(seed=1, servers=1) as world:
         client = await world.connect()
@@ -118,19 +129,17 @@ async def test_counter_expires_after_its_last_addition() -> None:
         assert await counter.add(1) == (1, 0)
 
 
-@pytest.mark.parametrize("round_trips", range(3))
-async def test_slow_addition_does_not_overwrite_the_successor_of_an_expired_counter(round_trips: int) -> None:
+async def test_slow_addition_counts_for_the_successor_of_an_expired_counter() -> None:
     async with coord.simulated(seed=1, servers=1) as world:
-        client = await world.connect(session_timeout=40)
+        client = await world.connect(session_timeout=60)
         slow, fast = Counter(client, PATH, ttl=5), Counter(await world.connect(), PATH, ttl=5)
         await slow.add(100)
-        world.delay(client, 0.1)
+        world.partition({client}, {1})
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(slow.add, 1)
-            await anyio.sleep(0.15 + 0.2 * round_trips)
-            world.pause(client)
             await anyio.sleep(17)
             await fast.add(10)
             world.heal()
 
-        assert await fast.value() in (11, 111)
+        await anyio.sleep(1)
+        assert await fast.value() == 11

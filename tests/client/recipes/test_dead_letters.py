@@ -1,4 +1,4 @@
-"""An item that always fails does not block a `LockingQueue`."""
+"""An item that always fails does not block a `Queue`, and a consumer that always fails makes no dead letters."""
 
 import asyncio
 from contextlib import suppress
@@ -8,40 +8,159 @@ import pytest
 
 import coord
 from coord_client import ACL, LockLost, NoNode, WaitTimeout, connect
-from coord_client.recipes import Item, LockingQueue
+from coord_client.recipes import Item, Queue
 from coord_protocol.records import READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
 from tests.client.inline_server import Action, InlineServer
 from tests.client.opening import client_of
 
 
-async def consume_for(seconds: float, queue: LockingQueue) -> list[tuple[int, bytes, int]]:
+async def consume_for(seconds: float, queue: Queue[bytes]) -> list[tuple[int, bytes, int]]:
     """Take items, and fail for the item "bad". Return the second, the value and the attempt of each take."""
     takes = []
     with anyio.move_on_after(seconds):
         while True:
             with suppress(KeyError):
                 async with queue.take() as item:
-                    takes.append((round(anyio.current_time()), item.value, item.attempt))
+                    takes.append((int(anyio.current_time()), item.value, item.attempt))
                     if item.value == b"bad":
                         raise KeyError("bug")
     return takes
 
 
-@pytest.mark.parametrize("extensions", [True, False], ids=["coord", "ZooKeeper"])
-async def test_other_items_pass_a_bad_item_until_it_moves_to_the_dead_letters(
-    autojump_clock: object, *, extensions: bool
-) -> None:
-    async with client_of(InlineServer(extensions=extensions)) as client:
-        queue = LockingQueue(client, "/jobs", max_attempts=4)
+async def test_other_items_pass_a_bad_item_until_it_moves_to_the_dead_letters(autojump_clock: object) -> None:
+    server = InlineServer()
+    async with server.expiring_in_time(), client_of(server) as client:
+        queue = Queue(client, "/jobs", max_attempts=4, retry_delay=10)
         await queue.put_all([b"bad", b"good"], priority=7)
 
         takes = await consume_for(60, queue)
 
-        assert takes == [(0, b"bad", 1), (0, b"bad", 2), (0, b"good", 1), (1, b"bad", 3), (4, b"bad", 4)]
+        assert takes == [(0, b"bad", 1), (0, b"bad", 2), (0, b"good", 1), (10, b"bad", 3), (40, b"bad", 4)]
         assert await queue.size() == 0
         async with queue.dead_letters.take(timeout=0) as dead:
-            assert (dead.value, dead.attempt, dead.name[:10]) == (b"bad", 1, "entry-007-")
+            assert (dead.value, dead.attempt, dead.last_error) == (b"bad", 1, "KeyError: 'bug'")
+            assert dead.name.startswith("item-007-")
+
+
+@pytest.mark.parametrize("how", ["run", "take", "give_back", "timeout", "poll"])
+async def test_broken_worker_among_healthy_workers_makes_no_dead_letters(how: str, autojump_clock: object) -> None:
+    """The broken worker fails at once, so it is always free."""
+    server, done = InlineServer(), list[bytes]()
+
+    async def work(item: Item[bytes]) -> None:
+        await anyio.sleep(60)
+        done.append(item.value)
+
+    async def fail(item: Item[bytes]) -> None:
+        if how != "give_back":
+            raise PermissionError("the database has refused the password")
+        item.give_back()
+
+    async def be_broken(queue: Queue[bytes]) -> None:
+        while how != "run":
+            with suppress(PermissionError, WaitTimeout):
+                async with queue.take(timeout={"timeout": 1, "poll": 0}.get(how)) as item:
+                    await fail(item)
+            await anyio.sleep(0.1)
+        await queue.run(fail)
+
+    async with server.expiring_in_time(), client_of(server, timeout=600) as client:
+        queue = Queue(client, "/jobs")
+        await queue.put_all(b"%d" % number for number in range(30))
+        with anyio.move_on_after(700):
+            async with anyio.create_task_group() as tasks:
+                for _ in range(3):
+                    tasks.start_soon(Queue(client, "/jobs").run, work)
+                await be_broken(Queue(client, "/jobs"))
+
+        assert (len(done), await queue.dead_letters.size()) == (30, 0)
+
+
+@pytest.mark.parametrize("bad_every", [2, 5])
+async def test_bad_items_do_not_hold_up_the_only_worker(bad_every: int, autojump_clock: object) -> None:
+    server = InlineServer()
+    values = [b"good" if number % bad_every else b"bad" for number in range(40)]
+    async with server.expiring_in_time(), client_of(server) as client:
+        queue = Queue(client, "/jobs")
+        await queue.put_all(values)
+
+        takes = await consume_for(0.9, queue)
+
+        assert [value for _, value, _ in takes].count(b"good") == values.count(b"good")
+
+
+async def test_success_ends_the_pauses_of_a_consumer(autojump_clock: object) -> None:
+    async with client_of(InlineServer()) as client:
+        queue = Queue(client, "/jobs", max_attempts=1)
+        await queue.put_all([*[b"bad"] * 7, b"good", b"bad", b"good"])
+
+        takes = await consume_for(100, queue)
+
+        assert [second for second, _, _ in takes] == [0, 0, 1, 4, 11, 26, 56, 86, 86, 86]
+
+
+@pytest.mark.parametrize("bad", [2, 5, 20])
+async def test_bad_items_in_a_row_delay_no_later_good_item(bad: int, autojump_clock: object) -> None:
+    """The bad items alternate, so their only consumer looks broken for all their attempts."""
+    async with client_of(InlineServer()) as client:
+        queue, waits = Queue(client, "/jobs"), []
+
+        async def work(item: Item[bytes]) -> None:
+            waits.append(anyio.current_time() - float(item.value))
+
+        await queue.put_all([b"bad"] * bad)
+        async with queue.running(work):
+            for _ in range(5):
+                await anyio.sleep(61)
+                await queue.put(b"%f" % anyio.current_time())
+            await anyio.sleep(1)
+
+        assert len(waits) == 5
+        assert max(waits) < 1
+
+
+async def test_dead_letter_that_was_given_back_repeatedly_is_requeued(autojump_clock: object) -> None:
+    async with client_of(InlineServer()) as client:
+        queue = Queue(client, "/jobs")
+        await queue.dead_letters.put(b"1")
+        for _ in range(2):
+            async with queue.dead_letters.take() as item:
+                item.give_back()
+
+        assert await queue.requeue_dead_letters() == 1
+        assert await queue.size() == 1
+
+
+async def test_requeued_dead_letters_get_all_attempts_behind_the_other_items(autojump_clock: object) -> None:
+    async with client_of(InlineServer()) as client:
+        queue = Queue(client, "/jobs", max_attempts=2, retry_delay=0)
+        assert await queue.requeue_dead_letters() == 0
+        await queue.put_all([b"bad"] * 3)
+        await consume_for(1, queue)
+        await queue.put(b"good")
+
+        async with queue.dead_letters.take(timeout=0) as held:
+            assert await queue.requeue_dead_letters() == 2
+            await held.requeue()
+            assert held.is_over
+
+        assert await queue.dead_letters.size() == 0
+        takes = [(value, attempt) for _, value, attempt in await consume_for(1, queue)]
+        assert takes == [(b"good", 1), *[(b"bad", 1), (b"bad", 2)] * 3]
+
+
+@pytest.mark.parametrize("message", ["x" * 2_000_000, "\udc80 \0"], ids=["long", "not UTF-8"])
+async def test_any_error_can_be_stored(message: str, autojump_clock: object) -> None:
+    async with client_of(InlineServer()) as client:
+        queue = Queue(client, "/jobs", max_attempts=1)
+        await queue.put(b"")
+        with pytest.raises(RuntimeError):
+            async with queue.take():
+                raise RuntimeError(message)
+
+        async with queue.dead_letters.take(timeout=0) as dead:
+            assert str(dead.last_error).startswith("RuntimeError")
 
 
 async def test_run_continues_after_errors_and_an_expired_session(
@@ -49,7 +168,7 @@ async def test_run_continues_after_errors_and_an_expired_session(
 ) -> None:
     server, done = InlineServer(), list[bytes]()
 
-    async def work(item: Item) -> None:
+    async def work(item: Item[bytes]) -> None:
         if item.value == b"bad":
             raise KeyError("bug")
         if item.attempt == 1:
@@ -57,8 +176,8 @@ async def test_run_continues_after_errors_and_an_expired_session(
             await anyio.sleep_forever()
         done.append(item.value)
 
-    async with client_of(server) as client:
-        queue = LockingQueue(client, "/jobs", max_attempts=2)
+    async with server.expiring_in_time(), client_of(server) as client:
+        queue = Queue(client, "/jobs", max_attempts=2)
         await queue.put_all([b"bad", b"one", b"two"])
         with anyio.move_on_after(60):
             await queue.run(work)
@@ -69,8 +188,8 @@ async def test_run_continues_after_errors_and_an_expired_session(
 
 async def test_item_that_kills_its_consumers_moves_too(autojump_clock: object) -> None:
     server = InlineServer()
-    async with client_of(server) as client:
-        queue = LockingQueue(client, "/jobs", max_attempts=2)
+    async with server.expiring_in_time(), client_of(server) as client:
+        queue = Queue(client, "/jobs", max_attempts=2)
         await queue.put_all([b"fatal", b"good"])
         for _ in range(2):
             with suppress(LockLost):
@@ -78,15 +197,17 @@ async def test_item_that_kills_its_consumers_moves_too(autojump_clock: object) -
                     server.expire(client.session_id)
                     await anyio.sleep_forever()
 
-        async with queue.take() as item:
-            assert item.value == b"good"
+        assert [value for _, value, _ in await consume_for(10, queue)] == [b"good"]
 
-        assert (await queue.size(), await queue.dead_letters.size()) == (0, 1)
+        assert await queue.size() == 0
+        async with queue.dead_letters.take(timeout=0) as dead:
+            assert dead.value == b"fatal"
+            assert dead.last_error
 
 
 async def test_fence_ends_with_the_block_although_the_item_is_kept(autojump_clock: object) -> None:
     async with client_of(InlineServer()) as client:
-        queue = LockingQueue(client, "/jobs")
+        queue = Queue(client, "/jobs")
         await queue.put(b"bad")
         for _ in range(2):
             with suppress(KeyError):
@@ -102,23 +223,39 @@ async def test_fence_ends_with_the_block_although_the_item_is_kept(autojump_cloc
 async def test_dead_letter_keeps_its_acl_and_read_only_item_is_still_taken(autojump_clock: object) -> None:
     server, private = InlineServer(), (ACL(31, "ip", "0.0.0.0/0"),)
     async with client_of(server) as client:
-        queue = LockingQueue(client, "/jobs", max_attempts=1)
+        queue = Queue(client, "/jobs", max_attempts=1)
         await queue.put_all([b"bad", b"read-only"])
-        for name, acl in zip(sorted(server.children("/jobs/entries")), (private, READ_ACL_UNSAFE), strict=True):
-            await client.set_acl(f"/jobs/entries/{name}", acl)
+        for name, acl in zip(sorted(server.children("/jobs/items")), (private, READ_ACL_UNSAFE), strict=True):
+            await client.set_acl(f"/jobs/items/{name}", acl)
 
         assert [value for _, value, _ in await consume_for(1, queue)] == [b"bad", b"read-only"]
 
         async with queue.dead_letters.take() as dead:
-            assert (await client.get_acl(dead.path))[0] == private
+            for path in (dead.path, f"{dead.path}/error"):
+                assert (await client.get_acl(path))[0] == private
+            await dead.requeue()
+        async with queue.take() as item:
+            assert (await client.get_acl(item.path))[0] == private
+
+
+async def test_new_directory_of_dead_letters_gets_the_acl_of_the_items(autojump_clock: object) -> None:
+    server, private = InlineServer(), (ACL(31, "ip", "0.0.0.0/0"),)
+    async with client_of(server) as client:
+        queue = Queue(client, "/jobs", max_attempts=1)
+        await queue.put(b"bad")
+        await client.set_acl("/jobs/items", private)
+
+        await consume_for(1, queue)
+
+        assert (await client.get_acl("/jobs/dead"))[0] == private
 
 
 async def test_item_that_cannot_move_is_kept_and_reported(
     autojump_clock: object, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = InlineServer()
-    async with client_of(server) as client:
-        queue = LockingQueue(client, "/jobs", max_attempts=1)
+    async with server.expiring_in_time(), client_of(server) as client:
+        queue = Queue(client, "/jobs", max_attempts=1)
         await queue.put_all([b"bad", b"good"])
         await client.create("/jobs/dead", acl=READ_ACL_UNSAFE)
 
@@ -128,12 +265,16 @@ async def test_item_that_cannot_move_is_kept_and_reported(
         assert await queue.size() == 1
         assert "cannot move the item to /jobs/dead" in caplog.text
 
+        await client.delete("/jobs/dead")
+        assert await consume_for(70, queue) == []
+        assert (await queue.size(), await queue.dead_letters.size()) == (0, 1)
+
 
 @pytest.mark.parametrize("how", ["give_back", "cancellation"])
 async def test_item_that_returns_without_an_error_does_not_use_up_its_attempts_at_once(how: str) -> None:
     attempts = []
     async with coord.simulated() as world:
-        queue = LockingQueue(await world.connect(), "/queue")
+        queue = Queue(await world.connect(), "/queue")
         await queue.put(b"job")
 
         with anyio.move_on_after(10):
@@ -148,14 +289,14 @@ async def test_item_that_returns_without_an_error_does_not_use_up_its_attempts_a
         assert await queue.dead_letters.size() == 0
 
 
-async def test_take_that_has_locked_an_item_delivers_it_after_its_timeout() -> None:
+async def test_take_that_has_claimed_an_item_delivers_it_after_its_timeout() -> None:
     async with coord.simulated() as world:
         client = await world.connect()
-        queue = LockingQueue(client, "/queue", max_attempts=1)
+        queue = Queue(client, "/queue", max_attempts=1)
         await queue.put(b"job")
         world.delay(client, 0.05)
 
-        async with queue.take(timeout=0.25) as item:
+        async with queue.take(timeout=0.05) as item:
             assert item.attempt == 1
 
 
@@ -164,14 +305,14 @@ async def test_take_that_has_locked_an_item_delivers_it_after_its_timeout() -> N
 async def test_take_that_ends_before_its_body_is_no_attempt(delay: float, earlier_attempts: int) -> None:
     async with coord.simulated() as world:
         client = await world.connect()
-        queue = LockingQueue(client, "/queue", max_attempts=earlier_attempts + 1)
+        queue = Queue(client, "/queue", max_attempts=earlier_attempts + 1)
         await queue.put(b"job")
         for _ in range(earlier_attempts):
             async with queue.take() as item:
                 item.give_back()
         world.delay(client, delay)
 
-        for one_way_trips in range(1, 10):  # a take needs at least five round trips
+        for one_way_trips in range(2):  # the request or the reply is on its way
             with anyio.move_on_after((one_way_trips + 0.5) * delay):
                 async with queue.take():
                     pytest.fail("the take had too little time")
@@ -181,37 +322,12 @@ async def test_take_that_ends_before_its_body_is_no_attempt(delay: float, earlie
             assert item.attempt == earlier_attempts + 1
 
 
-async def test_cancelled_take_keeps_a_count_that_another_client_has_written() -> None:
-    async def count_and_cancel() -> None:
-        while not (names := await other.get_children("/queue/taken")):
-            await anyio.sleep(0.01)
-        await other.set(f"/queue/attempts/{min(names)}", b"5")
-        tasks.cancel_scope.cancel()
-
-    async with coord.simulated() as world:
-        client, other = await world.connect(), await world.connect()
-        queue = LockingQueue(client, "/queue")
-        await queue.put(b"job")
-        async with queue.take() as item:
-            item.give_back()
-        await other.sync()
-        world.delay(client, 0.1)
-
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(count_and_cancel)
-            async with queue.take():
-                pytest.fail("the take was not cancelled")
-
-        async with queue.take(timeout=10) as item:
-            assert item.attempt == 6
-
-
 @pytest.mark.parametrize("timeout", [0, 0.5])
 async def test_item_without_attempts_does_not_block_takes_with_a_short_timeout(timeout: float) -> None:
     taken = []
     async with coord.simulated() as world:
         client = await world.connect()
-        queue = LockingQueue(client, "/queue", max_attempts=1)
+        queue = Queue(client, "/queue", max_attempts=1)
         await queue.put_all([b"bad", b"good"])
         async with queue.take() as item:
             item.give_back()
@@ -226,13 +342,13 @@ async def test_item_without_attempts_does_not_block_takes_with_a_short_timeout(t
 
 
 async def test_slow_move_to_the_dead_letters_ends_in_the_background_of_run() -> None:
-    async def fail(item: Item) -> None:
-        world.delay(client, 0.2)
+    async def fail(item: Item[bytes]) -> None:
+        world.delay(client, 0.8)
         raise KeyError("bug")
 
     async with coord.simulated() as world:
         client = await world.connect()
-        queue = LockingQueue(client, "/queue", max_attempts=1)
+        queue = Queue(client, "/queue", max_attempts=1)
         await queue.put(b"bad")
 
         with anyio.move_on_after(10):
@@ -241,31 +357,31 @@ async def test_slow_move_to_the_dead_letters_ends_in_the_background_of_run() -> 
         assert (await queue.size(), await queue.dead_letters.size()) == (0, 1)
 
 
-async def test_run_that_is_stopped_during_a_lost_consume_leaves_no_lock(autojump_clock: object) -> None:
+async def test_run_that_is_stopped_during_a_lost_consume_leaves_no_claim(autojump_clock: object) -> None:
     def stop_and_cut(opcode: OpCode, _: object) -> Action:
         if opcode is not OpCode.MULTI or running.cancel_called:
             return Action.SERVE
         running.cancel()
         return Action.CUT_BEFORE
 
-    async def work(item: Item) -> None:
+    async def work(item: Item[bytes]) -> None:
         server.on_request = stop_and_cut
 
     server = InlineServer()
     async with client_of(server) as client:
-        queue = LockingQueue(client, "/jobs")
+        queue = Queue(client, "/jobs")
         await queue.put(b"job")
 
         with anyio.CancelScope() as running:
             await queue.run(work)
         await anyio.sleep(60)
 
-        assert not server.children("/jobs/taken")
+        assert not [path for path in server.znodes if "/claim-" in path]
 
 
 def test_work_that_awaits_a_cancelled_task_does_not_end_the_consumer() -> None:
     async def main() -> bool:
-        async def work(item: Item) -> None:
+        async def work(item: Item[bytes]) -> None:
             if item.value == b"bad":
                 task = asyncio.create_task(asyncio.sleep(1))
                 task.cancel()
@@ -273,7 +389,7 @@ def test_work_that_awaits_a_cancelled_task_does_not_end_the_consumer() -> None:
             until_good.cancel()
 
         async with coord.embedded() as server, connect(server.address) as client:
-            queue = LockingQueue(client, "/queue", retry_delay=30)
+            queue = Queue(client, "/queue", retry_delay=30)
             await queue.put_all([b"bad", b"good"])
             with anyio.fail_after(10), anyio.CancelScope() as until_good:
                 await queue.run(work)

@@ -288,7 +288,7 @@ async def test_eviction_changes_parent_version() -> None:
 
 @on_both_backends
 async def test_next_registration_includes_update_with_lost_reply() -> None:
-    server = InlineServer()
+    server = InlineServer(extensions=False)
     async with client_of(server) as client, ServiceRegistry(client, BASE).register(MAIL) as registration:
         server.on_request = Once(Action.CUT_BEFORE, OpCode.MULTI)
         with pytest.raises(ConnectionLost):

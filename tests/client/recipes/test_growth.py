@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from coord_client import Client
-from coord_client.recipes import Counter, Lock, LockingQueue, Queue, ReadWriteLock, Semaphore
+from coord_client.recipes import Counter, Lock, Queue, ReadWriteLock, Semaphore
 from coord_protocol.errors import Code, WaitTimeout
 from coord_protocol.requests import OpCode
 from tests.client.inline_server import Action, InlineServer, Link, Reply
@@ -58,38 +58,52 @@ async def hand_offs(
         yield operate
 
 
-async def take(queue: Queue | LockingQueue) -> None:
-    if isinstance(queue, Queue):
-        await queue.get()
-    else:
-        async with queue.take():
-            pass
+async def take(queue: Queue[bytes]) -> None:
+    async with queue.take():
+        pass
 
 
 @asynccontextmanager
-async def idle_consumers(kind: type[Queue | LockingQueue], server: InlineServer, size: int) -> AsyncIterator[Operate]:
+async def idle_consumers(server: InlineServer, size: int) -> AsyncIterator[Operate]:
     async def consume(client: Client) -> None:
         while True:
-            await take(kind(client, PATH))
+            await take(Queue(client, PATH))
 
     async def operate() -> None:
         for _ in range(OPERATIONS):
-            await kind(producer, PATH).put(b"job")
-            await anyio.sleep(0.01)
-        assert await kind(producer, PATH).size() == 0
+            await Queue(producer, PATH).put(b"job")
+            await anyio.sleep(0.6)  # time for the server to wake further consumers
+        assert await Queue(producer, PATH).size() == 0
 
-    async with crowd(server, size, consume) as producer:
+    async with server.expiring_in_time(), crowd(server, size, consume) as producer:
         yield operate
 
 
 @asynccontextmanager
-async def backlog(kind: type[Queue | LockingQueue], server: InlineServer, size: int) -> AsyncIterator[Operate]:
+async def busy_consumers(server: InlineServer, size: int) -> AsyncIterator[Operate]:
+    async def hold(client: Client) -> None:
+        await Queue(client, PATH).put(b"delayed", delay=600)
+        await Queue(client, PATH).put(b"held")
+        async with Queue(client, PATH).take():
+            await anyio.sleep_forever()
+
+    async def operate() -> None:
+        for _ in range(OPERATIONS):
+            await Queue(other, PATH).put(b"job")
+            await take(Queue(other, PATH))
+
+    async with crowd(server, size, hold) as other:
+        yield operate
+
+
+@asynccontextmanager
+async def backlog(server: InlineServer, size: int) -> AsyncIterator[Operate]:
     async def operate() -> None:
         for _ in range(OPERATIONS):
             await take(queue)
 
     async with client_of(server) as client:
-        queue = kind(client, PATH)
+        queue = Queue(client, PATH)
         for _ in range(3 * size):
             await queue.put(b"job")
         yield operate
@@ -115,8 +129,9 @@ SCENES: dict[str, Scene] = {
     "lock": partial(hand_offs, lambda client: Lock(client, PATH)),
     "readers": partial(hand_offs, lambda client: ReadWriteLock(client, PATH).read()),
     "semaphore": partial(hand_offs, lambda client: Semaphore(client, PATH, 3)),
-    **{f"consumers of {kind.__name__}": partial(idle_consumers, kind) for kind in (Queue, LockingQueue)},
-    **{f"items of {kind.__name__}": partial(backlog, kind) for kind in (Queue, LockingQueue)},
+    "idle consumers": idle_consumers,
+    "busy consumers": busy_consumers,
+    "items": backlog,
 }
 
 
@@ -128,45 +143,22 @@ async def test_cost_does_not_grow(scene: Scene, monkeypatch: pytest.MonkeyPatch,
     assert 0 < size <= 1.2 * few_bytes
 
 
-async def test_requests_of_an_addition_do_not_grow_with_the_writers(
-    autojump_clock: object, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    send = Link.send
-
-    async def send_slowly(link: Link, item: bytes) -> None:
-        await anyio.sleep(0.002)  # without a delay, a short random pause would prevent all further collisions
-        await send(link, item)
-
-    monkeypatch.setattr(Link, "send", send_slowly)
-
+async def test_requests_of_an_addition_do_not_grow_with_the_writers(autojump_clock: object) -> None:
     async def requests_per_addition(writers: int) -> float:
         server = InlineServer()
         async with crowd(server, writers, lambda client: Counter(client, PATH).add(1)) as reader:
-            await anyio.sleep(30)
             assert await Counter(reader, PATH).value() == writers
             return len(server.seen) / writers
 
     assert await requests_per_addition(80) <= 1.2 * await requests_per_addition(10)
 
 
-async def test_consumer_that_cannot_join_the_queue_pauses(autojump_clock: object) -> None:
+async def test_consumer_whose_claims_are_refused_pauses(autojump_clock: object) -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        server.on_request = lambda opcode, _: Reply(Code.NOT_READ_ONLY) if opcode == OpCode.CREATE2 else Action.SERVE
+        server.on_request = lambda opcode, _: Reply(Code.NOT_READ_ONLY) if opcode == OpCode.CLAIM else Action.SERVE
 
         with pytest.raises(WaitTimeout):
-            await Queue(client, PATH).get(timeout=5)
+            await Queue(client, PATH).take(timeout=5).__aenter__()
 
-        assert server.count(OpCode.CREATE2) <= 11
-
-
-async def test_frozen_client_in_the_queue_only_delays_a_counter(autojump_clock: object) -> None:
-    server = InlineServer()
-    async with (
-        client_of(server) as frozen,
-        frozen.lock(f"{PATH}-__lock__"),
-        crowd(server, 5, lambda client: Counter(client, PATH).add(1)) as reader,
-    ):
-        await anyio.sleep(40)
-
-        assert await Counter(reader, PATH).value() == 5
+        assert 0 < server.count(OpCode.CLAIM) <= 13

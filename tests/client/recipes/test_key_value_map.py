@@ -304,9 +304,9 @@ async def test_write_returns_although_no_server_is_left_to_read_from() -> None:
 
 
 @on_both_backends
-async def test_lost_reply_raises_connection_lost() -> None:
+async def test_lost_reply_of_zookeeper_raises_connection_lost() -> None:
     """The write may have been applied or not. The map shows which, and repeating the write is harmless."""
-    server = InlineServer()
+    server = InlineServer(extensions=False)
     async with client_of(server) as client, KeyValueMap(client, PATH, codec=STR) as limits:
         await limits.set("a", "1")
         for number, action in enumerate((Action.CUT_BEFORE, Action.CUT_AFTER)):

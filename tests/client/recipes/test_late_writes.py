@@ -12,9 +12,7 @@ from coord_client import Check, Client, LockLost, NoNode, OperationTimeout
 from coord_client.recipes import (
     Barrier,
     Counter,
-    DoubleBarrier,
     KeyValueMap,
-    LockingQueue,
     Log,
     Party,
     Queue,
@@ -173,8 +171,8 @@ async def test_each_write_of_a_recipe_accepts_a_fence() -> None:
     ):
         registry, scopes = ServiceRegistry(client, "/services"), AsyncExitStack()
         async with client.lock("/lock") as former:
-            await LockingQueue(client, "/jobs").put(b"x")
-        async with client.lock("/lock") as held, LockingQueue(client, "/jobs").take() as item, scopes:
+            await Queue(client, "/jobs").put(b"x")
+        async with client.lock("/lock") as held, Queue(client, "/jobs").take() as item, scopes:
             writes: list[Callable[..., Awaitable[object]]] = [
                 partial(total.submit, 1),
                 total.snapshot,
@@ -185,8 +183,7 @@ async def test_each_write_of_a_recipe_accepts_a_fence() -> None:
                 partial(Log(client, "/log").append, b"x"),
                 partial(Log(client, "/log").truncate, 2),
                 partial(Queue(client, "/queue").put, b"x"),
-                Queue(client, "/queue").get,
-                partial(LockingQueue(client, "/jobs").put, b"x"),
+                partial(Queue(client, "/queue").put, b"x", delay=60),
                 Barrier(client, "/barriers/a").create,
                 Barrier(client, "/barriers/a").remove,
                 partial(entries.set, "a", b"1"),
@@ -235,13 +232,13 @@ async def test_fence_of_an_item_fails_under_its_next_consumer() -> None:
 
     async def hold() -> None:
         with suppress(LockLost):
-            async with LockingQueue(old, "/jobs").take() as item:
+            async with Queue(old, "/jobs", retry_delay=0).take() as item:
                 items.append(item)
                 await anyio.sleep_forever()
 
     server = InlineServer()
     async with client_of(server, name="old") as old, client_of(server) as new, anyio.create_task_group() as tasks:
-        queue = LockingQueue(new, "/jobs")
+        queue = Queue(new, "/jobs")
         await queue.put(b"")
         async with queue.take() as returned:
             returned.give_back()
@@ -251,7 +248,7 @@ async def test_fence_of_an_item_fails_under_its_next_consumer() -> None:
         tasks.start_soon(hold)
         await anyio.sleep(1.0)
         server.cut_off.add("old")
-        server.remove(f"/jobs/taken/{returned.name}")
+        server.remove(items[1].fence().path)
 
         async with queue.take() as current:
             for former in items:
@@ -259,15 +256,3 @@ async def test_fence_of_an_item_fails_under_its_next_consumer() -> None:
                     await new.multi([former.fence()])
             await current.consume(current.fence())
         server.heal()
-
-
-@on_both_backends
-async def test_fence_of_a_double_barrier_ends_with_its_round() -> None:
-    async with client_of(InlineServer()) as client:
-        barrier = DoubleBarrier(client, "/round", 1)
-        async with barrier:
-            first = barrier.fence()
-        async with barrier:
-            await client.multi([barrier.fence()])
-            with pytest.raises(NoNode):
-                await client.multi([first])

@@ -70,8 +70,8 @@ async def test_contenders_get_the_lock_in_order_of_arrival() -> None:
 
 
 @on_both_backends
-async def test_release_notifies_only_one_contender() -> None:
-    """Each client watches only the one before it. Otherwise all clients would read the queue at each release."""
+async def test_release_notifies_only_two_contenders() -> None:
+    """The next contender holds the lock without a read. The contender behind it learns that it is next."""
     server = InlineServer()
     log: list[str] = []
     async with client_of(server, name="a") as client, anyio.create_task_group() as tasks:
@@ -83,7 +83,7 @@ async def test_release_notifies_only_one_contender() -> None:
         await anyio.sleep(0.5)
 
         assert log == ["a begins"]
-        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE, OpCode.CHILDREN_RANGE]
+        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE, OpCode.CHILDREN_RANGE, OpCode.GET_DATA]
 
 
 @on_both_backends
@@ -290,19 +290,17 @@ async def test_contender_keeps_its_place_after_reconnect() -> None:
 
 
 @on_both_backends
-async def test_search_for_znode_follows_a_sync() -> None:
+async def test_search_for_znode_at_zookeeper_follows_a_sync() -> None:
     """The new server may not have applied yet what the old server forwarded to the leader."""
-    server = InlineServer()
+    server = InlineServer(extensions=False)
     async with client_of(server) as client:
         await client.ensure_path(PATH)
-        server.on_request = Once(Action.CUT_AFTER, OpCode.CREATE2)
+        server.on_request = Once(Action.CUT_AFTER, OpCode.MULTI)
         server.seen.clear()
         async with client.lock(PATH):
-            assert [opcode for opcode, _ in server.seen[:3]] == [
-                OpCode.CREATE2,
-                OpCode.SYNC,
-                OpCode.GET_CHILDREN2,
-            ]
+            requests = [(opcode, getattr(record, "path", "")) for opcode, record in server.seen]
+            assert requests[requests.index((OpCode.GET_CHILDREN2, PATH)) - 1] == (OpCode.SYNC, PATH)
+            assert len(contenders(server)) == 1
 
 
 @on_both_backends
@@ -332,7 +330,7 @@ async def test_contender_cancelled_before_create_reply_is_deleted() -> None:
     async with client_of(server, name="a") as a, client_of(server, name="b") as b, a.lock(PATH):
 
         def cut_for_good(opcode: OpCode, _: object) -> Action:
-            if opcode != OpCode.CREATE2:
+            if opcode != OpCode.MULTI:
                 return Action.SERVE
             server.is_reachable = False
             return Action.CUT_AFTER

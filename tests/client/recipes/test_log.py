@@ -8,9 +8,17 @@ from msgspec.structs import replace
 
 from coord_client import AppendConflict, LockLost, LogTruncated
 from coord_client.recipes import Log
-from coord_client.recipes.log import _appender, _layout, _reader
+from coord_client.recipes.log import _layout, _reader
 from coord_client.recipes.log import _log as log_module
-from coord_protocol.errors import ClientClosed, ConnectionLost, DataInconsistency, LocalProtocolError, OperationTimeout
+from coord_protocol.errors import (
+    ClientClosed,
+    ConnectTimeout,
+    DataInconsistency,
+    ExtensionUnavailable,
+    LocalProtocolError,
+    OperationTimeout,
+    SessionExpired,
+)
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
@@ -35,7 +43,7 @@ async def contents(log: Any) -> dict[int, bytes]:
     return dict([await anext(reader) for _ in range(first, last + 1)])
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_concurrent_appends_get_positions_without_gaps(world: ClientWorld) -> None:
     appended: dict[int, bytes] = {}
 
@@ -55,7 +63,7 @@ async def test_concurrent_appends_get_positions_without_gaps(world: ClientWorld)
         assert await contents(other) == appended
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_reader_waits_for_a_log_that_does_not_exist_yet(world: ClientWorld) -> None:
     async def append(log: Log) -> None:
         for number in range(1, 6):
@@ -69,7 +77,7 @@ async def test_reader_waits_for_a_log_that_does_not_exist_yet(world: ClientWorld
         assert [await anext(reader) for _ in range(4)] == [(2, b"2"), (3, b"3"), (4, b"4"), (5, b"5")]
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_conditional_append_needs_the_last_position(world: ClientWorld) -> None:
     async with world.connect() as client:
         log = world.recipes.Log(client, PATH)
@@ -83,7 +91,7 @@ async def test_conditional_append_needs_the_last_position(world: ClientWorld) ->
         assert (await log.first(), await log.last()) == (6, 5)
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_only_the_holder_of_a_lock_appends_with_its_fence(world: ClientWorld) -> None:
     async with world.connect() as client:
         log = world.recipes.Log(client, PATH)
@@ -91,12 +99,12 @@ async def test_only_the_holder_of_a_lock_appends_with_its_fence(world: ClientWor
             fence = held.fence()
             await log.append(b"as the leader", fence=fence)
 
-        with pytest.raises(LockLost, match="not appended"):
+        with pytest.raises(LockLost):
             await log.append(b"too late", fence=fence)
         assert await contents(log) == {1: b"as the leader"}
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_reader_behind_the_start_gets_an_error(world: ClientWorld) -> None:
     async with world.connect() as client:
         log = world.recipes.Log(client, PATH)
@@ -127,7 +135,7 @@ async def test_entry_is_appended_once_when_any_reply_is_lost(server: InlineServe
 
 @pytest.mark.parametrize("backend", ["trio", "asyncio"])
 @pytest.mark.parametrize(("action", "expected"), [(Action.CUT_AFTER, 2), (Action.CUT_BEFORE, 6)])
-def test_writer_learns_its_position_after_expiry_and_truncation(backend: str, action: Action, expected: int) -> None:
+def test_writer_learns_its_position_after_a_truncation(backend: str, action: Action, expected: int) -> None:
     async def story() -> None:
         server = InlineServer()
         async with client_of(server, name="away") as away, client_of(server) as other:
@@ -136,7 +144,6 @@ def test_writer_learns_its_position_after_expiry_and_truncation(backend: str, ac
 
             async def meanwhile() -> None:
                 await happened.wait()
-                server.expire(away.session_id)
                 for _ in range(4):
                     last = await theirs.append(b"theirs")
                 await theirs.truncate(last + 1)
@@ -151,50 +158,33 @@ def test_writer_learns_its_position_after_expiry_and_truncation(backend: str, ac
     on_both_backends(story)(backend)
 
 
-@on_both_backends
-async def test_writer_whose_marker_was_deleted_does_not_append_twice() -> None:
+@pytest.mark.parametrize(("action", "kept"), [(Action.CUT_AFTER, [b"unknown"]), (Action.CUT_BEFORE, [])])
+async def test_append_is_not_repeated_after_an_expiry(
+    action: Action, kept: list[bytes], autojump_clock: object
+) -> None:
     server = InlineServer()
-    async with client_of(server, name="away") as away, client_of(server) as other:
-        ours = Log(away, PATH)
-        await ours.append(b"first")
+    async with client_of(server) as client:
+        log = Log(client, PATH)
+        await log.append(b"first")
+        server.unresumable.add(client.session_id)
+        server.on_request = Once(action, OpCode.MULTI)
 
-        async def meanwhile() -> None:
-            await happened.wait()
-            for _ in range(8):
-                await Log(other, PATH).append(b"theirs")
-            server.heal()
+        with pytest.raises(SessionExpired) as caught:
+            await log.append(b"unknown")
 
-        happened = cut_off_at_next_append(server, Action.CUT_AFTER)
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(_layout, "SEGMENT_ENTRIES", 100)
-            patch.setattr(_appender, "KEPT_MARKERS", 2)
-            patch.setattr(_appender, "DELETED_MARKERS", 2)
-            async with anyio.create_task_group() as tasks:
-                tasks.start_soon(meanwhile)
-                with pytest.raises(ConnectionLost, match="other writers") as caught:
-                    await ours.append(b"ours")
-
-            assert not caught.value.definite
-            assert list((await contents(ours)).values()).count(b"ours") == 1
-        assert len(server.children(f"{PATH}/segment-0/markers.gapless")) <= 4
+        assert not caught.value.definite
+        assert await log.append(b"next") == 2 + len(kept)
+        assert list((await contents(log)).values()) == [b"first", *kept, b"next"]
 
 
 @on_both_backends
-async def test_idle_writer_knows_that_its_lost_request_was_not_applied() -> None:
-    server = InlineServer()
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(_layout, "SEGMENT_ENTRIES", 100)
-        patch.setattr(_appender, "KEPT_MARKERS", 2)
-        patch.setattr(_appender, "DELETED_MARKERS", 2)
-        async with client_of(server) as client:
-            idle = Log(client, PATH)
-            await idle.append(b"first")
-            for _ in range(8):
-                await Log(client, PATH).append(b"theirs")
-            await anyio.sleep(2)
-            server.on_request = Once(Action.CUT_BEFORE, OpCode.MULTI)
+async def test_append_needs_coord() -> None:
+    server = InlineServer(extensions=False)
+    async with client_of(server) as client:
+        with pytest.raises(ExtensionUnavailable):
+            await Log(client, PATH).append(b"")
 
-            assert await idle.append(b"ours") == 10
+    assert list(server.znodes) == ["/"]
 
 
 @on_both_backends
@@ -205,7 +195,7 @@ async def test_close_long_after_a_lost_reply_is_not_definite() -> None:
         await anyio.sleep(5)
         await client.session.close()
 
-    async with client_of(server, name="away", retry_timeout=1) as client, anyio.create_task_group() as tasks:
+    async with client_of(server, retry_timeout=60) as client, anyio.create_task_group() as tasks:
         log = Log(client, PATH)
         await log.append(b"first")
         server.is_reachable = False
@@ -215,6 +205,22 @@ async def test_close_long_after_a_lost_reply_is_not_definite() -> None:
             await log.append(b"applied")
 
     assert not caught.value.definite
+
+
+@on_both_backends
+async def test_append_is_not_repeated_after_the_retry_timeout() -> None:
+    server = InlineServer()
+    async with client_of(server, retry_timeout=1) as client:
+        log = Log(client, PATH)
+        await log.append(b"first")
+        server.is_reachable = False
+        server.on_request = Once(Action.CUT_AFTER, OpCode.MULTI)
+        with pytest.raises(ConnectTimeout) as caught:
+            await log.append(b"applied")
+        server.is_reachable = True
+
+        assert not caught.value.definite
+        assert await log.append(b"next") == 3
 
 
 @on_both_backends
@@ -230,21 +236,6 @@ async def test_append_after_a_timeout_gets_its_own_position() -> None:
 
         assert await log.append(b"3") == 3
         assert await contents(log) == {1: b"1", 2: b"2", 3: b"3"}
-
-
-@on_both_backends
-async def test_cancelled_first_append_leaves_no_ticket() -> None:
-    server = InlineServer()
-    async with client_of(server) as client:
-        await client.ensure_path(PATH)
-        log = Log(client, PATH)
-        server.is_silent = True
-        with pytest.raises(OperationTimeout):
-            await log.append(b"cancelled while it creates its ticket", timeout=1)
-        server.heal()
-
-        assert await log.append(b"next") == 1
-        assert server.children(PATH) == ["segment-0"]
 
 
 @on_both_backends
@@ -292,7 +283,7 @@ async def test_log_continues_after_two_billion_entries() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         for segment, count in enumerate((2**30, 2**30 - 1)):
-            for path in (f"{PATH}/segment-{segment}{child}" for child in ("/entries.gapless", "/markers.gapless", "")):
+            for path in (f"{PATH}/segment-{segment}{child}" for child in ("/entries.gapless", "")):
                 await client.ensure_path(path)
                 znode = server.znodes[path]
                 server.replace(path, replace(znode, version=count, creates=count, body=None))

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 import coord
 from coord_client import BadArguments, Create, LockTimeout, recipes
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import Election, Lock, LockingQueue, Queue, ReadWriteLock, Semaphore
+from coord_client.sync.recipes import Election, Lock, Queue, ReadWriteLock, Semaphore
 from tests.backup.zookeeper_import.keeper import client_of as kazoo_of
 from tests.backup.zookeeper_import.keeper import zookeeper
 from tests.backup.zookeeper_import.writing import SnapshotFile, create, entry, log_file
@@ -46,7 +46,7 @@ PATIENT, BRIEF = 30.0, 0.05  # seconds to wait for a free lock, and for a held l
 def write_files(directory: Path) -> Path:
     snapshot = SnapshotFile().znode("/", cversion=len(COUNTERS))
     for root, counter in COUNTERS.items():
-        for path in ("", "/lock", "/lock-__lock__", "/queue", "/jobs", "/jobs/entries"):
+        for path in ("", "/lock", "/lock-__lock__", "/jobs", "/jobs/items"):
             snapshot.znode(f"/{root}{path}", cversion=counter)
     files = directory / "version-2"
     files.mkdir()
@@ -114,28 +114,15 @@ def test_curator_and_our_lock_exclude_each_other(old_coord: str) -> None:
     anyio.run(contend)
 
 
-def test_queues_keep_their_order_for_our_consumers_and_kazoo(old_coord: str) -> None:
+def test_queue_keeps_its_order(old_coord: str) -> None:
     values = [b"%d" % number for number in range(6)]
-    with connect(f"{old_coord}/queues") as client, kazoo_of(f"{old_coord}/queues") as kazoo:
-        queue, jobs = Queue(client, "/queue"), LockingQueue(client, "/jobs")
+    with connect(f"{old_coord}/queues") as client:
+        jobs = Queue(client, "/jobs")
         jobs.put_all(values)
-        for value in values:
-            queue.put(value)
 
-        assert [each.get() for _ in range(3) for each in (queue, kazoo.Queue("/queue"))] == values
         for value in values:
-            with jobs.take() as item:
+            with jobs.take(timeout=0) as item:
                 assert item.value == value
-
-
-@on_both_backends
-async def test_imported_items_with_negative_numbers_keep_their_places() -> None:
-    numbers = [LAST, LAST + 1, -(2**31), -(2**31) + 1, -5, 2**31]
-    async with client_of(InlineServer()) as client:
-        for number in numbers:
-            await client.create(f"/queue/entry-100-{number:010d}", b"%d" % number, make_parents=True)
-
-        assert [await recipes.Queue(client, "/queue").get() for _ in numbers] == [b"%d" % each for each in numbers]
 
 
 @on_both_backends
@@ -152,12 +139,12 @@ async def test_lock_waits_for_imported_holder_with_negative_number() -> None:
 async def test_recipes_fail_after_the_last_number_of_coord() -> None:
     server = InlineServer()
     async with client_of(server) as first, client_of(server) as second:
-        await first.create("/old")
-        server.replace("/old", replace(server.znodes["/old"], creates=10**10 - 2, body=None))
+        await first.ensure_path("/old/items")
+        server.replace("/old/items", replace(server.znodes["/old/items"], creates=10**10 - 2, body=None))
 
-        async with first.lock("/old"):
+        async with first.lock("/old/items"):
             with pytest.raises(BadArguments, match="sequence number"):
-                await second.lock("/old", timeout=1).acquire()
+                await second.lock("/old/items", timeout=1).acquire()
             with pytest.raises(BadArguments, match="sequence number"):
                 await recipes.Queue(second, "/old").put(b"")
 
@@ -187,15 +174,3 @@ def test_contender_fails_and_leaves_after_overflow_on_zookeeper(old_zookeeper: s
 def test_contender_with_negative_number_fails_on_zookeeper(old_zookeeper: str, root: str) -> None:
     with connect(f"{old_zookeeper}/{root}") as client, pytest.raises(BadArguments):
         client.lock("/lock", timeout=PATIENT).acquire()
-
-
-@pytest.mark.needs("zookeeper")
-def test_queues_refuse_items_before_overflow_on_zookeeper(old_zookeeper: str) -> None:
-    """With a repeated number, a slow consumer would delete a new item in place of the item that it has read."""
-    with connect(f"{old_zookeeper}/queues") as client, kazoo_of(f"{old_zookeeper}/queues") as kazoo:
-        kazoo.Queue("/queue").put(b"old")
-
-        for queue in (Queue(client, "/queue"), LockingQueue(client, "/jobs")):
-            with pytest.raises(BadArguments):
-                queue.put(b"new")
-        assert Queue(client, "/queue").get() == b"old"

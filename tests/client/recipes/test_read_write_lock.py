@@ -93,7 +93,7 @@ async def test_writer_waits_for_all_readers() -> None:
 
 
 @on_both_backends
-async def test_each_reader_reads_the_queue_once_after_the_writer() -> None:
+async def test_readers_need_no_request_after_the_writer() -> None:
     """Readers wait only for the writer, not for each other."""
     server = InlineServer()
     async with client_of(server) as client, anyio.create_task_group() as tasks:
@@ -105,7 +105,7 @@ async def test_each_reader_reads_the_queue_once_after_the_writer() -> None:
         await anyio.sleep(0.5)
 
         assert sorted(scene.log) == ["+r1", "+r2", "+r3"]
-        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE, *3 * [OpCode.CHILDREN_RANGE]]
+        assert [opcode for opcode, _ in server.seen] == [OpCode.DELETE]
 
 
 @on_both_backends

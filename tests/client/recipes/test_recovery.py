@@ -13,7 +13,7 @@ from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import AtWrite, at_every_write
 from tests.client.opening import client_of
 
-SCOPES = ("DoubleBarrier", "Election", "Lock", "Party", "ReadWriteLock", "Semaphore", "ServiceRegistry")
+SCOPES = ("Election", "Lock", "Party", "ReadWriteLock", "Semaphore", "ServiceRegistry")
 
 
 def fail_at(server: InlineServer, fatal: OpCode, action: Action) -> None:
@@ -35,9 +35,10 @@ async def test_member_joins_again_after_an_interrupted_session_start() -> None:
         server = InlineServer()
         async with client_of(server, retry_timeout=1) as client:
             async with recipes.Party(client, "/party").join():
-                fail_at(server, OpCode.CREATE2, action)
+                fail_at(server, OpCode.MULTI, action)
                 server.expire(client.session_id)
                 await anyio.sleep(3)
+                assert not server.is_reachable
                 server.is_reachable = True
                 await anyio.sleep(5)
                 assert len(server.children("/party")) == 1
@@ -58,41 +59,37 @@ async def test_waits_continue_after_expiry_and_a_long_outage() -> None:
                 assert [len(await anext(views)) for _ in range(2)] == [0, 1]
 
         async def take() -> None:
-            async with recipes.LockingQueue(client, "/jobs").take():
+            async with recipes.Queue(client, "/jobs").take():
                 pass
 
-        async def meet() -> None:
-            async with recipes.DoubleBarrier(client, "/round", 2):
-                pass
-
-        barrier, queue = recipes.Barrier(client, "/barrier"), recipes.Queue(client, "/queue")
+        barrier = recipes.Barrier(client, "/barrier")
         await barrier.create()
         with anyio.fail_after(100):
             async with anyio.create_task_group() as tasks:
-                for wait in (watch_leader, watch_members, take, meet, barrier.wait, queue.get):
+                for wait in (watch_leader, watch_members, take, barrier.wait):
                     tasks.start_soon(wait)
                 await anyio.sleep(1)
                 fail_at(server, OpCode.EXISTS, Action.CUT_BEFORE)
                 server.expire(client.session_id)
                 await anyio.sleep(8)
+                assert not server.is_reachable
                 server.is_reachable = True
-                await meet()
                 await barrier.remove()
-                await queue.put(b"")
-                await recipes.LockingQueue(other, "/jobs").put(b"")
+                await recipes.Queue(other, "/jobs").put(b"")
                 async with other.election("/leader"), recipes.Party(other, "/party").join():
                     await anyio.sleep(5)
 
 
 @on_both_backends
-async def test_repeated_delete_spares_the_next_holder_of_an_item() -> None:
+async def test_repeated_return_spares_the_next_holder_of_an_item() -> None:
     server = InlineServer()
     async with client_of(server) as client, client_of(server) as other:
-        await recipes.LockingQueue(client, "/jobs").put(b"")
-        async with recipes.LockingQueue(client, "/jobs").take() as item:
-            fail_at(server, OpCode.DELETE, Action.CUT_AFTER)
+        await recipes.Queue(client, "/jobs").put(b"")
+        async with recipes.Queue(client, "/jobs").take() as item:
+            fail_at(server, OpCode.MULTI, Action.CUT_AFTER)
             item.give_back()
-        async with recipes.LockingQueue(other, "/jobs").take():
+        async with recipes.Queue(other, "/jobs").take():
+            assert not server.is_reachable
             server.is_reachable = True
             await anyio.sleep(5)
 
@@ -120,9 +117,7 @@ async def test_only_data_and_chroot_remain_after_the_session(server: InlineServe
         await recipes.Barrier(client, "/a/barrier").remove()
         await recipes.Counter(client, "/count").add(1)
         with suppress(WaitTimeout):
-            await recipes.Queue(client, "/queue").get(timeout=1)
-        with suppress(WaitTimeout):
-            await recipes.LockingQueue(client, "/jobs").take(timeout=1).__aenter__()
+            await recipes.Queue(client, "/jobs").take(timeout=1).__aenter__()
         await anyio.sleep(1)
     await server.prune()
     assert list(server.znodes) == ["/", "/app", "/app/count"]

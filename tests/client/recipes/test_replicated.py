@@ -11,7 +11,7 @@ from typing import Any, assert_type
 import anyio
 import pytest
 
-from coord_client import ClientClosed, ResultLost, UnknownCommand
+from coord_client import ClientClosed, ResultLost, SessionExpired, UnknownCommand
 from coord_client.recipes import Codec, Log
 from coord_client.recipes.replicated import _snapshots
 from coord_protocol.errors import DataInconsistency, MarshallingError, OperationTimeout, RequestTooLarge
@@ -20,7 +20,7 @@ from coord_protocol.requests import OpCode
 from examples.replicated_bank import Bank, Deposit, Overdrawn, Withdraw
 from examples.replicated_sqlite import Database, Statement, Transaction
 from tests.client.backends import on_both_backends
-from tests.client.inline_server import Action, InlineServer
+from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.lost_answers import WRITES, at_every_write, cut_off_at_next_append
 from tests.client.opening import client_of
 from tests.client.ways import ClientWorld, in_every_way
@@ -41,7 +41,7 @@ class Journal:
         return len(self.lines)
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_submit_returns_the_result_or_raises_the_exception(world: ClientWorld) -> None:
     async with (
         world.connect() as one,
@@ -63,7 +63,7 @@ async def test_submit_returns_the_result_or_raises_the_exception(world: ClientWo
             await theirs.wait(4, timeout=0.01)
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_late_process_loads_a_snapshot_when_no_other_process_is_left(world: ClientWorld) -> None:
     for number in range(1, 9):
         async with world.connect() as client, client.replicated(PATH, Bank, snapshot_bytes=OFTEN) as bank:
@@ -128,6 +128,26 @@ async def test_command_is_applied_once_when_any_reply_is_lost(server: InlineServ
             assert late.state == Bank({"ann": 5})
 
 
+@pytest.mark.parametrize(("action", "kept"), [(Action.CUT_AFTER, ["unknown"]), (Action.CUT_BEFORE, [])])
+async def test_replica_stays_correct_after_an_expiry_with_an_unknown_outcome(
+    action: Action, kept: list[str], autojump_clock: object
+) -> None:
+    server = InlineServer()
+    async with client_of(server) as client, client.replicated(PATH, Journal) as journal:
+        await journal.submit("first")
+        server.unresumable.add(client.session_id)
+        server.on_request = Once(action, OpCode.MULTI)
+
+        with pytest.raises(SessionExpired) as caught:
+            await journal.submit("unknown")
+
+        assert not caught.value.definite
+        assert await journal.submit("next") == 2 + len(kept)
+        await journal.snapshot(timeout=60)
+        async with client.replicated(PATH, Journal) as late:
+            assert late.state.lines == journal.state.lines == ["first", *kept, "next"]
+
+
 @pytest.mark.parametrize("action", [pytest.param(Action.CUT_BEFORE, marks=pytest.mark.ci), Action.CUT_AFTER])
 def test_crash_at_any_write_loses_nothing(action: Action, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_snapshots, "CHUNK_BYTES", 80)
@@ -173,7 +193,7 @@ def test_crash_at_any_write_loses_nothing(action: Action, monkeypatch: pytest.Mo
 async def test_replica_that_was_away_loads_a_snapshot_and_reports_a_lost_result() -> None:
     server = InlineServer(history_bytes=0)  # otherwise the replica would find the deleted entries in the history
     async with (
-        client_of(server, name="away") as away,
+        client_of(server, name="away", retry_timeout=600) as away,
         client_of(server) as other,
         away.replicated(PATH, Bank) as ours,
         other.replicated(PATH, Bank) as theirs,
@@ -348,10 +368,9 @@ def test_example_of_a_test_passes() -> None:
     subprocess.run(command, cwd=Path(__file__).parents[3], timeout=100, check=True)
 
 
-@pytest.mark.parametrize("extensions", [True, False], ids=["coord", "zookeeper"])
-async def test_replica_stops_if_its_log_is_deleted(extensions: bool, autojump_clock: object) -> None:
+async def test_replica_stops_if_its_log_is_deleted(autojump_clock: object) -> None:
     """Otherwise the replica would report new commands as applied, because their positions are in its past."""
-    async with client_of(InlineServer(extensions=extensions)) as client, client.replicated(PATH, Bank) as bank:
+    async with client_of(InlineServer()) as client, client.replicated(PATH, Bank) as bank:
         await bank.submit(Deposit("ann", 1))
         await anyio.sleep(1)
         await client.delete(PATH, recursive=True)

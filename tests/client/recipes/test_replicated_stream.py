@@ -15,7 +15,7 @@ from tests.client.ways import ClientWorld, in_every_way
 PATH = "/bank"
 
 
-@in_every_way
+@in_every_way(extensions=True)
 async def test_stream_has_the_later_commands_with_their_outcomes(world: ClientWorld) -> None:
     async with world.connect() as client, client.replicated(PATH, Bank) as bank:
         await bank.submit(Deposit("ann", 1))

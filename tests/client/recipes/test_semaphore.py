@@ -85,8 +85,8 @@ async def test_only_first_of_queue_watches_permits() -> None:
 
         seen = [opcode for opcode, _ in server.seen]
         assert seen.count(OpCode.MULTI) == 1
-        assert seen.count(OpCode.GET_CHILDREN2) == 2, "the first contender and the next contender look for a permit"
-        assert seen.count(OpCode.CHILDREN_RANGE) == 1, "only the next contender reads the queue"
+        assert seen.count(OpCode.GET_CHILDREN2) == 1, "only the next contender watches the permits"
+        assert seen.count(OpCode.CHILDREN_RANGE) == 1, "only the contender behind it reads the queue"
         tasks.cancel_scope.cancel()
 
 
@@ -167,7 +167,7 @@ async def test_client_that_lost_its_place_gets_no_permit() -> None:
         await client.ensure_path(PATH)
 
         def remove_place(opcode: OpCode, _: object) -> Action:
-            if opcode == OpCode.MULTI:
+            if opcode == OpCode.MULTI and server.children(QUEUE):
                 server.on_request = lambda *_: Action.SERVE
                 (place,) = server.children(QUEUE)
                 server.remove(f"{QUEUE}/{place}")
@@ -175,7 +175,7 @@ async def test_client_that_lost_its_place_gets_no_permit() -> None:
 
         server.on_request = remove_place
         async with Semaphore(client, PATH, 1):
-            assert server.count(OpCode.MULTI) == 2
+            assert server.count(OpCode.MULTI) == 4  # each attempt joins the queue, and takes a permit
             assert len(server.children(PATH)) == 1
             assert server.children(QUEUE) == []
 
@@ -208,12 +208,21 @@ async def test_waiting_client_handles_deletion_of_the_path() -> None:
     log: list[str] = []
     async with client_of(server) as client, anyio.create_task_group() as tasks:
         await client.create(PATH, b"2")
-        for stranger in ("x", "y"):
-            await client.create(f"{PATH}/{stranger}")
+        permits = [await client.create(f"{PATH}/{digit * 32}", ephemeral=True) for digit in "01"]
         tasks.start_soon(hold, client, "a", log)
         await anyio.sleep(0.5)
         assert log == []
-        await client.transaction().delete(f"{PATH}/x").delete(f"{PATH}/y").delete(PATH).commit()
+        await client.transaction().delete(permits[0]).delete(permits[1]).delete(PATH).commit()
 
     assert log == ["+a", "-a"]
     assert server.znodes[PATH].data == b"2"
+
+
+@on_both_backends
+async def test_nested_semaphore_takes_no_permit_of_its_parent() -> None:
+    """The name of the second nested semaphore looks like the name of a permit."""
+    for extensions in (True, False):
+        async with client_of(InlineServer(extensions=extensions)) as client:
+            outer = Semaphore(client, PATH, 1, name="outer", timeout=0)
+            async with Semaphore(client, f"{PATH}/host", 1), Semaphore(client, f"{PATH}/{'a' * 32}", 1), outer:
+                assert [each.name for each in await outer.holders()] == ["outer"]

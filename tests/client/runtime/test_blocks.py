@@ -10,7 +10,8 @@ import anyio
 import pytest
 
 from coord_client import ClientClosed, LockLost, WaitTimeout
-from coord_client.recipes import Counter, DoubleBarrier, LockingQueue, Log
+from coord_client._runtime.timeouts import REPLY_TIMEOUT
+from coord_client.recipes import Counter, Log, Queue
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
 from tests.client.grants import GRANTS, LOST
@@ -31,7 +32,7 @@ async def test_no_client_writes_from_the_block_of_any_lost_grant() -> None:
     """The block notices nothing: its process was paused, and it is shielded."""
     server = InlineServer()
     async with client_of(server, timeout=3600.0) as other:
-        await LockingQueue(other, "/queue").put(b"")
+        await Queue(other, "/queue").put(b"")
         for grant in GRANTS:
             async with client_of(server) as client:
                 with pytest.raises(LOST, match="could not be confirmed"):  # noqa: PT012
@@ -50,13 +51,13 @@ async def test_no_client_writes_from_the_block_of_any_lost_grant() -> None:
 async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
     server = InlineServer()
     async with client_of(server) as client, client.replicated("/total", Total) as total:
-        await LockingQueue(client, "/queue").put(b"")
+        await Queue(client, "/queue").put(b"")
         writes: list[Callable[[], Awaitable[object]]] = [
             lambda: total.submit(1),
             lambda: Log(client, "/log").append(b""),
             lambda: Counter(client, "/counter").add(1),
             lambda: client.crdt.counter("/crdt").add(1),
-            LockingQueue(client, "/queue").take().__aenter__,
+            Queue(client, "/queue").take().__aenter__,
             client.lock("/other").acquire,
         ]
         async with client.lock("/lock") as held:
@@ -169,26 +170,25 @@ async def test_clean_up_continues_after_a_cancellation_by_asyncio() -> None:
 
 
 @on_both_backends
-async def test_queue_and_barrier_keep_their_timeouts_when_the_server_falls_silent() -> None:
+async def test_queue_keeps_its_timeout_when_the_server_falls_silent() -> None:
     def fall_silent(opcode: OpCode, _: object) -> Action:
-        server.is_silent = opcode in (OpCode.MULTI, OpCode.CREATE2)
+        server.is_silent = opcode == OpCode.CLAIM
         return Action.SERVE
 
     server = InlineServer()
     async with client_of(server, timeout=60.0) as client:
-        queue = LockingQueue(client, "/queue")
+        queue = Queue(client, "/queue")
         await queue.put(b"")
         for timeout in (0, 2):
-            for scope in (queue.take(timeout=timeout), DoubleBarrier(client, "/round", 2, timeout=timeout)):
-                server.on_request = fall_silent
-                started = anyio.current_time()
-                with pytest.raises(WaitTimeout):
-                    await scope.__aenter__()
+            server.on_request = fall_silent
+            started = anyio.current_time()
+            with pytest.raises(WaitTimeout):
+                await queue.take(timeout=timeout).__aenter__()
 
-                assert anyio.current_time() - started < (timeout or 1) + 0.5
-                server.on_request = lambda *_: Action.SERVE
-                server.heal()
-                await anyio.sleep(1.0)
+            assert anyio.current_time() - started < timeout + REPLY_TIMEOUT + 0.5
+            server.on_request = lambda *_: Action.SERVE
+            server.heal()
+            await anyio.sleep(1.0)
 
 
 @on_asyncio
@@ -236,11 +236,11 @@ async def test_task_group_whose_writes_are_refused_ends_like_a_cancelled_block()
 async def test_block_of_an_item_cannot_write_after_consume_has_reported_the_loss() -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        queue = LockingQueue(client, "/queue")
+        queue = Queue(client, "/queue")
         await queue.put(b"")
         with pytest.raises(LockLost):  # noqa: PT012
             async with queue.take() as item:
-                await client.delete(item.path)
+                await client.delete(item.path, recursive=True)
                 with suppress(LockLost):
                     await item.consume()
                 await client.create("/late")

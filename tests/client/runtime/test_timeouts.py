@@ -14,7 +14,7 @@ import trio.testing
 import coord
 from coord_client import Client, ConnectionLost, LocalProtocolError, OperationTimeout, Stream, WaitTimeout, connect
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
-from coord_client.recipes import Barrier, DoubleBarrier, LockingQueue, Log, Queue
+from coord_client.recipes import Barrier, Log, Queue
 from coord_protocol.errors import NoAuth
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import OpCode
@@ -44,7 +44,7 @@ async def enter(scope: AbstractAsyncContextManager[object], server: InlineServer
 
 
 class Given(NamedTuple):
-    """A client with two queues that have an item, a policy, and a replica."""
+    """A client with a queue that has an item, a policy, and a replica."""
 
     server: InlineServer
     client: Client
@@ -53,9 +53,7 @@ class Given(NamedTuple):
 
 CALLS: dict[str, Callable[[Given, float], Awaitable[object]]] = {
     "Barrier.wait": lambda it, timeout: Barrier(it.client, "/open").wait(timeout),
-    "DoubleBarrier": lambda it, timeout: enter(DoubleBarrier(it.client, "/round", 1, timeout=timeout), it.server),
-    "Queue.get": lambda it, timeout: Queue(it.client, "/queue").get(timeout),
-    "LockingQueue.take": lambda it, timeout: enter(LockingQueue(it.client, "/jobs").take(timeout=timeout), it.server),
+    "Queue.take": lambda it, timeout: enter(Queue(it.client, "/jobs").take(timeout=timeout), it.server),
     "Log.append": lambda it, timeout: Log(it.client, "/log").append(b"", timeout=timeout),
     "Replicated.submit": lambda it, timeout: it.replica.submit(1, timeout=timeout),
     "Replicated.sync": lambda it, timeout: it.replica.sync(timeout=timeout),
@@ -69,8 +67,7 @@ WITHOUT_RESULT = ("Barrier.wait", "Replicated.sync", "set_policy")
 async def given() -> AsyncIterator[Given]:
     server = InlineServer()
     async with client_of(server, timeout=30) as client, client.replicated("/total", Total) as replica:
-        await Queue(client, "/queue").put(b"item")
-        await LockingQueue(client, "/jobs").put(b"item")
+        await Queue(client, "/jobs").put(b"item")
         await client.create("/old")
         await client.admin.set_policy("/old", "reads=linearizable")
         yield Given(server, client, replica)
@@ -93,9 +90,7 @@ async def test_timeout_of_zero_does_not_wait_for_other_clients() -> None:
         async with client.watch("/closed") as events, client.lock("/lock") as held:
             for call in (
                 Barrier(client, "/closed").wait(0),
-                Queue(client, "/queue").get(0),
-                DoubleBarrier(client, "/round", 2, timeout=0).__aenter__(),
-                LockingQueue(client, "/jobs").take(timeout=0).__aenter__(),
+                Queue(client, "/jobs").take(timeout=0).__aenter__(),
                 (await client.get_and_watch("/closed"))[1].wait(0),
                 events.next(0),
                 held.wait_lost(0),
@@ -130,10 +125,9 @@ async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
             lambda: client.lock("/lock").acquire(timeout=SHORT),
             lambda: client.once_per("/job", 60, wait=True, timeout=SHORT).__aenter__(),
             lambda: recipes.Barrier(client, "/closed").wait(SHORT),
-            lambda: recipes.DoubleBarrier(client, "/round", 2, timeout=SHORT).__aenter__(),
-            lambda: recipes.Queue(client, "/queue").get(SHORT),
-            lambda: recipes.LockingQueue(client, "/jobs").take(timeout=SHORT).__aenter__(),
         ]
+        if world.is_coord:
+            waits.append(lambda: recipes.Queue(client, "/jobs").take(timeout=SHORT).__aenter__())
         for wait in waits:
             with pytest.raises(TimeoutError, match=f" {SHORT} s"):
                 await wait()
@@ -151,9 +145,9 @@ async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None
             await enter(registry.watch("mail")),
         ]
         assert [await stream.next(10) for stream in with_state] == [None, frozenset(), []]
-        streams: list[Stream[Any]] = [*with_state, await enter(client.watch("/a")), log.follow()]
+        streams: list[Stream[Any]] = [*with_state, await enter(client.watch("/a"))]
         if world.is_coord:
-            streams.append(await enter(client.watch("/a", after="now")))
+            streams += [await enter(client.watch("/a", after="now")), log.follow()]
 
         for stream in streams:
             with pytest.raises(TimeoutError):
@@ -161,28 +155,12 @@ async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None
         await enter(party.join())
         await enter(registry.register(recipes.Service("mail")))
         await client.create("/a")
-        await log.append(b"entry")
+        if world.is_coord:
+            await log.append(b"entry")
 
         async with client.election("/election"):
             for stream in streams:
                 assert await stream.next(10)
-
-
-@on_both_backends
-async def test_participant_leaves_the_barrier_after_its_end_timeout() -> None:
-    server = InlineServer()
-
-    async def work_for_ever(client: Client) -> None:
-        async with DoubleBarrier(client, "/round", 2):
-            await anyio.sleep_forever()
-
-    async with client_of(server) as client, anyio.create_task_group() as tasks:
-        tasks.start_soon(work_for_ever, client)
-        with pytest.raises(WaitTimeout, match="have not finished in 5 s"):
-            async with DoubleBarrier(client, "/round", 2, end_timeout=5):
-                pass
-        assert len(server.children("/round")) == 2  # `ready`, and the other participant
-        tasks.cancel_scope.cancel()
 
 
 @on_both_backends
@@ -234,15 +212,6 @@ async def test_connect_timeout_of_zero_makes_one_attempt() -> None:
     with pytest.raises(OperationTimeout):
         await connect("a", dial=server.dial, connect_timeout=0).__aenter__()
     assert anyio.current_time() == pytest.approx(REPLY_TIMEOUT)
-
-
-@on_both_backends
-async def test_queue_reports_an_item_that_its_timeout_may_have_lost() -> None:
-    async with given() as it:
-        it.server.on_request = Once(Action.HOLD, OpCode.MULTI)
-        with pytest.raises(OperationTimeout, match="may be lost") as raised:
-            await Queue(it.client, "/queue").get(2)
-        assert not raised.value.definite
 
 
 @on_both_backends
@@ -298,16 +267,21 @@ async def test_stream_continues_after_an_error() -> None:
 
 async def test_consumer_gets_an_item_before_its_timeout_although_the_first_consumer_is_frozen() -> None:
     async with coord.simulated() as world, trio.open_nursery() as tasks:
-        frozen, consumer, producer = [await world.connect() for _ in range(3)]
-        await producer.create("/queue")
-        tasks.start_soon(Queue(frozen, "/queue").get)
-        await trio.sleep(0.5)
-        world.partition({frozen}, world.servers)
+        frozen, consumer, producer = [await world.connect(servers=[1]) for _ in range(3)]
+
+        async def take_first() -> None:
+            async with Queue(frozen, "/queue").take():
+                pytest.fail("a frozen consumer has got the item")
 
         async def put_later() -> None:
             await trio.sleep(0.1)
             await Queue(producer, "/queue").put(b"job")
 
+        tasks.start_soon(take_first)
+        await trio.sleep(0.5)
+        world.partition({frozen}, world.servers)
+
         tasks.start_soon(put_later)
-        assert await Queue(consumer, "/queue").get(timeout=0.9) == b"job"
+        async with Queue(consumer, "/queue").take(timeout=0.9) as item:
+            assert item.data == b"job"
         tasks.cancel_scope.cancel()

@@ -2,17 +2,8 @@
 
 import pytest
 
-from coord_client._session.connection import (
-    ANSWER_OFFSET,
-    Connected,
-    Connection,
-    Expired,
-    Hello,
-    Notified,
-    Phase,
-    Request,
-    RequestState,
-)
+from coord_client._session.connection import Connected, Connection, Expired, Hello, Notified, Phase
+from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_protocol.errors import Code
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import PING_XID, REPLY_HEADER, REQUEST_HEADER, FrameSplitter, frame
@@ -207,13 +198,13 @@ def test_only_sent_requests_have_unknown_outcome() -> None:
 
 
 def test_xids_of_special_requests_and_wraparound() -> None:
-    """auth and setWatches have fixed xids. The other xids restart at 1 after 2^31 - 1."""
+    """auth and setWatches have fixed xids. The other xids restart at 1 below the xids of numbered writes."""
     connection = opened()
-    connection._xid = 2**31 - 2
+    connection._xid = 2**30 - 2
     for opcode in (OpCode.AUTH, OpCode.SET_WATCHES2, OpCode.DELETE, OpCode.DELETE):
         connection.submit(Request(opcode, b""))
 
-    assert [xid for xid, _ in sent_by(connection)] == [-4, -8, 2**31 - 1, 1]
+    assert [xid for xid, _ in sent_by(connection)] == [-4, -8, 2**30 - 1, 1]
 
 
 def test_ping_is_sent_after_a_third_of_the_timeout() -> None:

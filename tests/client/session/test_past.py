@@ -12,6 +12,7 @@ import pytest
 from trio.testing import MockClock
 
 from coord_client import Client, HistoryChanged, SessionExpired, connect
+from coord_client._runtime.retry import retry_forever
 from coord_client._session.dialing import ByteStream, dial_tcp
 from coord_client.recipes import ConfigCache, Counter, KeyValueMap, Log, TreeCache
 from coord_protocol.address import Address
@@ -73,10 +74,12 @@ async def scene(change: str) -> AsyncIterator[tuple[Site, Client]]:
     if change == "new cluster":
         site.new.replace_cluster_id()
     for server in site.old, site.new:
-        async with client_of(server) as writer, writer.replicated("/bank", Bank) as bank:
-            await bank.submit(1)
+        async with client_of(server) as writer:
             await writer.create("/app/key", b"saved", make_parents=True)
-            await Log(writer, "/log").append(b"saved")
+            if change != "zookeeper":
+                await Log(writer, "/log").append(b"saved")
+                async with writer.replicated("/bank", Bank) as bank:
+                    await bank.submit(1)
             if server is (site.new if change == "new cluster" else site.old):
                 for _ in range(100):
                     await writer.set("/", b"")
@@ -132,7 +135,7 @@ async def test_stored_positions_and_tokens_are_refused(change: str, autojump_clo
                     pass
 
 
-@everywhere
+@at_coord
 async def test_log_ends_its_readers_and_unfinished_appends_and_then_continues(
     change: str, autojump_clock: MockClock
 ) -> None:
@@ -144,14 +147,15 @@ async def test_log_ends_its_readers_and_unfinished_appends_and_then_continues(
 
         errors = await site.interrupt(OpCode.MULTI, partial(anext, waiting), partial(log.append, b"unfinished"))
 
-        assert [(type(error), error.definite) for error in errors] == [(HistoryChanged, True), (HistoryChanged, False)]
+        assert all(isinstance(error, HistoryChanged) for error in errors)
+        assert [error.definite for error in errors] == [True, False]
         with pytest.raises(HistoryChanged):
             await anext(behind)
         assert await log.append(b"new", after=1) == 2
 
 
-@everywhere
-async def test_transaction_with_a_receipt_is_not_repeated(change: str, autojump_clock: MockClock) -> None:
+@at_coord
+async def test_write_is_not_sent_again_to_another_past(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
         counter = Counter(client, "/count")
         await counter.add(5)
@@ -160,7 +164,6 @@ async def test_transaction_with_a_receipt_is_not_repeated(change: str, autojump_
 
         assert isinstance(error, SessionExpired)
         assert not error.definite
-        await anyio.sleep(10)  # at ZooKeeper, the session that finds the change expires too
         await counter.add(2)
         assert (await client.get("/count")).data == b"2"
 
@@ -173,7 +176,7 @@ async def test_write_of_a_crdt_is_not_repeated(change: str, autojump_clock: Mock
         assert (type(error), error.definite, site.new.count(OpCode.CRDT)) == (HistoryChanged, False, 0)
 
 
-@everywhere
+@at_coord
 async def test_replica_reloads_and_ends_the_calls_that_rely_on_lost_commands(
     change: str, autojump_clock: MockClock
 ) -> None:
@@ -186,7 +189,7 @@ async def test_replica_reloads_and_ends_the_calls_that_rely_on_lost_commands(
         waiting, sent, queued = partial(bank.wait, 9), partial(bank.submit, 200), partial(bank.submit, 400)
         errors = await site.interrupt(OpCode.MULTI, waiting, sent, queued)
 
-        assert {type(error) for error in errors} == {HistoryChanged}
+        assert all(isinstance(error, HistoryChanged) for error in errors)
         assert [error.definite for error in errors] == [True, False, True]
         with pytest.raises(HistoryChanged):
             await anext(stream)
@@ -195,7 +198,7 @@ async def test_replica_reloads_and_ends_the_calls_that_rely_on_lost_commands(
         assert (await anext(stream)).result == 3
 
 
-@everywhere
+@at_coord
 @pytest.mark.parametrize("opcode", [OpCode.SET_DATA, OpCode.SYNC, OpCode.GET_CHILDREN2, OpCode.CREATE2])
 async def test_unfinished_checkpoint_stores_nothing_of_the_lost_state(
     change: str, opcode: OpCode, autojump_clock: MockClock
@@ -221,14 +224,17 @@ async def test_unfinished_checkpoint_stores_nothing_of_the_lost_state(
 @everywhere
 async def test_expiry_alone_keeps_the_past(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
-        log, token = Log(client, "/log"), client.position()
+        log, past, token = Log(client, "/log"), client.session.past, client.position()
         reader = log.follow(2)
 
         site.old.expire(client.session_id)
+        await anyio.sleep(10)
 
-        await log.append(b"next")
         await client.sync(at_least=token)
-        assert await anext(reader) == (2, b"next")
+        assert not past.is_lost
+        if change != "zookeeper":
+            await log.append(b"next")
+            assert await anext(reader) == (2, b"next")
 
 
 async def test_client_with_hosts_of_two_clusters_settles_for_one(autojump_clock: MockClock) -> None:
@@ -253,15 +259,16 @@ async def test_client_notices_the_restore_of_a_real_zookeeper(tmp_path: Path) ->
     with zookeeper(tmp_path / "old") as old, anyio.fail_after(100):
         current = old
         async with connect(old.address, dial=dial, session_timeout=4.0, retry_timeout=60.0) as client:
-            log = Log(client, "/log")
-            await log.append(b"saved")
+            await client.create("/a", b"saved")
             copytree(tmp_path / "old", tmp_path / "new")
             for _ in range(10):
-                await log.append(b"lost")
-            reader = log.follow(12)
+                await client.set("/a", b"lost")
+            _, change = await client.get_and_watch("/a")
+            past = client.session.past
             old.process.kill()
 
             with zookeeper(tmp_path / "new") as current:
-                with pytest.raises(HistoryChanged):
-                    await anext(reader)
-                assert await log.append(b"new") == 2
+                with pytest.raises(SessionExpired):
+                    await change.wait()
+                assert (await retry_forever(partial(client.get, "/a"))).data == b"saved"
+                assert past.is_lost

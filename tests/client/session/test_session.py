@@ -101,11 +101,11 @@ async def test_read_is_repeated_after_connection_loss() -> None:
 
 
 @pytest.mark.parametrize("action", [Action.CUT_BEFORE, Action.CUT_AFTER])
-def test_write_is_not_repeated_after_connection_loss(action: Action) -> None:
+def test_write_to_zookeeper_is_not_repeated_after_connection_loss(action: Action) -> None:
     """The write may have been applied, so the caller must decide whether to repeat it."""
 
     async def story() -> None:
-        server = InlineServer()
+        server = InlineServer(extensions=False)
         server.on_request = Once(action, OpCode.CREATE2)
         async with client_of(server) as client:
             with pytest.raises(ConnectionLost) as lost:

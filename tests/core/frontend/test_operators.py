@@ -27,6 +27,12 @@ FOR_ALL: Final = {
     OpCode.RAISE_COUNTERS,
     OpCode.READ_CHANGES,
     OpCode.READ_HISTORY,
+    OpCode.RECALL,
+    OpCode.ENSURE_PATH,
+    OpCode.ADD,
+    OpCode.CLAIM,
+    OpCode.SETTLE,
+    OpCode.CREATE_DELAYED,
 }
 """Extensions that any client may use. A new one requires operator rights unless it is listed here."""
 

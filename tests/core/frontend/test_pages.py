@@ -25,13 +25,14 @@ from coord_protocol.requests import CreateMode, DeleteRequest, OpCode, SetDataRe
 from tests.core.every_request import bodies_of
 from tests.core.users import connected, create
 from tests.core.world import World
+from tests.protocol.records import ONLY_IN_MULTI
 
 WIDE_NAME: Final = "\U0001f600" * MAX_NAME_LENGTH
 WIDE_COMPONENT: Final = "\u4e00" * 4000
 
-NOT_LISTS: Final = {OpCode.READ_LOG, OpCode.READ_SNAPSHOT, OpCode.END_LEASE, OpCode.RAISE_COUNTERS}
-"""The first two return as many bytes as the request asks for. The third would end the test's state. The fourth is
-only a part of a multi."""
+NOT_LISTS: Final = {OpCode.READ_LOG, OpCode.READ_SNAPSHOT, OpCode.END_LEASE, *ONLY_IN_MULTI}
+"""The first two return as many bytes as the request asks for. The third would end the test's state. The others are
+only parts of a multi."""
 
 
 def test_no_reply_of_an_extension_is_longer_than_clients_accept() -> None:

@@ -15,11 +15,11 @@ from tests.core.users import connected, create
 from tests.core.world import World
 
 
-def expected(names: set[str], excluded: set[str], request: ChildrenRangeRequest) -> list[str]:
+def expected(names: set[str], request: ChildrenRangeRequest) -> list[str]:
     def key(name: str) -> tuple[str, str]:
         return name[-10:] if request.order == ChildOrder.SEQUENCE else "", name
 
-    ordered = sorted(names - excluded, key=key, reverse=request.is_descending)
+    ordered = sorted(names, key=key, reverse=request.is_descending)
     if request.start:
         start = key(request.start)
         ordered = [name for name in ordered if (key(name) <= start if request.is_descending else key(name) >= start)]
@@ -49,24 +49,13 @@ def test_range_equals_the_sorted_listing(seed: int, monkeypatch: pytest.MonkeyPa
         else:
             assert client.ask(*operation)[0] == Code.OK
             children[parent] ^= {child}
-        start, texts, other = random.choice(("", name())), random.choice(("", "x", "y/1")), random.random() < 0.5
-        request = ChildrenRangeRequest(
-            "/a",
-            False,
-            random.choice(list(ChildOrder)),
-            random.random() < 0.5,
-            start,
-            random.randrange(6),
-            texts,
-            "/b" * other,
-        )
+        start, texts = random.choice(("", name())), random.choice(("", "x", "y/1"))
+        order, is_descending = random.choice(list(ChildOrder)), random.random() < 0.5
+        request = ChildrenRangeRequest("/a", order, is_descending, start, random.randrange(6), texts)
 
         found = client.call(OpCode.CHILDREN_RANGE, request, ChildrenRange)
 
-        assert (found.names, found.is_cut) == (
-            expected(children["/a"], children["/b"] if other else set(), request),
-            False,
-        )
+        assert (found.names, found.is_cut) == (expected(children["/a"], request), False)
     assert "/a" in indexes or len(children["/a"]) <= 8
     for child in children["/a"]:
         client.ask(OpCode.DELETE, DeleteRequest(f"/a/{child}", -1))
@@ -94,18 +83,16 @@ def test_search_for_a_rare_name_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
     for path in "/a", *(f"/a/{number}" for number in range(20)), "/a/rare":
         create(client, path)
 
-    request = ChildrenRangeRequest("/a", False, ChildOrder.NAME, False, "", 1, "rare", "")
+    request = ChildrenRangeRequest("/a", ChildOrder.NAME, False, "", 1, "rare")
 
     assert client.call(OpCode.CHILDREN_RANGE, request, ChildrenRange).is_cut
 
 
-@pytest.mark.parametrize(("path", "unless_in"), [("/closed", ""), ("/open", "/closed")])
-def test_range_needs_the_permission_to_list_both_znodes(path: str, unless_in: str) -> None:
+def test_range_needs_the_permission_to_list_the_znode() -> None:
     client = connected(World())
-    for each in "/open", "/closed":
-        create(client, each)
+    create(client, "/closed")
     client.ask(OpCode.SET_ACL, SetACLRequest("/closed", (ACL(31, "ip", "10.9.9.9"),), -1))
 
-    request = ChildrenRangeRequest(path, False, ChildOrder.NAME, False, "", 1, "", unless_in)
+    request = ChildrenRangeRequest("/closed", ChildOrder.NAME, False, "", 1, "")
 
     assert client.ask(OpCode.CHILDREN_RANGE, request)[0] == Code.NO_AUTH

@@ -2,6 +2,7 @@
 
 from coord.core.state.machine import Machine
 from coord.core.state.policies import Policies
+from coord.core.state.queue_index import QueueIndex
 from coord.core.state.quotas import QUOTA_PATH, STATS, Quotas, parse_quota
 from coord.core.state.sizes import Sizes
 from coord.core.state.system import has_meaning, is_system_path
@@ -10,6 +11,7 @@ from coord.core.state.znode import Znode
 from coord_protocol.extensions import EXTENSIONS_PATH
 from coord_protocol.paths import is_valid_path, parent_of
 from coord_protocol.policies import POLICY_PATH
+from coord_protocol.queues import ITEM_MARK
 from coord_protocol.records import STAT_STRUCT
 
 
@@ -26,6 +28,7 @@ def check_invariants(machine: Machine) -> None:
     assert set(machine.tree.expirable) == {path for path, znode in znodes.items() if znode.expiry}
     _check_quotas(machine)
     _check_policies(machine)
+    _check_queues(machine)
     assert machine.tree.longest_data >= max(len(znode.data or b"") for znode in znodes.values())
     measured = Sizes.of(znodes)
     _, data_bytes, overhead_bytes = measured.below("/")
@@ -57,6 +60,15 @@ def _check_policies(machine: Machine) -> None:
     assert same == vars(index), "the index of policies is outdated"
 
 
+def _check_queues(machine: Machine) -> None:
+    """A member that loads a snapshot builds the index anew, and must give out the same items at the same time."""
+    queues, index = machine.tree.queues, QueueIndex()
+    for path in machine.znodes:
+        if ITEM_MARK in path:
+            index.update(machine.znodes, path)
+    assert vars(queues) | {"freed": index.freed} == vars(index), "the index of queues is outdated"
+
+
 def _check_znode(machine: Machine, path: str, znode: Znode, children: set[str]) -> None:
     assert set(znode.children or ()) == children, f"{path} does not know its children"
     assert znode.child_count == len(children)
@@ -84,9 +96,11 @@ def _check_leases(machine: Machine) -> None:
     assert leases.count() == (len(sessions), len(leases.table) - len(sessions), len(keys))
     assert leases.bytes_by_kind["session"] == sum(session.size for session in sessions)
     assert sum(leases.bytes_by_kind.values()) == sum(lease.size for lease in leases.table.values())
+    assert leases.outcomes.size == sum(lease.outcomes.size for lease in leases.table.values())
     noted = set(leases._deadlines)
     for lease in leases.table.values():
         assert (lease.heap_deadline_ms, lease.id) in noted
+        assert lease.outcomes.size == sum(outcome.size for outcome in lease.outcomes)
         assert lease.heap_deadline_ms <= lease.deadline_ms
         assert lease.deadline_ms >= machine.clock_ms, f"{lease.kind} {lease.id} should have ended"
         assert leases.bound_ms <= lease.deadline_ms

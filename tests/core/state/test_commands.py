@@ -7,10 +7,12 @@ from hypothesis import strategies as st
 
 from coord.core.state import commands
 from coord.core.state.chain import LeaseRequest
+from coord.core.state.command_bodies import Add, Claim, Settle
 from coord.core.state.commands import CommandKind
 from coord.core.state.machine import Created, Machine
 from coord.core.state.members import Joining, MembersChange
 from coord.core.state.watches import Watches
+from coord_protocol.queues import Settlement
 from tests.core.state.world import ANYONE, HERE, MachineWorld, batch_of
 
 HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
@@ -70,6 +72,23 @@ HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
             f"0a 2d000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000 0100000000000000 0200000000000000",
         ),
         (
+            commands.numbered(commands.delete(3, 5, "/", 7), 9, 8),
+            f"10 4b000000 {HEAD_OF_SESSION_3_EPOCH_5} 0000000000000000 0900000000000000 0800000000000000"
+            f"01 1e000000 {HEAD_OF_SESSION_3_EPOCH_5} 07000000 01000000 2f",
+        ),
+        (
+            commands.add(3, 5, "/", Add("1", "0", is_float=False)),
+            f"13 24000000 {HEAD_OF_SESSION_3_EPOCH_5} 00000000 01000000 2f 93 a131 a130 c2",
+        ),
+        (
+            commands.claim(3, 5, "/", Claim("h", 7)),
+            f"14 23000000 {HEAD_OF_SESSION_3_EPOCH_5} 00000000 01000000 2f 93 a168 07 c2",
+        ),
+        (
+            commands.settle(3, 5, "/", Settle(Settlement.TO_DEAD, 7, "e")),
+            f"15 23000000 {HEAD_OF_SESSION_3_EPOCH_5} 00000000 01000000 2f 93 03 07 a165",
+        ),
+        (
             commands.keep_alive([(3, 5)]),
             f"22 2d000000 {bytes(24).hex()} {HEAD_OF_SESSION_3_EPOCH_5}",
         ),
@@ -118,6 +137,7 @@ def test_encoding_on_disk_does_not_change(command: bytes, expected: str) -> None
             commands.renew_read_lease(LeaseRequest(1, 2, 3, 4)),
             {"member": 1, "last_index": 2, "previous_ms": 3, "duration_ms": 4},
         ),
+        (commands.recall(3, 5, 7), {"acknowledged": 7}),
         (commands.limit_state(7), {"max_bytes": 7}),
         (commands.hand_over(1, 2, 3), {"member": 1, "applied_index": 2, "leaves_at": 3}),
     ],
@@ -146,6 +166,13 @@ def test_kinds_keep_their_numbers() -> None:
         "CHANGE_MEMBERS": 13,
         "RAISE_COUNTERS": 14,
         "ERASE_HISTORY": 15,
+        "NUMBERED": 16,
+        "RECALL": 17,
+        "ENSURE_PATH": 18,
+        "ADD": 19,
+        "CLAIM": 20,
+        "SETTLE": 21,
+        "CREATE_DELAYED": 22,
         "CREATE_SESSION": 32,
         "ATTACH_SESSION": 33,
         "KEEP_ALIVE": 34,

@@ -20,11 +20,24 @@ from coord.core.state.quotas import parse_quota
 from coord.core.state.snapshots import freeze
 from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
-from tests.core.state.world import ANYONE, EPHEMERAL, TTL, AclList, Client, MachineWorld, creating, deleting
+from tests.core.state.world import (
+    ANYONE,
+    EPHEMERAL,
+    TTL,
+    AclList,
+    Client,
+    MachineWorld,
+    adding,
+    creating,
+    delaying,
+    deleting,
+    ensuring,
+)
 
 LIMIT = 200_000
 LIMITS = "/zookeeper/quota/t/zookeeper_limits"
 STATS = "/zookeeper/quota/t/zookeeper_stats"
+ITEM = "/item-100-0000000000"
 
 Store = Callable[[Client, str], list[bytes]]
 """Returns commands that store something under a new path."""
@@ -82,6 +95,13 @@ STORES: dict[str, tuple[CommandKind, Store]] = {
             commands.set_data(client.session, client.epoch, path, bytes(20_000), -1),
         ],
     ),
+    "ensured paths": (CommandKind.ENSURE_PATH, lambda client, path: [multi(client, ensuring(path + "/x" * 20))]),
+    "sums": (CommandKind.ADD, lambda client, path: [multi(client, creating(path), adding(path, "9" * 64))]),
+    "items": (CommandKind.CREATE, lambda client, path: [multi(client, creating(path), creating(path + ITEM))]),
+    "delayed items": (
+        CommandKind.CREATE_DELAYED,
+        lambda client, path: [multi(client, creating(path), delaying(f"{path}/item-100-", 10**9))],
+    ),
     "deleted children": (
         CommandKind.MULTI,
         lambda client, path: [
@@ -112,12 +132,17 @@ OUTSIDE_OF_QUOTAS: dict[str, tuple[CommandKind, Store]] = {
     ),
 }
 
-LIMITED_ELSEWHERE = {CommandKind.ADD_AUTH, CommandKind.NAME_SESSION, CommandKind.CHANGE_MEMBERS}
-"""Commands whose memory has a limit of its own: that of sessions (`test_sessions.py`), or of members."""
+LIMITED_ELSEWHERE = {
+    *(CommandKind.ADD_AUTH, CommandKind.NAME_SESSION, CommandKind.CHANGE_MEMBERS),
+    *(CommandKind.NUMBERED, CommandKind.CLAIM, CommandKind.SETTLE),
+}
+"""Commands whose memory has a limit of its own: for sessions (`test_sessions.py`), members, remembered outcomes
+(`test_remembered.py`), or the children of items (`test_queues.py`)."""
 
 STORE_NOTHING = {
     *(CommandKind.DELETE, CommandKind.CHECK, CommandKind.RAISE_COUNTERS, CommandKind.CLOSE_SESSION),
     *(CommandKind.LEASE_KEEP_ALIVE, CommandKind.LEASE_REVOKE, CommandKind.END_LEASE, CommandKind.ERASE_HISTORY),
+    CommandKind.RECALL,
 }
 
 

@@ -288,18 +288,18 @@ def test_session_expires_exactly_after_its_span(
 
 def test_scan_runs_only_after_bound(world: MachineWorld) -> None:
     """`next_deadline_ms` tells leaders how long to wait: nothing expires earlier. It is None if nothing can expire."""
-    leases = world.machine.leases
-    assert leases.next_deadline_ms is None
+    machine = world.machine
+    assert machine.next_deadline_ms is None
 
     client = world.session(timeout_ms=2_000)
-    assert leases.next_deadline_ms == 1_000 + 2_200
+    assert machine.next_deadline_ms == 1_000 + 2_200
 
     world.pass_time(2_000)
     client.keep_alive()
-    assert leases.next_deadline_ms == 3_200, "touching stores one number and leaves the bound"
+    assert machine.next_deadline_ms == 3_200, "touching stores one number and leaves the bound"
 
     world.pass_time(201)
-    assert leases.next_deadline_ms == 5_200, "passing it finds the next"
+    assert machine.next_deadline_ms == 5_200, "passing it finds the next"
 
 
 def test_grace_is_limited() -> None:

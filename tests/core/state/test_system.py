@@ -12,7 +12,21 @@ from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.policies import MAX_SUBTREE_DEPTH, MAX_SUBTREE_LENGTH
 from coord_protocol.records import EventType
-from tests.core.state.world import ANYONE, CONTAINER, EPHEMERAL, TTL, Client, MachineWorld, creating, deleting, setting
+from tests.core.state.world import (
+    ANYONE,
+    CONTAINER,
+    EPHEMERAL,
+    TTL,
+    Client,
+    MachineWorld,
+    adding,
+    creating,
+    delaying,
+    deleting,
+    ensuring,
+    setting,
+    settling,
+)
 
 POLICY = "/zookeeper/policy/tenant"
 QUOTA = "/zookeeper/quota/tenant"
@@ -58,12 +72,20 @@ CHANGES: dict[CommandKind, Callable[[Client, str, bytes], list[Outcome]]] = {
     CommandKind.MULTI: lambda client, path, data: [
         client.multi(operation) for operation in (creating(path, data), setting(path, data), deleting(path))
     ],
+    CommandKind.NUMBERED: lambda client, path, data: [
+        client.world.do(commands.numbered(commands.set_data(client.session, client.epoch, path, data, -1), 1, 2))
+    ],
+    CommandKind.ENSURE_PATH: lambda client, path, data: [client.multi(ensuring(f"{path}/new/new"))],
+    CommandKind.ADD: lambda client, path, data: [client.multi(adding(path))],
+    CommandKind.CREATE_DELAYED: lambda client, path, data: [client.multi(delaying(f"{path}/item-100-", 1000))],
+    CommandKind.SETTLE: lambda client, path, data: [client.multi(settling(path))],
+    CommandKind.CLAIM: lambda client, path, data: [client.claim(path)],
 }
 
 WITHOUT_PATH = {
     *(CommandKind.CLOSE_SESSION, CommandKind.ADD_AUTH, CommandKind.NAME_SESSION, CommandKind.CHANGE_MEMBERS),
     *(CommandKind.LEASE_GRANT, CommandKind.LEASE_KEEP_ALIVE, CommandKind.LEASE_REVOKE, CommandKind.END_LEASE),
-    CommandKind.ERASE_HISTORY,
+    *(CommandKind.ERASE_HISTORY, CommandKind.RECALL),
 }
 
 

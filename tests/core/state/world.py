@@ -7,11 +7,14 @@ from typing import Final
 from coord.core.raft.types import EntryBatch, Index, MemberId, Term
 from coord.core.state import commands
 from coord.core.state.acl import Acl
+from coord.core.state.command_bodies import Add, Claim, Settle
+from coord.core.state.commands import CommandKind
 from coord.core.state.leases import Lease
 from coord.core.state.machine import Machine, Origin, Outcome
 from coord.core.state.snapshots import Loader, freeze
 from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
+from coord_protocol.queues import Settlement
 from coord_protocol.records import STAT_STRUCT, EventType, Stat
 from tests.core.state.invariants import check_invariants
 
@@ -143,6 +146,9 @@ class Client:
     def multi(self, *operations: bytes) -> Outcome:
         return self.world.do(commands.multi(self.session, self.epoch, [(0, operation) for operation in operations]))
 
+    def claim(self, directory: str, holder: str = "holder", retry_delay_ms: int = 0) -> Outcome:
+        return self.world.do(commands.claim(self.session, self.epoch, directory, Claim(holder, retry_delay_ms)))
+
     def grant(self, ttl_ms: int = 5_000, name: str = "", meta: bytes = b"") -> int:
         lease = self.world.do(commands.lease_grant(self.session, self.epoch, ttl_ms, name, meta))
         assert isinstance(lease, Lease)
@@ -190,6 +196,22 @@ def setting(path: str, data: bytes | None = b"new", version: int = -1) -> bytes:
 
 def checking(path: str, version: int = -1) -> bytes:
     return commands.check(0, 0, path, version)
+
+
+def ensuring(path: str, data: bytes = b"", acl: AclList = ANYONE, mode: int = PERSISTENT, ttl_ms: int = 0) -> bytes:
+    return commands.create(0, 0, path, data, acl, mode, ttl_ms=ttl_ms, kind=CommandKind.ENSURE_PATH)
+
+
+def adding(path: str, amount: str = "1", default: str = "0", *, is_float: bool = False) -> bytes:
+    return commands.add(0, 0, path, Add(amount, default, is_float))
+
+
+def delaying(path: str, delay_ms: int, data: bytes = b"", acl: AclList = ANYONE) -> bytes:
+    return commands.create(0, 0, path, data, acl, SEQUENTIAL_TTL, ttl_ms=delay_ms, kind=CommandKind.CREATE_DELAYED)
+
+
+def settling(claim: str, how: Settlement = Settlement.CONSUME, delay_ms: int = 0, error: str = "") -> bytes:
+    return commands.settle(0, 0, claim, Settle(how, delay_ms, error))
 
 
 def batch_of(first: int, count: int, clock_ms: int, wall_ms: int, blocks: Sequence[bytes]) -> EntryBatch:

@@ -23,6 +23,8 @@ PARTS: Final[dict[str, Callable[[], Iterable[str]]]] = {
     "settings": settings.settings,
     "metrics": monitoring.metrics,
     "alerts": monitoring.alerts,
+    "numbering": protocol.trailer,
+    "operations of a multi": protocol.operations_of_a_multi,
     "opcodes": protocol.opcodes,
     "error codes": protocol.error_codes,
     "constants": protocol.constants,

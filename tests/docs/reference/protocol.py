@@ -8,14 +8,14 @@ from types import ModuleType, NoneType, UnionType
 from typing import Any, Final, get_args, get_origin
 
 from coord.core.frontend.operations import OPERATIONS, Kind
-from coord_protocol import extensions, jute, requests
+from coord_protocol import extensions, jute, multi, numbering, queues, requests
 from coord_protocol import records as values
 from coord_protocol import status as statuses
 from coord_protocol.errors import Code, error_for
 from coord_protocol.requests import OpCode
 from tests.docs.reference.markdown import docstrings, link, paragraphs, prose, table
 
-MODULES: Final = (requests, values, extensions)
+MODULES: Final = (requests, values, extensions, numbering, queues)
 
 REPLIES: Final = {
     OpCode.CREATE2: requests.Create2Response,
@@ -51,6 +51,7 @@ WIRE_TYPES: Final[dict[Any, str]] = {
     extensions.OptionalDataType: "byte, optional",
     extensions.OptionalAcls: "vector of [`ACL`](#permissions), optional",
 }
+STRUCT_TYPES: Final = {"q": "long", "i": "int", "?": "boolean"}
 JSON_TYPES: Final = {bool: "boolean", int: "integer", float: "number", str: "string", NoneType: "null"}
 
 
@@ -62,6 +63,11 @@ def classes(*modules: ModuleType) -> list[type]:
         for each in vars(module).values()
         if isinstance(each, type) and each.__module__ == module.__name__
     ]
+
+
+def name_of(opcode: OpCode) -> str:
+    name = re.sub(r"_(.)", lambda letter: letter[1].upper(), opcode.name.lower())
+    return f"`{name.replace('Acl', 'ACL').replace('Ttl', 'TTL')}`"
 
 
 def opcodes() -> Iterator[str]:
@@ -76,13 +82,31 @@ def opcodes() -> Iterator[str]:
         bodies = [link(name) if name in names else "none" for name in (request, reply)]
         if opcode in (OpCode.MULTI, OpCode.MULTI_READ):
             bodies = ["[operations](#transactions)", "[results](#transactions)"]
-        name = re.sub(r"_(.)", lambda letter: letter[1].upper(), opcode.name.lower())
-        rows.append((int(opcode), f"`{name.replace('Acl', 'ACL').replace('Ttl', 'TTL')}`", *bodies))
+        rows.append((int(opcode), name_of(opcode), *bodies))
     yield table(("Opcode", "Name", "Request", "Reply"), rows)
     unserved = ", ".join(
         f"{row.opcode} (`{row.opcode.name}`)" for row in OPERATIONS.values() if row.kind is Kind.UNSERVED
     )
     yield f"These opcodes are not requests, and the server answers them with the error -6: {unserved}."
+
+
+def operations_of_a_multi() -> Iterator[str]:
+    rows = []
+    for opcode, request in multi._WRITES.values():
+        if opcode >= OpCode.RAISE_COUNTERS:
+            result = multi._RESULTS.get(opcode, requests.CreateResponse)
+            rows.append(
+                (int(opcode), name_of(opcode), link(request.__name__), link(result.__name__) if result else "none")
+            )
+    yield table(("Opcode", "Name", "Operation", "Result"), rows)
+
+
+def trailer() -> Iterator[str]:
+    texts = docstrings(numbering.WriteNumber)
+    types = [STRUCT_TYPES[code] for code in numbering.TRAILER.format[1:]]
+    columns = zip(numbering.WriteNumber._fields, types, strict=True)
+    yield table(("Field", "Type", "Meaning"), [(f"`{name}`", kind, prose(texts[name])) for name, kind in columns])
+    yield f"These requests can have a number: {', '.join(map(name_of, sorted(numbering.NUMBERED_WRITES)))}."
 
 
 def error_codes() -> Iterator[str]:
@@ -113,7 +137,7 @@ def wire_type(hint: Any) -> str:
 
 def records() -> Iterator[str]:
     texts = docstrings(values.Stat)
-    types = [{"q": "long", "i": "int"}[code] for code in values.STAT_STRUCT.format[1:]]
+    types = [STRUCT_TYPES[code] for code in values.STAT_STRUCT.format[1:]]
     rows = [
         (f"`{name}`", kind, prose(texts.get(name, ""))) for name, kind in zip(values.Stat._fields, types, strict=True)
     ]

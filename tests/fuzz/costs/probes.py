@@ -17,14 +17,16 @@ from coord.core.state.chain import LeaseRequest
 from coord.core.state.commands import CommandKind
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.leases import Lease
-from coord.core.state.outcomes import MultiFailed
+from coord.core.state.outcomes import Claimed, MultiFailed
 from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
-from coord_protocol import extensions, requests
+from coord_protocol import extensions, numbering, queues, requests
 from coord_protocol.errors import Code
-from coord_protocol.multi import encode_multi_request
+from coord_protocol.multi import decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.policies import POLICY_PATH
+from coord_protocol.queues import Settlement
 from coord_protocol.records import OPEN_ACL_UNSAFE as OPEN
 from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetDataRequest, WatcherType
+from tests.core.state.world import adding, delaying, ensuring, settling
 from tests.fuzz.costs.scene import (
     CHAIN,
     COUNTERS,
@@ -35,12 +37,14 @@ from tests.fuzz.costs.scene import (
     NEW,
     OWN,
     PARENT,
+    QUEUE,
     REPEATS,
     SET,
     Request,
     Scene,
     Session,
 )
+from tests.protocol.records import ONLY_IN_MULTI
 
 Probe = Callable[[Scene], object]
 Operations = Callable[[Session], list[bytes]]
@@ -49,14 +53,8 @@ MULTI_REPEATS: Final = 50
 """Number of times that a long multi repeats its operations."""
 
 _DELETE: Final = OpCode.DELETE, DeleteRequest(NEW, -1)
-_NO_REQUESTS: Final = (
-    OpCode.ERROR,
-    OpCode.NOTIFICATION,
-    OpCode.CREATE_SESSION,
-    OpCode.DELETE_CONTAINER,
-    OpCode.CHECK,
-    OpCode.RAISE_COUNTERS,
-)
+_NO_REQUESTS: Final = OpCode.ERROR, OpCode.NOTIFICATION, OpCode.CREATE_SESSION, OpCode.DELETE_CONTAINER, *ONLY_IN_MULTI
+_FIRST_ITEM: Final = f"{QUEUE}/{queues.item_prefix(0)}"
 _POLICIES: Final = b"reads=linearizable", b"kind=chain", b"", b"reads=session"
 
 
@@ -136,6 +134,24 @@ def _add_element(scene: Scene) -> None:
     scene.ask([(OpCode.CREATE, CreateRequest(path, b"", OPEN, 0)) for path in paths], times=1)
 
 
+def _life_of_items(scene: Scene) -> None:
+    """Take items through all settlements, by requests."""
+
+    def claim_and_settle(directory: str, how: Settlement) -> None:
+        replies = scene.ask([(OpCode.CLAIM, queues.ClaimRequest(directory, "holder", 1000, True))])
+        settlements = [queues.SettleRequest(queues.ClaimResponse.decode(one).path, how, 0, "error") for one in replies]
+        (reply,) = scene.ask(
+            [(OpCode.MULTI, encode_multi_request((OpCode.SETTLE, one) for one in settlements))], times=1
+        )
+        assert find_failure(decode_multi_response(reply, 0)) is None
+
+    scene.ask([(OpCode.CREATE, CreateRequest(_FIRST_ITEM, b"data", OPEN, CreateMode.PERSISTENT_SEQUENTIAL))])
+    for how in Settlement.UNDO, Settlement.RETRY, Settlement.TO_DEAD:
+        claim_and_settle(QUEUE, how)
+    claim_and_settle(f"{PARENT}/{queues.DEAD}", Settlement.TO_ITEMS)
+    claim_and_settle(QUEUE, Settlement.CONSUME)
+
+
 # Commands that are not requests, and the leader's periodic tasks
 
 
@@ -183,6 +199,20 @@ def _expire_leases(scene: Scene) -> None:
         assert NEW not in scene.machine.znodes
 
 
+def _end_delays(scene: Scene) -> None:
+    own = scene.own
+    scene.apply([own.multi(*[delaying(_FIRST_ITEM, 1)] * REPEATS)])
+    scene.world.pass_time(0.003)
+    claims = [one.path for one in scene.apply([own.claim(QUEUE)] * REPEATS) if isinstance(one, Claimed)]
+    assert [path.startswith(_FIRST_ITEM) for path in claims] == [True] * REPEATS
+    scene.apply([own.multi(*map(settling, claims))])
+
+
+def _numbered_write(scene: Scene) -> bytes:
+    number = next(scene.numbers)
+    return commands.numbered(scene.own.set_data(OWN, b""), number, number)
+
+
 def _idle_turns(scene: Scene) -> None:
     for _ in range(REPEATS):
         scene.world.settle()
@@ -226,7 +256,7 @@ def _undone(operations: Operations, scene: Scene) -> None:
 
 
 def _multi(scene: Scene, operations: Sequence[bytes]) -> bytes:
-    return commands.multi(*scene.own.ids, [(OpCode.CHECK, operation) for operation in operations])
+    return scene.own.multi(*operations)
 
 
 def _is_accepted(scene: Scene, operations: Sequence[bytes]) -> bool:
@@ -275,6 +305,15 @@ PROBES: Final[dict[str, Probe]] = {
     "setData of a policy": _asks((OpCode.SET_DATA, SetDataRequest(POLICY_PATH + EMPTY, b"reads=session", -1))),
     "setACL": _asks((OpCode.SET_ACL, requests.SetACLRequest(f"{OWN}/child", OPEN, -1))),
     "multi": _asks((OpCode.MULTI, _MULTI)),
+    "ensurePath and add": _applies(
+        lambda scene: scene.own.multi(
+            ensuring(f"{NEW}/a"), adding(f"{NEW}/a"), scene.own.delete(f"{NEW}/a"), scene.own.delete(NEW)
+        )
+    ),
+    "items": _life_of_items,
+    "claim without an item": _asks((OpCode.CLAIM, queues.ClaimRequest(EMPTY, "holder", 0, True))),
+    "numbered write": _applies(_numbered_write),
+    "recall": _asks((OpCode.RECALL, numbering.RecallRequest(0))),
     "refused delete": _asks((OpCode.DELETE, DeleteRequest(PARENT, -1)), code=Code.NOT_EMPTY),
     "exists": _asks((OpCode.EXISTS, requests.ExistsRequest(PARENT, False))),
     "getData": _asks(_GET_DATA),
@@ -285,9 +324,7 @@ PROBES: Final[dict[str, Probe]] = {
     "getChildren2": _asks((OpCode.GET_CHILDREN2, requests.GetChildrenRequest(OWN, False))),
     "childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(OWN, 0))),
     "last childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(PARENT, 1))),
-    "childrenRange": _asks(
-        (OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest(PARENT, False, 1, True, "", 1, "", OWN))
-    ),
+    "childrenRange": _asks((OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest(PARENT, 1, True, "", 1, ""))),
     "readChanges": _asks((OpCode.READ_CHANGES, extensions.ReadChangesRequest(OWN, True, 2**62, 0, False, False))),
     "readHistory": _asks((OpCode.READ_HISTORY, extensions.ReadHistoryRequest(OWN, 2, False, 0, 0, 0, 0, 0, -1))),
     "eraseHistory": _operator_asks((OpCode.ERASE_HISTORY, extensions.EraseHistoryRequest())),
@@ -346,6 +383,7 @@ PROBES: Final[dict[str, Probe]] = {
     "renewReadLease": _applies(lambda scene: commands.renew_read_lease(LeaseRequest(1, 0, scene.machine.clock_ms, 1))),
     "prune": _prune,
     "search for expired znodes": _search_expired_znodes,
+    "end of delays": _end_delays,
     "expiry of leases": _expire_leases,
     "idle turns": _idle_turns,
     **{name: partial(_singly, operations) for name, operations in _OPERATIONS.items()},

@@ -10,7 +10,7 @@ from typing import Final
 from coord.core.replica.leadership.expiry import MAX_CHECKED_ZNODES
 from coord.core.replica.status import MAX_SUBTREES
 from coord.core.state import commands
-from coord.core.state.command_bodies import MAX_LEASE_TTL_MS
+from coord.core.state.command_bodies import MAX_LEASE_TTL_MS, Claim
 from coord.core.state.leases import Lease
 from coord.core.state.outcomes import MultiFailed, Outcome
 from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS
@@ -40,6 +40,8 @@ DEEP: Final = "/d" * (MAX_DEPTH - 1)
 COUNTERS: Final = "/counters"
 SET: Final = "/set"
 CHAIN: Final = "/chain"
+QUEUE: Final = "/app/items"
+"""A directory of items. Probes use the lowest priority number, so they claim their own items."""
 OTHERS: Final = "/others"
 
 HARD_LIMITS: Final = b"count=-1,bytes=-1=;byteHardLimit=1000000000000;countHardLimit=1000000000"
@@ -63,6 +65,12 @@ class Session:
 
     def set_data(self, path: str, data: bytes) -> bytes:
         return commands.set_data(*self.ids, path, data, -1)
+
+    def claim(self, directory: str, retry_delay_ms: int = 0) -> bytes:
+        return commands.claim(*self.ids, directory, Claim("holder", retry_delay_ms))
+
+    def multi(self, *operations: bytes) -> bytes:
+        return commands.multi(*self.ids, [(OpCode.CHECK, operation) for operation in operations])
 
     def create_quota(self, subtree: str) -> list[bytes]:
         """Return the commands that create a quota. The znode for the subtree's parent must exist."""
@@ -93,7 +101,7 @@ class Scene:
 
     def _create_own_znodes(self) -> None:
         own = self.own
-        paths = [PARENT, OWN, f"{OWN}/child", EMPTY, OTHERS, *_POLICIES, *ancestors(DEEP)]
+        paths = [PARENT, OWN, f"{OWN}/child", EMPTY, QUEUE, OTHERS, *_POLICIES, *ancestors(DEEP)]
         paths += [POLICY_PATH, POLICY_PATH + PARENT, POLICY_PATH + OTHERS, QUOTA_PATH + PARENT, QUOTA_PATH + OTHERS]
         policies = {**_POLICIES, EMPTY: b"reads=session"}
         self.apply([*map(own.create, paths), *(own.create(POLICY_PATH + one, text) for one, text in policies.items())])

@@ -15,9 +15,12 @@ from coord.core.state.commands import CommandKind
 from coord.core.state.leases import Lease
 from coord_protocol.errors import Code
 from coord_protocol.frames import MAX_FRAME_BYTES
+from coord_protocol.numbering import MAX_PENDING_WRITES
 from coord_protocol.policies import POLICY_PATH
+from coord_protocol.queues import item_prefix
 from coord_protocol.records import MAX_ACL_ENTRIES, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, OpCode
+from tests.core.state.world import delaying, ensuring
 from tests.fuzz.costs.scene import (
     CHAIN,
     DEEP,
@@ -26,6 +29,7 @@ from tests.fuzz.costs.scene import (
     OTHERS,
     OWN,
     PARENT,
+    QUEUE,
     SET,
     Scene,
     ancestors,
@@ -66,6 +70,20 @@ def ephemerals(scene: Scene, size: int) -> None:
     scene.apply(scene.other.create(f"{PARENT}/ephemeral-{number}", mode=commands.EPHEMERAL) for number in range(size))
 
 
+def items(scene: Scene, size: int) -> None:
+    """Add held, delayed and free items to the client's queue, and as many other queues."""
+    other, prefix = scene.new_session(), f"{QUEUE}/{item_prefix(100)}"
+    count, free = size // 4 + 1, other.create(prefix, mode=commands.SEQUENTIAL)
+    scene.apply([other.multi(free, free, delaying(prefix, _YEAR_MS)), other.claim(QUEUE)] * count)
+    scene.apply(other.multi(ensuring(f"{OTHERS}/queue-{number}/item-100-0000000000")) for number in range(count))
+
+
+def remembered_outcomes(scene: Scene, size: int) -> None:
+    for _ in range(size // MAX_PENDING_WRITES + 1):
+        write = scene.new_session().set_data(OTHERS, b"")
+        scene.apply(commands.numbered(write, number, 0) for number in range(min(size, MAX_PENDING_WRITES)))
+
+
 def sessions(scene: Scene, size: int) -> None:
     scene.apply(commands.create_session(_YEAR_MS - number, "10.9.9.9", "name") for number in range(size))
 
@@ -83,7 +101,7 @@ def connections(scene: Scene, size: int) -> None:
 def watches(scene: Scene, size: int) -> None:
     """Add watches of all kinds that no probe fires: many of one connection, and many on one path."""
     table = scene.replica.frontend.watches
-    for add in table.add_data, table.add_child, table.add_persistent, table.add_recursive:
+    for add in table.add_data, table.add_child, table.add_persistent, table.add_recursive, table.add_consumer:
         for number in range(1, size // 2 + 2):
             add(-1, f"{PARENT}/watched-{number}")  # no real connection has a negative id
             add(-number, f"{PARENT}/watched")
@@ -184,6 +202,8 @@ COMBINED: Final[dict[str, State]] = {
     "long ACLs of networks": partial(long_acls, lambda number: ("ip", f"192.168.{number}.0/{24 + number % 3}")),
     "containers and TTL znodes": expirable_znodes,
     "ephemerals": ephemerals,
+    "items": items,
+    "remembered outcomes": remembered_outcomes,
     "sessions": sessions,
     "leases": leases,
     "watches": watches,

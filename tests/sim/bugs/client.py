@@ -2,23 +2,27 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
+from functools import partial
+from typing import Any
 
 import pytest
 
+from coord_client._operations.base_client import BaseClient
 from coord_client._operations.leases import Lease
-from coord_client._operations.receipts import IdempotentCommits
-from coord_client._operations.transaction import Op
-from coord_client._runtime.retry import until_answered
+from coord_client._operations.parents import Parent, commit_below
+from coord_client._operations.transaction import Committed
 from coord_client._runtime.validity import ValidityScope
 from coord_client._session.chroot import Chroot
 from coord_client._session.lifetime import SessionLifetime
+from coord_client._session.request import Request
 from coord_client._session.watches import Watches
-from coord_client.recipes import party
-from coord_client.recipes._common import contenders, queueing
-from coord_client.recipes._common.contenders import ContenderNode
+from coord_client.recipes import counter, party
+from coord_client.recipes._common import own_znode, queueing
+from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes.semaphore import _Permits
 from coord_client.sync._portal import Call
 from coord_protocol.errors import CoordError
+from coord_protocol.requests import CreateMode
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 
@@ -35,14 +39,14 @@ def body_is_not_cancelled(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ValidityScope, "cancelling", lambda *_: nullcontext())
 
 
-@bug(scenarios.LOCK_RECONNECTS, "every wait ends")
-def lost_create_is_not_searched(patch: pytest.MonkeyPatch) -> None:
-    """A contender creates a second znode after a lost reply, and waits for its own first one."""
+@bug(scenarios.LOCK_RECONNECTS, "every wait ends", "recipes leave nothing behind", is_slow=True)
+def cancelled_create_is_not_searched(patch: pytest.MonkeyPatch) -> None:
+    """A contender that has stopped waiting for the reply to its create leaves its znode, which blocks the lock."""
 
-    async def nothing(self: ContenderNode) -> None:
-        pass
+    async def nothing(self: OwnZnode) -> None:
+        self.forget()
 
-    patch.setattr(ContenderNode, "find", nothing)
+    patch.setattr(OwnZnode, "_find", nothing)
 
 
 @bug(scenarios.PARTY, "a member is in its party once, and knows the others", is_slow=True)
@@ -53,19 +57,13 @@ def znode_is_deleted_with_one_attempt(patch: pytest.MonkeyPatch) -> None:
         with suppress(CoordError):
             await delete()
 
-    patch.setattr(contenders, "clean_up", once)
+    patch.setattr(own_znode, "clean_up", once)
 
 
 @bug(scenarios.LOCK, "recipes leave nothing behind")
 def parents_are_persistent(patch: pytest.MonkeyPatch) -> None:
     """Each lock that was ever used leaves a znode."""
-    request = ContenderNode._request
-
-    async def with_parents(self: ContenderNode) -> str:
-        await self._client.ensure_path(self._parent)
-        return await request(self)
-
-    patch.setattr(ContenderNode, "_request", with_parents)
+    patch.setattr(queueing, "Parent", partial(Parent, mode=CreateMode.PERSISTENT))
 
 
 @bug(scenarios.RECONNECTS, "event before the reply that reveals it", "a persistent watch fires once per change")
@@ -87,13 +85,14 @@ def watches_do_not_end_with_the_session(patch: pytest.MonkeyPatch) -> None:
 
 
 @bug(scenarios.COUNTER, "a counter has each addition once", is_slow=True)
-def transaction_is_repeated_without_a_receipt(patch: pytest.MonkeyPatch) -> None:
-    """An addition whose reply is lost counts twice."""
+def addition_is_repeated_after_a_reconnect(patch: pytest.MonkeyPatch) -> None:
+    """An addition whose reply is lost is sent as a new write, and counts twice."""
 
-    async def commit(self: IdempotentCommits, *operations: Op, home: str | None = None) -> None:
-        await until_answered(lambda: self._client.multi(list(operations)))
+    async def commit_again(client: BaseClient, *arguments: Any) -> Committed:
+        connections, committed = client.session.connections, await commit_below(client, *arguments)
+        return committed if connections == client.session.connections else await commit_below(client, *arguments)
 
-    patch.setattr(IdempotentCommits, "commit", commit)
+    patch.setattr(counter, "commit_below", commit_again)
 
 
 @bug(scenarios.SHARED_LOCK, "never too many believers of one lock")
@@ -105,12 +104,13 @@ def writer_ignores_readers(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.SEMAPHORE, "never too many believers of one lock")
 def first_in_the_queue_always_gets_a_permit(patch: pytest.MonkeyPatch) -> None:
     """The permits in use are not counted."""
+    count_children = _Permits._count_children
 
-    async def at_once(self: _Permits, place: ContenderNode, *, may_wait: bool) -> bool:
-        await self._ensure_permit_count()
-        return True
+    async def count_none(self: _Permits, read: Request) -> int:
+        await count_children(self, read)
+        return 0
 
-    patch.setattr(_Permits, "_wait_for_permit", at_once)
+    patch.setattr(_Permits, "_count_children", count_none)
 
 
 @bug(scenarios.LEASE_EXPIRES, "no lease ends while its holder believes in it", is_slow=True)

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from coord.core.state import restore
-from coord_client._operations.transaction import Check, Op
+from coord_client.recipes.log import _appender
 from coord_client.recipes.log._appender import Appender
 from coord_client.recipes.log._log import Log
 from coord_client.recipes.log._reader import LogEntry, LogReader
@@ -17,7 +17,7 @@ from coord_client.recipes.replicated._machine import Machine, Snapshot
 from coord_client.recipes.replicated._snapshots import Snapshots
 from coord_client.recipes.replicated._stream import CommandStream
 from coord_client.recipes.replicated._tasks import Tasks
-from coord_protocol.errors import ConnectionLost, LogTruncated
+from coord_protocol.errors import ConnectionLost, LogTruncated, SessionExpired
 from coord_protocol.requests import ANY_VERSION
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
@@ -25,38 +25,25 @@ from tests.sim.bugs.registry import Stop, bug
 # -- the log
 
 
-@bug(scenarios.LOG_RECONNECTS, "a log has each append once", is_slow=True)
-def writer_does_not_look_for_its_marker(patch: pytest.MonkeyPatch) -> None:
-    """An entry whose reply is lost is appended twice."""
+@bug(scenarios.LOG, "a log has each append once", is_slow=True)
+def append_with_an_unknown_outcome_is_repeated(patch: pytest.MonkeyPatch) -> None:
+    """An entry whose session has expired before the reply is appended twice."""
+    commit = Appender._commit
 
-    async def find_nothing(*_: object) -> None:
-        return None
-
-    patch.setattr(Appender, "_find_marker", find_nothing)
-
-
-@bug(scenarios.LOG_LOSES_MARKERS, "a log has each append once", is_slow=True)
-def deleted_marker_counts_as_no_marker(patch: pytest.MonkeyPatch) -> None:
-    """A writer that was away for long appends its entry again."""
-    find = Appender._find_marker
-
-    async def find_or_none(self: Appender, *arguments: Any) -> str | None:
+    async def as_if_unsent(self: Appender, *arguments: Any) -> int:
         try:
-            return await find(self, *arguments)
-        except ConnectionLost:
-            return None
+            return await commit(self, *arguments)
+        except (ConnectionLost, SessionExpired) as error:
+            error.definite = True
+            raise
 
-    patch.setattr(Appender, "_find_marker", find_or_none)
+    patch.setattr(Appender, "_commit", as_if_unsent)
 
 
-@bug(scenarios.LOG_RECONNECTS, "an append continues until it knows its outcome", is_slow=True)
-def writer_gives_up_after_a_lost_reply(patch: pytest.MonkeyPatch) -> None:
-    """The application cannot know whether the log has its entry."""
-
-    async def give_up(*_: object) -> None:
-        raise ConnectionLost
-
-    patch.setattr(Appender, "_find_marker", give_up)
+@bug(scenarios.LOG, "an append continues until its outcome is known or lost", is_slow=True)
+def writer_gives_up_before_it_has_sent_its_entry(patch: pytest.MonkeyPatch) -> None:
+    """An append fails although its entry was never sent, and could be sent in the next session."""
+    patch.setattr(_appender, "TEMPORARY", ())
 
 
 @bug(scenarios.LOG, "an append returns the position of its entry", is_slow=True)
@@ -71,12 +58,10 @@ def void_entry_gets_a_position(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.LOG, "an append keeps its condition", is_slow=True)
 def last_position_is_not_checked(patch: pytest.MonkeyPatch) -> None:
     """A conditional append succeeds although another client has appended meanwhile."""
-    transaction = Appender._transaction
-
-    def unconditional(self: Appender, guard: str, segment: int, data: bytes, _: int, fence: Check | None) -> list[Op]:
-        return transaction(self, guard, segment, data, ANY_VERSION, fence)
-
-    patch.setattr(Appender, "_transaction", unconditional)
+    commit = Appender._commit
+    patch.setattr(
+        Appender, "_commit", lambda self, segment, data, _, fence: commit(self, segment, data, ANY_VERSION, fence)
+    )
 
 
 @bug(scenarios.LOG, "only the holder appends with a fence", is_slow=True)
@@ -91,7 +76,7 @@ def end_of_the_log_is_cached(patch: pytest.MonkeyPatch) -> None:
     """`last` ignores the appends of other clients."""
 
     async def last(self: Log) -> int:
-        return self._appender._known_last
+        return self._appender._known_last or 0
 
     patch.setattr(Log, "last", last)
 
@@ -127,8 +112,8 @@ def _ignore_digests(patch: pytest.MonkeyPatch) -> None:
 
 @bug(scenarios.REPLICAS_LOSE_REPLIES, "each command is applied once", is_slow=True)
 def batch_is_appended_again_after_a_lost_reply(patch: pytest.MonkeyPatch) -> None:
-    """The commands of a batch whose reply is lost are applied twice, on all replicas."""
-    writer_does_not_look_for_its_marker(patch)
+    """The commands of a batch whose outcome is unknown are applied twice, on all replicas."""
+    append_with_an_unknown_outcome_is_repeated(patch)
 
 
 @bug(scenarios.REPLICAS, "a replica equals the sequential execution", is_slow=True)

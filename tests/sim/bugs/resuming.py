@@ -2,6 +2,7 @@
 
 from bisect import bisect_left
 from dataclasses import replace
+from itertools import chain
 from typing import Any
 
 import pytest
@@ -11,8 +12,7 @@ from coord.core.replica import archive
 from coord.core.state.history.change_history import ChangeHistory
 from coord.core.state.history.changes import Position, RecordedChange, Segment
 from coord.core.state.history.recorder import Recorder
-from coord.core.state.multi import Multi
-from coord.core.state.outcomes import MultiFailed, Steps
+from coord.core.state.transaction import Transaction
 from coord.core.state.znode import Znode
 from coord_client._operations.changes import ChangeSet, ChangeStream, HistoryCursor
 from coord_client._session.watches import Change, Watches
@@ -40,15 +40,8 @@ def end_of_a_lease_is_not_in_the_history(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CHANGES, "a change set equals its transaction", is_slow=True)
 def refused_multi_is_in_the_history(patch: pytest.MonkeyPatch) -> None:
     """Watches report the operations before the operation that was refused."""
-    apply = Multi.apply
-
-    def apply_and_report(self: Multi, data: bytes, offset: int, end: int) -> Steps:
-        outcome = yield from apply(self, data, offset, end)
-        if isinstance(outcome, MultiFailed):
-            yield from self._call_all(self._events)
-        return outcome
-
-    patch.setattr(Multi, "apply", apply_and_report)
+    revert = Transaction.revert
+    patch.setattr(Transaction, "revert", lambda self: chain(revert(self), self.commit()))
 
 
 @bug(scenarios.CHANGES, "a watch repeats no event", is_slow=True)
@@ -156,7 +149,7 @@ def watch_is_not_woken_by_a_reconnect(patch: pytest.MonkeyPatch) -> None:
     on_disconnected = Watches.on_disconnected
 
     def forget(self: Watches, *zxids: Any) -> None:
-        self._resuming.clear()
+        self._of_connection[EventType.HISTORY_GREW].clear()
         on_disconnected(self, *zxids)
 
     patch.setattr(Watches, "on_disconnected", forget)

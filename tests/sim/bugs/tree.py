@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from coord.core.frontend.flow.output import ClientOutput
 from coord.core.frontend.handlers import reads
-from coord.core.state import commands, machine, multi, znode_operations
+from coord.core.state import machine, znode_operations
 from coord.core.state.machine import Machine
-from coord.core.state.multi import Multi
 from coord.core.state.outcomes import Created
+from coord.core.state.transaction import Transaction
 from coord.core.state.tree import Tree
 from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
@@ -28,13 +28,7 @@ from tests.sim.bugs.registry import bug
 @bug(scenarios.PAIRS, "all or nothing")
 def failed_multi_leaves_traces(patch: pytest.MonkeyPatch) -> None:
     """The operations before the refused one are not reverted."""
-
-    class Leaky(Multi):
-        """Loses its undo information after each operation."""
-
-        _undo = property(lambda self: [], lambda self, value: None)
-
-    patch.setattr(machine, "Multi", Leaky)
+    patch.setattr(Transaction, "revert", lambda self: iter(()))
 
 
 @bug(scenarios.REGISTERS, "a replay of the writes explains every answer")
@@ -216,14 +210,12 @@ def check_in_a_multi_always_succeeds(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.PAIRS, "all or nothing")
 def multi_applies_only_its_first_write(patch: pytest.MonkeyPatch) -> None:
     """The other writes are acknowledged, and have no effect."""
-    write = Multi._set_data
+    write = Transaction.set_data
 
-    def write_once(self: Multi, data: bytes, body: int, end: int, version: int, path_length: int) -> Any:
-        if self._undo:
-            return self._tree.znodes[commands.decode_path(data, body, path_length)]
-        return write(self, data, body, end, version, path_length)
+    def write_once(self: Transaction, path: str, *rest: Any) -> Znode | Code:
+        return self.tree.znodes[path] if self.size else write(self, path, *rest)
 
-    patch.setitem(multi._OPERATIONS, commands.CommandKind.SET_DATA, write_once)
+    patch.setattr(Transaction, "set_data", write_once)
 
 
 @bug(scenarios.QUEUE, "acknowledged writes survive")

@@ -23,6 +23,7 @@ from coord.testing.sim.violation import Violation
 from coord_protocol.errors import Code
 from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER
 from coord_protocol.multi import decode_multi_response, find_failure, iterate_multi_request
+from coord_protocol.numbering import FIRST_NUMBERED_XID, RecallResponse, split_numbered
 from coord_protocol.paths import parent_of
 from coord_protocol.policies import POLICY_PATH, Policy
 from coord_protocol.records import WatcherEvent
@@ -40,7 +41,10 @@ _READS: Final = frozenset({OpCode.GET_DATA, OpCode.EXISTS, OpCode.GET_CHILDREN2}
 """Reads whose answer ends with the `Stat` of the znode."""
 
 _WRITES: Final = frozenset(
-    {OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_TTL, OpCode.DELETE, OpCode.SET_DATA, OpCode.MULTI}
+    {
+        *(OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.CREATE_TTL, OpCode.CREATE_WITH_LEASE),
+        *(OpCode.DELETE, OpCode.SET_DATA, OpCode.SET_ACL, OpCode.MULTI, OpCode.CLAIM),
+    }
 )
 _REVEALING: Final = frozenset({Code.OK, Code.NO_NODE, Code.NODE_EXISTS, Code.BAD_VERSION})
 """Results that depend on the state of the znode."""
@@ -56,6 +60,7 @@ class _Request(NamedTuple):
     """Applied index of the process when the request arrived."""
     shown: int
     """`ChainChecks._shown` when the request arrived."""
+    session: int
 
 
 class ChainChecks:
@@ -63,6 +68,8 @@ class ChainChecks:
         self._servers: dict[MemberId, Server] = {}
         self._requests: dict[tuple[ConnectionId, int], _Request] = {}
         """Unanswered reads and writes, by connection and xid."""
+        self._numbered: dict[tuple[int, int], _Request] = {}
+        """Numbered writes, by session and number. The reply to a recall shows their results."""
         self._shown = 0
         """Highest index of a chain change that any client was sent."""
         self._stable = 0
@@ -76,8 +83,11 @@ class ChainChecks:
             return
         for frame in frames:
             xid, opcode = REQUEST_HEADER.unpack_from(frame)
-            if opcode in _READS or opcode in _WRITES:
-                self._requests[connection, xid] = _Request(opcode, frame, machine.applied_index, self._shown)
+            if opcode in _READS or opcode in _WRITES or opcode == OpCode.RECALL:
+                request = _Request(opcode, frame, machine.applied_index, self._shown, process.session_of(connection))
+                self._requests[connection, xid] = request
+                if xid >= FIRST_NUMBERED_XID and (number := split_numbered(frame)[1]) is not None:
+                    self._numbered[request.session, number.number] = request
             if opcode in _READS and machine.tree.policies.chains:
                 _mark_read(process, _path_of(frame))
 
@@ -95,9 +105,18 @@ class ChainChecks:
                 continue
             elif request.opcode in _READS:
                 self._on_read(process, request, frame)
+            elif request.opcode == OpCode.RECALL:
+                self._on_recall(process, request.session, frame)
             else:
-                for path in _paths_evaluated(request, frame):
+                for path in _paths_evaluated(request, frame[REPLY_HEADER.size :]):
                     self._show(process, path, zxid)
+
+    def _on_recall(self, process: ProcessView, session: int, reply: bytes) -> None:
+        for outcome in RecallResponse.decode(reply, REPLY_HEADER.size).outcomes:
+            write = self._numbered.get((session, outcome.number))
+            if write is not None and outcome.err in _REVEALING:
+                for path in _paths_evaluated(write, outcome.body or b""):
+                    self._show(process, path, outcome.zxid)
 
     def _on_read(self, process: ProcessView, request: _Request, reply: bytes) -> None:
         _, zxid, error = REPLY_HEADER.unpack_from(reply)
@@ -203,14 +222,14 @@ def _path_of(request: bytes) -> str:
     return SyncRequest.decode_from(request, REQUEST_HEADER.size)[0].path or "/"
 
 
-def _paths_evaluated(write: _Request, reply: bytes) -> list[str]:
+def _paths_evaluated(write: _Request, answer: bytes) -> list[str]:
     """Return the paths on which the result of a write depends. A multi ends at its first failed operation."""
     if write.opcode != OpCode.MULTI:
         return [_path_of(write.frame)]
-    if len(reply) == REPLY_HEADER.size:
+    if not answer:
         return []
     operations = list(iterate_multi_request(write.frame, REQUEST_HEADER.size))
-    culprit = find_failure(decode_multi_response(reply, REPLY_HEADER.size))
+    culprit = find_failure(decode_multi_response(answer, 0))
     if culprit is not None:
         operations = operations[: culprit[0] + 1] if culprit[1] in _REVEALING else []
     return [record.path for _, record in operations]  # type: ignore[attr-defined]

@@ -100,7 +100,6 @@ class Committed:
         kept = {position: znode.data or b"" for name, znode in self._znodes.items() if (position := log.position(name))}
         log.entries = old.log(path).entries[: log.first - 1] + [data for _, data in sorted(kept.items())]
         log.acknowledged = len(log.entries)
-        log.has_deleted_markers = old.log(path).has_deleted_markers
 
 
 def _ignore(zxid: int, outcome: Outcome) -> None:
@@ -129,8 +128,6 @@ class CommittedLog:
         """Number of the last command that the consumer of a state machine has handled, from 1."""
         self.conditions: dict[bytes, Condition] = {}
         """Conditions by the data of the entry. The programs set them."""
-        self.has_deleted_markers = False
-        """Whether a writer has deleted markers of other writers."""
         self._path = path
         self._entry = re.compile(rf"{path}/segment-(\d+)/entries.gapless/entry-(\d+)")
         self._deleted: set[str] = set()
@@ -154,8 +151,6 @@ class CommittedLog:
                     self._on_deleted(position)
             elif kind is EventType.CREATED and position is not None:
                 self._on_appended(position, znode.data or b"")
-            elif kind is EventType.DATA_CHANGED and path.startswith(self._path) and "/markers" in path:
-                self.has_deleted_markers = True
 
     def _on_appended(self, position: int, data: bytes) -> None:
         if position != len(self.entries) + 1:

@@ -11,6 +11,7 @@ Raft's invariants are in `tests.sim.checks.consensus`. This module checks the ot
 - Reads are answered only by a leader that has committed an entry of its own term.
 - Decisions of a leader have a quorum (`quorums`), and merges lose and repeat nothing (`merges`).
 - No client sees a change of a chain subtree before all lease holders have it (`chain`).
+- A numbered write is applied once, and its client gets that outcome (`exactly_once`).
 - A server that cannot serve lets its clients go (`deadlines`).
 - Memory, disk space, messages and turns stay within their limits (`bounds`).
 
@@ -64,12 +65,14 @@ from tests.sim.checks.bounds import (
 from tests.sim.checks.chain import ChainChecks, check_report
 from tests.sim.checks.consensus import InvariantChecker
 from tests.sim.checks.durability import Disks, Durable, check_safe
+from tests.sim.checks.exactly_once import ExactlyOnce
 from tests.sim.checks.exclusivity import LeaseBook
 from tests.sim.checks.growth import surplus
 from tests.sim.checks.lease_clock import LeaseClock
 from tests.sim.checks.merges import Merges
 from tests.sim.checks.quorums import Quorums
 from tests.sim.checks.views import ProcessView
+from tests.sim.faults.breaks import Breaks, Step
 from tests.sim.generator.swarm import Profile
 
 DIGEST_EVERY = 32
@@ -98,6 +101,9 @@ class Invariants:
         self.merges = Merges()
         self._quorums = Quorums()
         self.chain = ChainChecks()
+        self.breaks = Breaks()
+        """This is a fault and no check. It needs the same events as the checks."""
+        self.exactly_once = ExactlyOnce(self.breaks)
         self._configurations: dict[MemberId, tuple[Configuration, Configuration]] = {}
         """Configuration of each member before and after its last turn."""
         self.consensus = InvariantChecker(beginning)
@@ -237,6 +243,7 @@ class Invariants:
         self.chain.on_replica(server, parts)
         self._configurations[server.member] = raft.configuration, raft.configuration
         self.merges.observe(parts)
+        self.exactly_once.observe_machine(server.member, machine)
         steps, adopt, end, take_ready = machine.steps, machine.adopt, machine._end, replica.take_ready
 
         def observed_take_ready() -> ReplicaReady:
@@ -252,6 +259,7 @@ class Invariants:
 
         def observed_steps(batch: EntryBatch, origin: Origin, on_outcome: OnOutcome) -> Iterator[None]:
             self.consensus.applied(raft, [batch])
+            self.breaks.on_batch(Step.COMMITTED, batch)
             level = machine.feature_levels.active
             yield from meter.timed(steps(batch, origin, self._observed(server, machine, on_outcome)))
             if machine.feature_levels.active != level:
@@ -311,6 +319,9 @@ class Invariants:
         durable = self._durable[server.member]
         for persist in persists:
             durable.begin(persist)
+            for batch in persist.batches:
+                if batch.first > self.frontier:
+                    self.breaks.on_batch(Step.PROPOSED, batch)
             self._entry_bytes[server.member] += space_for(persist)
             if persist.values and server.process is not None and is_stalled(server.process.replica):
                 self._entry_bytes[server.member] += space_for_values(persist.values)
@@ -394,10 +405,14 @@ class Invariants:
         self._quorums.check_read(member, message.term, asker, message.read_batch, self._configurations[member])
 
     def on_received(self, process: ProcessView, connection: ConnectionId, data: bytes) -> None:
-        self.chain.on_requests(process, connection, self.requests[connection].on_received(data, self._timeline.now))
+        frames = self.requests[connection].on_received(data, self._timeline.now)
+        self.chain.on_requests(process, connection, frames)
+        self.breaks.on_requests(process.member, process.session_of(connection), frames)
 
     def on_sent(self, process: ProcessView, connection: ConnectionId, data: bytes) -> None:
-        self.chain.on_output(process, connection, self.requests[connection].on_sent(data))
+        frames = self.requests[connection].on_sent(data)
+        self.chain.on_output(process, connection, frames)
+        self.breaks.on_output(process.session_of(connection), frames)
 
     def on_replies(self, process: ProcessView, replies: Replies) -> None:
         """Record that the server has sent data to these sessions. Clients treat that as a sign that their session is

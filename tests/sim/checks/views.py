@@ -5,6 +5,7 @@ from typing import NamedTuple
 from coord.core.backends.chain.backend import ChainBackend
 from coord.core.frontend.connections import Connections
 from coord.core.frontend.gates import Gates
+from coord.core.frontend.inputs import ConnectionId
 from coord.core.raft.types import MemberId
 from coord.core.replica.replica import Replica
 from coord.core.state.machine import Machine
@@ -30,3 +31,8 @@ class ProcessView(NamedTuple):
     @property
     def member(self) -> MemberId:
         return self.server.member
+
+    def session_of(self, connection: ConnectionId) -> int:
+        """Return the id of a connection's session; 0 before the handshake, and after the end of the connection."""
+        found = self.connections.table.get(connection)
+        return 0 if found is None else found.caller.session

@@ -61,8 +61,9 @@ READS: dict[int, type[GetDataRequest | ExistsRequest | GetChildrenRequest]] = {
     OpCode.EXISTS: ExistsRequest,
     OpCode.GET_CHILDREN2: GetChildrenRequest,
 }
-is_ignored = re.compile(r"/zookeeper|/[st](/|$)").match
-"""Returns whether the replay ignores a path. The writes of the CRDT counter and set have no order."""
+is_ignored = re.compile(r"/zookeeper|/[st](/|$)|/i-").match
+"""Returns whether the replay ignores a path. The writes of the CRDT counter and set have no order.
+`tests.sim.checks.exactly_once` checks the subtrees of the workload `interruptions`."""
 
 PERMANENT = (CreateMode.PERSISTENT, CreateMode.PERSISTENT_SEQUENTIAL)
 SUFFIX_DIGITS = 10

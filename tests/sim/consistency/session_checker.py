@@ -47,11 +47,14 @@ class SessionChecker:
             raise Violation("zxid of a session never falls", f"{self.who} got zxid {zxid} after {self.last_zxid}")
         self.last_zxid = zxid
 
-    def on_write(self, path: str, stat: Stat) -> None:
-        """Check the acknowledgement of the client's own write. It triggers watches as any other change does."""
+    def on_write(self, path: str, stat: Stat, *, is_recalled: bool = False) -> None:
+        """Check the acknowledgement of the client's own write. It triggers watches as any other change does.
+
+        A recalled outcome is older than the persistent watches of the present connection.
+        """
         self._record_mzxid(path, stat)
         self._check_notified(path, stat.mzxid)
-        for counter in self._counters(path):
+        for counter in () if is_recalled else self._counters(path):
             counter.check(self.who, path, stat)
 
     def on_read(self, path: str, stat: Stat | None, watch: bool) -> None:

@@ -7,6 +7,7 @@ run has neither. So each seed makes the limits small instead:
     scale      All limits with the annotation `Limit(is_scaled=True)` are divided by the same number.
     smallest   Each limit with the annotation `Limit(smallest=…)` may then be lowered by itself, down to that value.
     recipes    Runs with a replicated log also lower limits of the client's recipes (`OF_RECIPES`).
+    session    Runs with the workload `interruptions` also lower limits of the client's writes (`OF_SESSION`).
 
 The limits are constants in the modules that enforce them, and `applied` replaces these constants for the duration of a
 run. A limit that is passed through constructors would cost time in every request, and only the simulator would use it.
@@ -25,16 +26,13 @@ from typing import Final, TypeAlias, get_args
 from coord.core.limits import Limit
 
 Limits: TypeAlias = Mapping[str, int]
-"""Values of the limits that differ from production, by the name of their constant below `coord`; for a recipe, below
+"""Values of the limits that differ from production, by the name of their constant below `coord`; for the client, below
 `coord_client`."""
 
 REQUEST_BYTES: Final = "core.config.MAX_FRAME_BYTES"
 
 
 OF_RECIPES: Final = {
-    "recipes.log._appender.DELETED_MARKERS": 2,
-    "recipes.log._appender.KEPT_MARKERS": 1,
-    "recipes.log._appender.MAX_CONCURRENT_APPENDS": 1,
     "recipes.log._layout.SEGMENT_ENTRIES": 3,
     "recipes.log._log.DELETED_ENTRIES": 2,
     "recipes.log._reader.READ_AHEAD": 1,
@@ -45,6 +43,11 @@ OF_RECIPES: Final = {
     "recipes.replicated._tasks.MAX_SUBMISSION_BYTES": 60,
 }
 """Smallest values of the limits of the log and of the state machine."""
+
+OF_SESSION: Final = {"_session.writes.MAX_PENDING_WRITES": 2, "_session.writes.SMALL_OUTCOMES_BYTES": 1}
+"""Smallest values of the limits of the client's numbered writes."""
+
+_OF_CLIENT: Final = OF_RECIPES | OF_SESSION
 
 SIMULATED: Final = ("coord.core", "coord.server.peers", "coord.server.storage", "coord.testing.sim")
 """Packages of the product whose code runs in the simulator."""
@@ -67,7 +70,7 @@ HARNESS: Final = tuple(
 
 def _home_of(limit: str) -> tuple[ModuleType, str]:
     module, _, name = limit.rpartition(".")
-    return import_module(f"{'coord_client' if limit in OF_RECIPES else 'coord'}.{module}"), name
+    return import_module(f"{'coord_client' if limit in _OF_CLIENT else 'coord'}.{module}"), name
 
 
 def _simulated_modules() -> Iterator[ModuleType]:
@@ -110,6 +113,11 @@ def draw_recipe_limits(rng: Random) -> dict[str, int]:
     return {limit: least * rng.choice((1, 1, 2, 4)) for limit, least in OF_RECIPES.items() if rng.random() < 0.5}
 
 
+def draw_session_limits(rng: Random) -> dict[str, int]:
+    """Draw the limits of the client's numbered writes. Each limit is small in a third of the runs."""
+    return {limit: least * rng.choice((1, 4)) for limit, least in OF_SESSION.items() if rng.random() < 1 / 3}
+
+
 def value_of(limits: Limits, limit: str) -> int:
     """Return the value that a limit has in a run with `limits`."""
     return limits.get(limit, PRODUCTION[limit])
@@ -118,7 +126,7 @@ def value_of(limits: Limits, limit: str) -> int:
 def holders_of(limit: str) -> list[ModuleType]:
     """Return the module that defines a limit, and the simulated modules that have imported it."""
     home, name = _home_of(limit)
-    packages = ("coord_client.recipes",) if limit in OF_RECIPES else SIMULATED + HARNESS
+    packages = ("coord_client",) if limit in _OF_CLIENT else SIMULATED + HARNESS
     modules = [module for package, module in list(sys.modules.items()) if package.startswith(packages)]
     return [module for module in modules if vars(module).get(name) is getattr(home, name)]
 

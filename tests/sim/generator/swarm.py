@@ -43,7 +43,15 @@ from tests.sim.faults.kinds import (
     Upgrade,
 )
 from tests.sim.faults.moves import Move, Remove, Return
-from tests.sim.generator.limits import REQUEST_BYTES, Limits, draw_limits, draw_recipe_limits, scaled, value_of
+from tests.sim.generator.limits import (
+    REQUEST_BYTES,
+    Limits,
+    draw_limits,
+    draw_recipe_limits,
+    draw_session_limits,
+    scaled,
+    value_of,
+)
 from tests.sim.generator.moves import draw_moves
 
 PRIORITIES = {2: (1, 1, 2), 5: (0, 1, 1), 9: (0, 0, 1), 13: (0, 2, 3), 17: (3, 2, 0)}
@@ -95,6 +103,9 @@ MIXED_WORKLOADS = ("texts", "tally", "stale_reads") * 2 + ("register",) * 3
 WITH_PIPELINES = range(22, 30)
 """Remainders of the seeds, divided by 40, that have the workload `pipelines`. They cross all other kinds."""
 
+WITH_INTERRUPTIONS = (0, 1, 2)
+"""Remainders of the seeds, divided by 11, that have the workload `interruptions`. They cross all other kinds."""
+
 AUDIT_SHARE = 0.3
 """Share of these seeds with an audit log."""
 
@@ -122,7 +133,7 @@ REPLICATING = ("log", "replicated", "changes")
 
 RECIPES = (
     *("lock", "read_write_lock", "semaphore", "election", "lease", "threads", "counter", "mail", "jobs"),
-    *("tree_cache", "settings", "party", "services", "barrier", "double_barrier", *REPLICATING, "partitioner"),
+    *("tree_cache", "settings", "party", "services", "barrier", *REPLICATING, "partitioner"),
 )
 """Workloads of `tests.sim.programs`. Each seed has one of them."""
 
@@ -187,6 +198,8 @@ def draw(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]
         return draw_undisturbed(seed, duration, rng), []
     profile, faults = _draw_by_kind(seed, duration, rng)
     profile, faults = _add_recipe_limits(_add_limits(profile, rng)), _add_subtree_faults(profile, faults, rng)
+    if seed % 11 in WITH_INTERRUPTIONS:
+        profile = _add_interruptions(profile, rng)
     return (_add_pipelines(profile, rng) if seed % 40 in WITH_PIPELINES else profile), faults
 
 
@@ -286,6 +299,11 @@ def _extreme_rates(rng: Random, profile: Profile) -> list[Fault]:
 
 def _add_pipelines(profile: Profile, rng: Random) -> Profile:
     return replace(profile, audit=rng.random() < AUDIT_SHARE, workloads=(*profile.workloads, "pipelines", "pipelines"))
+
+
+def _add_interruptions(profile: Profile, rng: Random) -> Profile:
+    limits = {**profile.limits, **draw_session_limits(rng)}
+    return replace(profile, limits=limits, workloads=(*profile.workloads, "interruptions", "interruptions"))
 
 
 def _draw_by_kind(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:

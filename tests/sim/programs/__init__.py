@@ -2,7 +2,7 @@
 
     program     what all of them share: retries, cancellations, and checks in quiet time
     locks       locks, elections, semaphores and leases: at most N clients believe that they hold one
-    once        counters and queues: a retried operation takes effect at most once
+    once        counters and queues: each addition counts once, and each item is consumed once
     following   caches, groups and barriers: no wake-up is lost, and in quiet time each copy equals the tree
     replication logs and state machines: each append or command takes effect once, in one order for all clients
     resuming    watches that resume from a zxid: no event is missed or repeated

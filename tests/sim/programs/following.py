@@ -10,14 +10,13 @@ import trio
 from coord_client.recipes import (
     Barrier,
     ConfigCache,
-    DoubleBarrier,
     KeyValueMap,
     Party,
     Service,
     ServiceRegistry,
     TreeCache,
 )
-from coord_protocol.errors import NodeExists, NoNode, NotEmpty, WaitTimeout
+from coord_protocol.errors import NodeExists, NoNode, NotEmpty
 from tests.sim.programs.program import Program, Znodes, children_of
 
 T = TypeVar("T")
@@ -141,12 +140,3 @@ async def barrier(program: Program) -> None:
     else:
         await program.repeat(step)
         await program.retry(gate.remove)
-
-
-async def double_barrier(program: Program) -> None:
-    async def step() -> None:
-        with suppress(WaitTimeout):
-            async with DoubleBarrier(program.client, "/barriers/double", 2, timeout=2.0):
-                await trio.sleep(program.world.think_time())
-
-    await program.repeat(step)

@@ -28,6 +28,7 @@ from coord_client.recipes.replicated._formats import typed_commands
 from coord_protocol.errors import (
     AppendConflict,
     ConnectionLost,
+    ConnectTimeout,
     LogTruncated,
     NodeExists,
     NoNode,
@@ -87,9 +88,9 @@ def _attempt(program: Program, path: str) -> Iterator[str]:
         with effects.attempt(value):
             yield value
     except (ConnectionLost, SessionExpired) as error:
-        if isinstance(error, SessionExpired) or not world.committed.log(path).has_deleted_markers:
-            raise Violation("an append continues until it knows its outcome", f"{value}: {error!r}") from error
-        world.cluster.trace.mark("marker may be deleted")
+        if error.definite or not isinstance(error, ConnectTimeout | SessionExpired):
+            raise Violation("an append continues until its outcome is known or lost", f"{value}: {error!r}") from error
+        world.cluster.trace.mark("append with an unknown outcome")
     _check_once(world, path)
 
 
@@ -349,7 +350,7 @@ async def _register_consumer(client: Client) -> None:
 
 
 async def _consume(world: "WorkloadWorld", replica: Replicated[Journal], fence: Check) -> None:
-    """Continue the consumer's stream, and end it at random before a command is handled."""
+    """Continue the consumer's stream, and end it at random before or after a command is handled."""
     committed = world.committed.log(MACHINE_LOG)
     lowest = committed.handled  # a new stream may repeat one command
     try:
@@ -366,6 +367,8 @@ async def _consume(world: "WorkloadWorld", replica: Replicated[Journal], fence: 
                 raise Violation("a consumer misses no command", f"number {number} follows {committed.handled}")
             world.cluster.trace.mark("command consumed" if number > committed.handled else "command consumed again")
             committed.handled, lowest = max(committed.handled, number), number + 1
+            if world.rng.random() < 0.05:
+                return
     except LogTruncated as error:
         raise Violation("a consumer misses no command", str(error)) from error
 

@@ -55,7 +55,9 @@ async def queue(client: CheckedSession, world: WorkloadWorld) -> None:
             payload = f"{client.number}.{count}"
             call = client.send(OpCode.CREATE, create("/q/e-", payload.encode(), CreateMode.PERSISTENT_SEQUENTIAL))
             if call.was_sent:
-                world.ledger.sent(client.session_id, client.session.connections, payload)
+                # Numbered writes continue on the next connection, so the whole session counts as one connection.
+                connection = 0 if client.numbers_writes else client.session.connections
+                world.ledger.sent(client.session_id, connection, payload)
                 batch.append((payload, call))
         for payload, call in batch:
             await call
@@ -144,7 +146,7 @@ async def watch(client: CheckedSession, world: WorkloadWorld) -> None:
 def set_data(client: CheckedSession, path: str, data: bytes) -> SimulatedRequest:
     def on_answer(call: SimulatedRequest) -> None:
         if call.is_ok:
-            client.checker.on_write(path, SetDataResponse.decode(call.answer).stat)
+            client.checker.on_write(path, SetDataResponse.decode(call.answer).stat, is_recalled=call.is_recalled)
 
     return client.send(OpCode.SET_DATA, SetDataRequest(path, data, -1), on_answer)
 

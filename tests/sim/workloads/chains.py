@@ -17,6 +17,7 @@ from coord_protocol.policies import POLICY_PATH, Policy, SubtreeConsistency, pol
 from coord_protocol.requests import GetDataResponse, OpCode, SetDataRequest
 from tests.sim.checks.chain import CHAIN_POLICY
 from tests.sim.programs.program import Znodes
+from tests.sim.workloads.interruptions import CHAIN
 from tests.sim.workloads.session import CheckedSession
 from tests.sim.workloads.world import CHAIN_ROOT, WorkloadWorld, ensure, ensure_policy, read, sync
 
@@ -55,7 +56,7 @@ async def chain_switch(client: CheckedSession, world: WorkloadWorld) -> None:
 
 async def chain_end(client: CheckedSession, world: WorkloadWorld) -> None:
     """Clear all chain policies. Otherwise the members would renew their leases, and the cluster would never be idle."""
-    paths = [policy_path(root) for root in (CHAIN_ROOT, *SUBTREES)]
+    paths = [policy_path(root) for root in (CHAIN_ROOT, CHAIN, *SUBTREES)]
     while paths:
         await client.connected()
         calls = {path: client.send(OpCode.SET_DATA, SetDataRequest(path, b"", -1)) for path in paths}

@@ -119,7 +119,7 @@ class RegisterUser:
             stat: Stat = response.decode(call.answer).stat
             self._answer(pending, "ok", stat.version)
             self.world.values.on_read(self.client.who, path, stat, data)
-            self.client.checker.on_write(path, stat)
+            self.client.checker.on_write(path, stat, is_recalled=call.is_recalled)
             self.versions[path] = stat.version
 
     async def sync_and_read(self, path: str) -> None:

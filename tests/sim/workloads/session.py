@@ -1,7 +1,8 @@
 """The client library's session, with checks of everything that the servers send.
 
 Workloads that test the servers use it directly, because they need requests that `Client` does not send: several at once
-from one task, and none of them again after a reconnect. Connections, pings, watches and expiry are the library's.
+from one task, and no read again after a reconnect. Connections, pings, watches, expiry and the recall of writes are the
+library's. Some clients do not number their writes, like ZooKeeper's clients, so a lost connection loses their outcomes.
 
     call = session.send(OpCode.SET_DATA, SetDataRequest(...))    not sent if there is no connection
     await call                                                   wait until it is answered or lost
@@ -19,19 +20,17 @@ from coord.testing.sim.profile import LEASE_DRIFT
 from coord.testing.sim.violation import Violation
 from coord_client._session.chroot import Chroot
 from coord_client._session.connection import (
-    ANSWER_OFFSET,
     Connected,
     Connection,
     ConnectionEvent,
     Expired,
     Notified,
     Pong,
-    Request,
-    RequestState,
     ServerFault,
 )
 from coord_client._session.host_provider import HostProvider
 from coord_client._session.options import SessionOptions
+from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.session import Session
 from coord_client._session.watches import Change
 from coord_protocol.errors import SessionExpired
@@ -52,15 +51,21 @@ OnAnswer = Callable[["SimulatedRequest"], None]
 class SimulatedRequest(Request):
     """A request and, later, its answer."""
 
-    __slots__ = ("on_answer",)
+    __slots__ = ("callback", "is_recalled", "is_repeated", "session")
 
-    def __init__(self, opcode: OpCode, body: bytes, on_answer: OnAnswer | None = None) -> None:
+    def __init__(self, opcode: OpCode, body: bytes, callback: OnAnswer | None = None) -> None:
         super().__init__(opcode, body)
-        self.on_answer = on_answer
+        self.callback = callback
+        self.session: Session | None = None
+        """Session that has the request in its queues; None if there was no connection."""
+        self.is_recalled = False
+        """Whether the answer is a recalled outcome. It may be older than what the session has seen meanwhile."""
+        self.is_repeated = False
+        """Whether this write has lost a connection, so that it may have been sent more than once."""
 
     def __await__(self) -> Generator[Any, None, None]:
-        if self.done is not None and self.state is RequestState.WAITING:
-            yield from self.done.wait().__await__()
+        if self.session is not None:
+            yield from self.session.wait_for_outcome(self).__await__()
 
     @property
     def was_sent(self) -> bool:
@@ -88,7 +93,9 @@ class SimulatedRequest(Request):
 class CheckedSession:
     """A `Session` together with its `SessionObserver`."""
 
-    def __init__(self, host: Host, members: Iterable[int], timeout: float, world: "WorkloadWorld") -> None:
+    def __init__(
+        self, host: Host, members: Iterable[int], timeout: float, world: "WorkloadWorld", *, numbers_writes: bool
+    ) -> None:
         rng = host.rng
         self.session = Session(
             HostProvider(list(map(client_address_of, members)), shuffle=rng.shuffle, jitter=rng.random),
@@ -100,13 +107,17 @@ class CheckedSession:
             accepts_read_only=host.number % 2 == 0,
             observer=self,
         )
+        world.cluster.invariants.exactly_once.observe_session(self.session, host)
+        self.numbers_writes = numbers_writes
         self.number = host.number
         self.checker = SessionChecker(self.who)
         self.notified = trio.lowlevel.ParkingLot()
         """Tasks that wait for the next watch event."""
-        self._host = host
+        self.host = host
         self._world = world
         self._trace = world.cluster.trace
+        self._held: list[SimulatedRequest] = []
+        """Writes that the session has held when its latest connection ended."""
         self._closed_ids: set[int] = set()
         """Sessions that a workload has asked to close."""
 
@@ -136,7 +147,7 @@ class CheckedSession:
             self._closed_ids.add(self.session_id)
         if watched:
             call.path, call.watch = watched, Change()
-        call.done = trio.Event()
+        call.done, call.session = trio.Event(), self.session
         self.session.transport.submit(call)
         self._world.calls.append(call)
         return call
@@ -147,23 +158,40 @@ class CheckedSession:
                 if isinstance(event, Connected) and event.is_read_only and not self.session_id:
                     self._trace.mark("read-only server left")
                     connection.close("the workload needs a quorum")
+                    connection.handshake = None  # otherwise the session would continue with this server's id
                     return
                 self._check(connection, event)
                 yield event
+                if isinstance(event, Request) and event.opcode == OpCode.RECALL:
+                    self._on_recalled()
             if connection.fault is ServerFault.INVALID_BYTES:
                 raise Violation("servers keep to the protocol", f"{self.who}: {connection.closed_because}")
         except Violation as violation:
-            self._host.scheduler.fail(violation)
+            self.host.scheduler.fail(violation)
+
+    def _on_recalled(self) -> None:
+        """Pass the recalled outcomes to their callbacks. The session has just handled the reply to a recall."""
+        held, self._held = self._held, []
+        for call in held:
+            if call.state is RequestState.ANSWERED:
+                call.is_recalled = True
+                self._trace.mark("outcome recalled")
+                if call.callback is not None:
+                    call.callback(call)
 
     def _check(self, connection: Connection, event: ConnectionEvent) -> None:
+        if isinstance(event, Connected) and not self.numbers_writes:
+            connection.number_writes = lambda numbers, connection: None  # type: ignore[method-assign]
         match event:
             case Request():
                 if event.zxid:  # 0 if the pong has passed replies that wait for the chain
                     self.checker.on_reply(event.zxid)
+                if event in self._held:
+                    self._held.remove(event)
                 if event.opcode == OpCode.SET_WATCHES2:
                     self._trace.mark("watches set again")
-                if isinstance(event, SimulatedRequest) and event.on_answer is not None:
-                    event.on_answer(event)
+                if isinstance(event, SimulatedRequest) and event.callback is not None:
+                    event.callback(event)
             case Notified():
                 self.checker.on_event(EventType(event.type), event.path)
                 self.notified.unpark_all()
@@ -184,8 +212,13 @@ class CheckedSession:
         if connection.fault is ServerFault.SILENCE:
             self._trace.mark("client left a silent server")
         self.checker.on_disconnect()
+        self._held = [call for call in self.session._held._requests if isinstance(call, SimulatedRequest)]
+        for call in self._held:
+            call.is_repeated = call.number is not None
+            if not self.numbers_writes:
+                self.session._held.abandon(call)
         if self.session_id in self._closed_ids:
             self.session.expire()
         elif self._world.must_keep_clients:
             what = f"{self.who} lost its connection: {connection.closed_because}"
-            self._host.scheduler.fail(Violation("an undisturbed cluster keeps its clients", what))
+            self.host.scheduler.fail(Violation("an undisturbed cluster keeps its clients", what))

@@ -71,6 +71,9 @@ class WorkloadWorld:
     elements: set[str] = field(default_factory=set)
     """Paths of the acknowledged elements of the CRDT set."""
 
+    cases: list[int] = field(default_factory=list)
+    """Indexes of the cases that the workload `interruptions` has yet to reach, the next case last."""
+
     calls: list[SimulatedRequest] = field(default_factory=list)
     """All requests that clients have sent, for the replay."""
 

@@ -2,19 +2,17 @@
 
 Each contender has an ephemeral sequential znode below the queue's path, named `<unique><infix><number>`. Recipes differ
 in the infixes that a contender waits for: a lock waits for all contenders before it, a reader only for the writers
-before it. A contender watches only the last contender that it waits for, so that a release notifies one contender, not
-all.
+before it.
 
-When that znode is deleted, the contender reads the queue again. Its own server answers this read, so the only write of
-a hand-off is the release. coord returns only the contender's own znode and the last znode that it waits for, so the
-length of the queue does not matter. The read is necessary:
+Joining the queue and reading it take one round trip. coord returns only the contender's own znode and the last two
+znodes that it waits for, so the length of the queue does not matter. A contender watches one of these znodes, so that a
+release notifies two contenders, not all:
 
-- The owner of the deleted znode may only have stopped waiting, and contenders before it may still exist.
-- Even if the deleted znode was the only one before ours, our own znode may be gone. One transaction can delete both
-  znodes, as `leave_to` does, and the event for the other znode arrives before the event for our znode.
-
-No further request is needed then: each contender watches its own znode from the start, so it already knows its token
-and is notified at once if its znode is deleted.
+- With one znode ahead, it watches that znode, and holds the lock as soon as that znode is deleted. No further read is
+  needed, because later contenders get higher numbers, and because each contender also watches its own znode. If
+  another client deletes both znodes at once, the contender may begin, and then loses the lock like a deleted holder.
+- With more znodes ahead, it watches the last but one, and then reads the queue again. So it usually knows in advance
+  that it is next.
 
 There are two layouts, compatible with two libraries. Do not mix them on one path:
 
@@ -30,18 +28,25 @@ lock by changing the holder's znode, which ends our lock at once.
 
 import re
 import uuid
+from contextlib import suppress
 from typing import Final, Literal, NamedTuple
 
 from coord_client._operations.base_client import BaseClient
+from coord_client._operations.parents import Parent
 from coord_client._operations.transaction import Delete
-from coord_client.recipes._common.contenders import ContenderNode
+from coord_client._session.request import Request
 from coord_client.recipes._common.overflow import require_ordered
-from coord_client.recipes._common.ranges import Range, read_range
+from coord_client.recipes._common.own_znode import OwnZnode, Presence
+from coord_client.recipes._common.ranges import Range, range_request, read_range, try_range
 from coord_protocol.errors import ApiError, NoNode
-from coord_protocol.extensions import ChildOrder
 from coord_protocol.paths import join, split
+from coord_protocol.records import EventType
 
 Layout = Literal["kazoo", "curator"]
+
+Ahead = list[str] | None
+"""The last znodes that a contender waits for: at least two, if there are two. The holder of the lock waits for no
+znodes. None means that the client does not know these znodes, and must read the queue."""
 
 READER_INFIXES: Final = ("__rlock__", "__READ__")
 
@@ -114,33 +119,87 @@ class ContenderQueue:
 
     # Waiting.
 
-    def new_contender(self, name: str) -> ContenderNode:
+    def new_contender(self, name: str) -> OwnZnode:
         """Create a contender that has not joined the queue yet."""
         prefix = self._rules.new_prefix(self._mark + self._client.session.unique_name()[len(self._mark) :])
-        return ContenderNode(self._client, self.path, prefix, name, leave_to=self.leave_to)
+        return OwnZnode(self._client, Parent(self.path), prefix, name, sequential=True)
 
-    async def wait_for_turn(self, node: ContenderNode, *, may_wait: bool = True) -> bool:
+    async def wait_for_turn(self, place: OwnZnode, *, may_wait: bool = True) -> bool:
         """Wait until we hold the lock. Without `may_wait`, return False at once if the lock is not free."""
-        while True:
-            znode = await node.ensure_created()
-            number = int(znode.removeprefix(node.path))
-            require_ordered(self.path, number)
-            _, ours = split(znode)
-            queue = await (self._read_before(ours) if number < self._ordered_below else self._read())
-            if ours not in queue:
-                node.forget()  # our znode was deleted by another client: join the queue again
-                continue
-            names = list(queue)
-            ahead = [name for name in names[: names.index(ours)] if queue[name] in self._rules.waits_for]
-            if not ahead:
-                return True
-            if not may_wait:
+        ahead = await self.join(place) if place.presence is Presence.ABSENT else None
+        if ahead == []:
+            return await place.watch_soon()
+        while ahead != []:
+            if ahead is None:
+                ahead = await self._read_ahead(place)
+            elif may_wait:
+                ahead = await self._wait_behind(place, ahead)
+            else:
                 return False
-            try:
-                _, change = await self._client.get_and_watch(join(self.path, ahead[-1]))
-            except NoNode:
-                continue
-            await node.wait_for(change)
+        return True
+
+    async def join(self, place: OwnZnode, *then: Request) -> Ahead:
+        """Create the znode of a new contender, and read the queue.
+
+        `then`: reads that see the tree no earlier than the returned result does.
+        """
+        session = self._client.session
+        wanted = self._range_before(split(place.prefix_path)[1], start="")
+        request = range_request(session, wanted)
+        await place.create(then=(request, *then))
+        if not self._is_ordered(place) or (names := await try_range(session, wanted, request)) is None:
+            return None
+        queue = self.in_order(names)
+        return self._ahead_of(place, queue) if list(queue)[-1:] == [split(place.path)[1]] else None
+
+    async def _read_ahead(self, place: OwnZnode) -> Ahead:
+        """Read the queue. A contender whose znode was deleted by another client joins the queue again."""
+        await place.ensure_created()
+        ours = split(place.path)[1]
+        if self._is_ordered(place):
+            queue = self.in_order(await read_range(self._client, self._range_before(ours, start=ours)))
+        else:
+            queue = await self._read()
+        if ours not in queue:
+            place.forget()
+            return None
+        return self._ahead_of(place, queue)
+
+    async def _wait_behind(self, place: OwnZnode, ahead: list[str]) -> Ahead:
+        """Wait until the znodes `ahead` change."""
+        session = self._client.session
+        if place.session_id != session.session_id or not await place.watch():
+            return None
+        # On ZooKeeper, a later contender gets a lower number after an overflow.
+        is_next = len(ahead) == 1 and session.has_extensions
+        awaited = ahead[-2] if len(ahead) > 1 and session.has_extensions else ahead[-1]
+        connections = session.connections
+        with suppress(NoNode):
+            _, change = await self._client.get_and_watch(awaited)
+            event = await place.wait_for(change)
+            is_next = is_next and event is not None and event.type is EventType.DELETED
+        # After a reconnect, the events do not have the order of their changes, so our own event may be under way.
+        return [] if is_next and place.disturbance is None and session.connections == connections else None
+
+    def _is_ordered(self, place: OwnZnode) -> bool:
+        """Return whether a range puts the contender's znode at its right place. Raises `BadArguments`."""
+        number = int(place.path.removeprefix(place.prefix_path))
+        require_ordered(self.path, number)
+        return number < self._ordered_below
+
+    def _ahead_of(self, place: OwnZnode, queue: dict[str, str]) -> list[str]:
+        names = list(queue)
+        before = names[: names.index(split(place.path)[1])]
+        return [join(self.path, name) for name in before if queue[name] in self._rules.waits_for]
+
+    def _range_before(self, ours: str, start: str) -> Range:
+        """Return the range from `start` down, with three znodes that begin with `ours`, or that we may wait for."""
+        awaited = self._rules.waits_for
+
+        def is_expected(name: str) -> bool:
+            return name.startswith(ours) or self._infix_of_ordered(name) in awaited
+
+        return Range(self.path, 3, start, True, (ours, *awaited), is_expected=is_expected)
 
     async def _read(self) -> dict[str, str]:
         """Return the names of all contenders in queue order, with the infix of each."""
@@ -148,16 +207,6 @@ class ContenderQueue:
             return self.in_order(await self._client.get_children(self.path))
         except NoNode:
             return {}
-
-    async def _read_before(self, ours: str) -> dict[str, str]:
-        """Like `_read`, but only our znode and the last contender that it waits for are certain to be included."""
-        awaited = self._rules.waits_for
-
-        def is_expected(name: str) -> bool:
-            return name == ours or self._infix_of_ordered(name) in awaited
-
-        wanted = Range(self.path, ChildOrder.SEQUENCE, 2, ours, True, (ours, *awaited), is_expected=is_expected)
-        return self.in_order(await read_range(self._client, wanted))
 
     def _infix_of_ordered(self, name: str) -> str | None:
         """Return the infix of a contender; None for other names, and for numbers that a range may put in a wrong
@@ -189,12 +238,13 @@ class ContenderQueue:
             if successor not in behind:
                 break
             skipped = behind[: behind.index(successor)]
-            deletes = [Delete(znode) for znode in skipped]
+            # From the last to the first, so that each contender learns of its own deletion before the deletions ahead.
+            deletes = [Delete(znode) for znode in reversed(skipped)]
             try:
-                await self._client.transaction(Delete(ours), *deletes).check(successor).commit()
+                await self._client.transaction(*deletes, Delete(ours)).check(successor).commit()
                 return
             except NoNode as error:
-                if error.op_index == 0:
+                if error.op_index == len(deletes):
                     return
                 # Otherwise another contender has left in the meantime: read the queue again.
             except ApiError:
@@ -209,7 +259,7 @@ class ContenderQueue:
 
     async def first(self) -> Contender | None:
         """Return the first contender, or None if the queue is empty."""
-        wanted = Range(self.path, ChildOrder.SEQUENCE, 1, containing=self._infixes, is_expected=self._infix_of_ordered)
+        wanted = Range(self.path, 1, containing=self._infixes, is_expected=self._infix_of_ordered)
         while names := self.in_order(await read_range(self._client, wanted)):
             for name in names:
                 for contender in await read_contenders(self._client, self.path, [name]):

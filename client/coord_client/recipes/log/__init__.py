@@ -11,18 +11,16 @@
 Positions begin at 1 and have no gaps and no upper limit. Entries stay until a client calls `truncate`. The servers keep
 them in memory, so a log that grows must be truncated. `coord_client.recipes.replicated` does that by itself.
 
-Lost replies and expired sessions: an append takes effect exactly once and returns its position, even if the log was
-truncated beyond that position meanwhile. There is one exception. If a reply is lost, and more than 1,000 other `Log`
-objects append before the writer can ask for the outcome, `append` raises `ConnectionLost` with `definite` False. The
-log then has the entry once or not at all. Readers continue by themselves.
+An append takes effect once and returns its position, like any other write. If the session expires before the outcome is
+known, `append` raises `SessionExpired` with `definite` False. Readers continue by themselves.
 
 Fairness: the servers put the appends in the order of their arrival. Writers without a condition do not have to try
 again because of other writers.
 
-The log needs no extension, so it also works on Apache ZooKeeper.
+A log needs coord's servers.
 
     _log        the class `Log`
     _layout     the znodes of a log
-    _appender   appends an entry exactly once
+    _appender   appends entries
     _reader     reads entries in order
 """

@@ -1,14 +1,12 @@
 """The znodes of a log.
 
     /orders                                  data: the first position that is kept; empty if nothing was truncated
-    /orders/ticket-NAME                      ephemeral; a writer's substitute for a marker before its first append
     /orders/segment-0                        version: the number of appends to this segment
         entries.gapless/entry-0000000006     data: the entry at position 7
-        markers.gapless/NAME-0000000006     proof that the append NAME has created that entry
 
-Each append writes the segment's znode, and creates one sequential entry and one sequential marker, in one transaction.
-So all three count the appends, and always agree. The names of the two parents end with `GAPLESS`, so that they still
-agree in a cluster that was restored from a backup.
+Each append writes the segment's znode and creates one sequential entry, in one transaction. So both count the appends,
+and always agree. The name of the entries' parent ends with `GAPLESS`, so that they still agree in a cluster that was
+restored from a backup.
 
 Versions and sequence numbers overflow at 2³¹, so a segment takes only `SEGMENT_ENTRIES` entries. An entry with a higher
 sequence number is *void*: it has no position, readers never look for it, and its writer appends it again to the next
@@ -45,12 +43,6 @@ class Layout:
 
     def entry_at(self, position: int) -> str:
         return self.entry(*split_position(position))
-
-    def markers(self, segment: int) -> str:
-        return f"{self.segment(segment)}/markers{GAPLESS}"
-
-    def ticket(self, name: str) -> str:
-        return join(self.path, f"ticket-{name}")
 
 
 def split_position(position: int) -> tuple[int, int]:

@@ -5,7 +5,6 @@ from functools import partial
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, Delete, Op, Set, fencing
-from coord_client._runtime.retry import until_answered
 from coord_client._runtime.timeouts import within
 from coord_client.recipes._common.recovery import read_current
 from coord_client.recipes.log._appender import Appender
@@ -22,7 +21,7 @@ class Log:
     """A sequence of entries that all clients see in the same order; see `coord_client.recipes.log`.
 
     `client` is an open client, and `path` is the log's znode. Any number of tasks may use one object. Keep the object
-    for further appends: its first append takes one more write.
+    for further appends: its first append takes four more reads.
     """
 
     def __init__(self, client: BaseClient, path: str) -> None:
@@ -39,8 +38,8 @@ class Log:
         `after`: append only if this is the log's last position (0 for an empty log). Raises `AppendConflict` otherwise.
         `fence`: append only while a lock is held; pass `held.fence()`. Raises `LockLost` otherwise.
 
-        The call continues through lost connections and expired sessions until it knows the outcome. After `timeout`
-        seconds it raises `OperationTimeout`. The entry is then appended once or not at all, as after a cancellation.
+        The call continues through lost connections. If its outcome is unknown, it raises `SessionExpired` or
+        `ConnectTimeout`, or `OperationTimeout` after `timeout` seconds. The entry is then appended once or not at all.
         Raises `RequestTooLarge` if the entry does not fit into a request, whose limit is 1 MiB by default.
         Raises `HistoryChanged` if the cluster's past changes during the call.
         """
@@ -87,8 +86,8 @@ class Log:
             kept = min(before, first + DELETED_ENTRIES)
             deletions = [Delete(self._layout.entry_at(position)) for position in range(first, kept)]
             operations: list[Op] = [Set(self.path, b"%d" % kept, version), *deletions, *fencing(fence)]
-            with suppress(BadVersion):  # another client, or an attempt whose reply was lost, has truncated the log
-                await until_answered(partial(self._client.multi, operations))
+            with suppress(BadVersion):  # another client has truncated the log
+                await self._client.multi(operations)
 
     def _current_appender(self) -> Appender:
         if self._appender.past.is_lost:

@@ -1,8 +1,7 @@
 """Reads the entries of a log in order, and waits for new entries.
 
 A reader that is behind reads the entries' znodes. At the end of the log, it follows a watch that resumes
-(`coord_client._operations.changes`), whose events carry the new entries. ZooKeeper has no such watch, so there the
-reader waits for a one-shot watch, and then reads the znodes.
+(`coord_client._operations.changes`), whose events carry the new entries.
 """
 
 from collections import deque
@@ -92,9 +91,7 @@ class LogReader(Stream[LogEntry]):
             return
         self._stop_watching()
         await session.wait_connected()
-        if not session.has_extensions:
-            await self._wait_at_zookeeper(segment, sequence)
-            return
+        await session.require_extensions(f"{self._layout.path}: a log needs coord's servers")
         before = session.last_zxid
         stat = await self._client.exists(path)
         self._note_segment(segment, stat)
@@ -121,15 +118,6 @@ class LogReader(Stream[LogEntry]):
                 if event.path == wanted and event.data is not None:
                     self._fetched.append(LogEntry(self._position, event.data))
                     return
-
-    async def _wait_at_zookeeper(self, segment: int, sequence: int) -> None:
-        stat, change = await self._client.exists_and_watch(self._layout.segment(segment))
-        try:
-            self._note_segment(segment, stat)
-            if stat is None or stat.version <= sequence:
-                await change.wait()
-        finally:
-            change.cancel()
 
     def _note_segment(self, segment: int, stat: Stat | None) -> None:
         """Record the end of a segment. Raises `DataInconsistency` if the segment was deleted or replaced."""

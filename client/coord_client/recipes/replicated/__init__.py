@@ -25,7 +25,7 @@ Each process has a *replica*, its own copy of the state. `submit` appends a comm
 See Schneider, "Implementing Fault-Tolerant Services Using the State Machine Approach" (1990).
 
 The log and the snapshots are stored in the cluster, below the given path. So the processes need no quorum among
-themselves and no disk, and all of them may crash at any time. The recipe also works on Apache ZooKeeper.
+themselves and no disk, and all of them may crash at any time. The recipe needs coord's servers.
 
 Rules for `apply`:
 

@@ -64,16 +64,16 @@ class Replicated(Generic[S_co]):
     ) -> R:
         """Let all replicas apply `command` exactly once. Return the result of `apply`, or raise its exception.
 
-        The call returns when this replica has applied the command. It continues through lost connections and expired
-        sessions. After `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may
-        still be applied, once. The same holds after a cancellation.
+        The call returns when this replica has applied the command. It continues through lost connections. After
+        `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may still be
+        applied, once. The same holds after a cancellation, `SessionExpired` and `ConnectTimeout`.
 
         A command from the block of a lock is not sent after the loss of that lock. With a `fence` from
         `held.fence()`, the servers also refuse a command that is already on its way. The call then raises `LockLost`.
 
         Raises `TypeError` if the command does not fit the annotations of `apply`, and `RequestTooLarge` if the command
         does not fit into a request. Raises `ResultLost` if the command was applied, but this replica was so far behind
-        that it has loaded a snapshot instead. For the rare `ConnectionLost`, see `coord_client.recipes.log`.
+        that it has loaded a snapshot instead.
 
         Raises `HistoryChanged` if the cluster's past changes during the call. Unless the error is `definite`, the
         restored state may contain the command.

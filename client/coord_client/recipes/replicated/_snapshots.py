@@ -25,7 +25,7 @@ from typing import Final, NamedTuple
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, Delete, Set
 from coord_client._runtime.logs import log
-from coord_client._runtime.retry import retry_forever, until_answered
+from coord_client._runtime.retry import retry_forever
 from coord_client.recipes._common import fenced
 from coord_client.recipes._common.recovery import read_current
 from coord_client.recipes.lock import Lock
@@ -35,7 +35,7 @@ from coord_client.recipes.log._reader import log_deleted
 from coord_client.recipes.replicated._batches import decode_batch
 from coord_client.recipes.replicated._consumers import Cursor, read_cursors
 from coord_client.recipes.replicated._machine import Snapshot
-from coord_protocol.errors import LockLost, LogTruncated, MarshallingError, NodeExists, NoNode, QuotaExceeded
+from coord_protocol.errors import LockLost, LogTruncated, MarshallingError, NoNode, QuotaExceeded
 from coord_protocol.paths import join
 
 ENTRY_OVERHEAD_BYTES: Final = 1024
@@ -185,7 +185,7 @@ class Snapshots:
                 await self._client.multi([fence, *map(Delete, paths[start : start + DELETED_CHUNKS])])
 
     async def _list(self, heads: list[_Head], fence: Check) -> None:
-        await until_answered(partial(self._client.multi, [fence, self._listing(heads)]))
+        await self._client.multi([fence, self._listing(heads)])
 
     def _listing(self, heads: list[_Head]) -> Set:
         return Set(self._path, "\n".join(" ".join(map(str, head)) for head in heads).encode())
@@ -226,5 +226,4 @@ class Snapshots:
         return b"".join(chunks) if hashed.hexdigest() == head.sha256 else None
 
     async def _create(self, path: str, data: bytes) -> None:
-        with suppress(NodeExists):  # the name is random, so an attempt whose reply was lost has created the znode
-            await until_answered(partial(self._client.create, path, data))
+        await self._client.create(path, data)

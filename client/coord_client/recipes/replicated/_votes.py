@@ -19,7 +19,7 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.logs import log
-from coord_client._runtime.retry import RETRY_PAUSE, retry_forever, until_answered
+from coord_client._runtime.retry import RETRY_PAUSE, retry_forever
 from coord_client.recipes._common.recovery import clean_up, read_current
 from coord_client.recipes.replicated._formats import Digest
 from coord_protocol.errors import CoordError, NoAuth, NodeExists, NoNode
@@ -112,7 +112,7 @@ class Votes:
         """Store this replica's vote. A replica that may not write has no vote, and only follows the verdicts."""
         self._last = vote._replace(version=self.version, first_write=self.first_write, opened_at=self._opened_at)
         try:
-            await until_answered(self._store)
+            await self._store()
         except CoordError as error:
             log.debug("%s: this replica has no vote at position %d: %s", self._path, vote.position, error)
 

@@ -4,6 +4,10 @@ Unmodified clients use create and setData. An operation that the data type does 
 which only coord's SDK receives: ZooKeeper's error codes have no text. The SDK adds to counters with a request of its
 own, so that an addition whose reply was lost counts once.
 
+The log cannot remember the outcomes of these writes, so the SDK sends a numbered write again after a lost reply. The
+write's number then identifies an addition, and the writes of a maximum or a set do no harm twice. The write of a
+register could replace a later text, so it is not applied again, and its client learns that the outcome is unknown.
+
 The log never refuses a delta. So the rules of the tree apply before a write is accepted: the frontend checks sessions
 and ACLs, and this module checks quotas and limits. Both decide by this member's view, which lacks the unmerged writes
 of other members.
@@ -12,6 +16,7 @@ of other members.
 from collections import deque
 from functools import partial
 from math import inf
+from struct import Struct
 from typing import Final, NamedTuple
 
 import msgspec
@@ -47,6 +52,7 @@ _UNSUPPORTED: Final[dict[int, str]] = {
     OpCode.DELETE: "CRDT znodes are not deleted, because another server may be writing to them: first run"
     " `coord policy clear` for the subtree, which then cannot get a CRDT policy again until it is empty",
     OpCode.SET_ACL: "the ACL of a CRDT znode can be changed as soon as the log has merged the znode: try again",
+    OpCode.CLAIM: "a queue needs one order of all writes, and CRDT znodes have none: choose another path",
     OpCode.CREATE_CONTAINER: "a CRDT znode must be persistent",
     OpCode.CREATE_TTL: "a CRDT znode must be persistent",
     OpCode.CREATE_WITH_LEASE: "a CRDT znode must be persistent",
@@ -61,6 +67,9 @@ _encode_seen: Final = msgspec.json.Encoder().encode
 
 MAX_CLIENT_ID_BYTES: Final = 16
 """Length to which the id of a client is truncated."""
+
+_CLIENT_ID: Final = Struct(">qi")
+"""Id of the client of a numbered write: its session, and `WriteNumber.connection`."""
 
 _FIRST_UNMERGED: Final = 1 << 30
 """Position of the oldest unmerged child in a paged listing. No znode has so many children in the tree."""
@@ -192,27 +201,49 @@ class CrdtBackend(Backend, Subsystem):
         if opcode == OpCode.CRDT:
             return self._serve_sdk(caller, CrdtRequest.decode(frame, BODY))
         if opcode == OpCode.SET_DATA:
-            return self._set_data(SetDataRequest.decode(frame, BODY))
+            return self._set_data(SetDataRequest.decode(frame, BODY), request)
         if opcode in _CREATES:
-            return self._create(CreateRequest.decode(frame, BODY), _CREATES[opcode])
+            return self._create(CreateRequest.decode(frame, BODY), request)
         code = Code.UNIMPLEMENTED if opcode == OpCode.DELETE else Code.BAD_ARGUMENTS
         raise explained(caller, _UNSUPPORTED.get(opcode, "CRDT znodes do not support this request"), code)
 
-    def _set_data(self, request: SetDataRequest) -> Encode:
-        if request.version != ANY_VERSION:
+    def _set_data(self, record: SetDataRequest, request: Request) -> Encode:
+        if record.version != ANY_VERSION:
             # The error is not BAD_VERSION, because clients would then read the znode and try again, endlessly.
             raise Unsupported("CRDT znodes have no common version: write without a version")
-        return partial(reply_encoding.stat, outcome=self._accept(request.path, request.data or b""))
+        path = record.path
+        znode = self._find_if_repeated(path, request) or self._accept_plain(path, record.data or b"", request)
+        return partial(reply_encoding.stat, outcome=znode)
 
-    def _create(self, request: CreateRequest, encode: EncodeOutcome) -> Encode:
-        path = request.path
-        if request.flags:
+    def _create(self, record: CreateRequest, request: Request) -> Encode:
+        path, encode = record.path, _CREATES[request.opcode]
+        if record.flags:
             raise Unsupported("a CRDT znode cannot be ephemeral or sequential")
-        if self._store.view.exists(path):
+        repeated = self._find_if_repeated(path, request)
+        if repeated is None and self._store.view.exists(path):
             # This error waits for the disk like a success: it tells the client that a set has its element.
             return partial(reply_encoding.error, code=Code.NODE_EXISTS)
-        znode = self._accept(path, request.data or _FIRST_WRITE.get(self._type(path), b""))
+        znode = repeated or self._accept_plain(path, record.data or _FIRST_WRITE.get(self._type(path), b""), request)
         return lambda xid, zxid: encode(xid, zxid, Created(path, znode))
+
+    def _find_if_repeated(self, path: str, request: Request) -> Znode | None:
+        """Return the znode if this member knows that a create or setData has been accepted before."""
+        if request.number is None or not request.number.is_sent_again:
+            return None
+        if self._type(path) is DataType.REGISTER:
+            raise RequestRefused(Code.REQUEST_TIMEOUT)
+        addition = self._addition_of(path, request)
+        return self._store.view.find(path) if addition is not None and self._store.is_repeated(addition) else None
+
+    def _accept_plain(self, path: str, data: bytes, request: Request) -> Znode:
+        return self._accept(path, data, addition=self._addition_of(path, request))
+
+    def _addition_of(self, path: str, request: Request) -> AdditionId | None:
+        """Return the identity of a numbered create or setData of a counter; None for other requests."""
+        if request.number is None or self._type(path) is not DataType.COUNTER:
+            return None
+        number, acknowledged, connection, _ = request.number
+        return AdditionId(_CLIENT_ID.pack(request.caller.session, connection), number, acknowledged)
 
     def _serve_sdk(self, caller: Caller, request: CrdtRequest) -> Encode:
         """Serve the SDK's request. A write creates the znode if it does not exist. Its reply contains data of

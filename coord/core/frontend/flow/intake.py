@@ -27,6 +27,7 @@ from coord.core.frontend.inputs import Received
 from coord.core.frontend.sessions.keep_alives import KeepAlives
 from coord.core.limits import Limit
 from coord_protocol.frames import LENGTH, PING_XID, REQUEST_HEADER, frame
+from coord_protocol.numbering import TRAILER
 from coord_protocol.requests import OpCode
 
 MAX_UNREAD_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 256 * 1024
@@ -188,6 +189,11 @@ class Intake:
         if inbox.is_stopped:
             self._limit_reading(connection)
 
+    def _fits_without_number(self, connection: Connection, length: int) -> bool:
+        """Return whether a frame may be a numbered write of the largest size. Its number does not count for the limit,
+        so that coord's client can write the same data as ZooKeeper's clients."""
+        return connection.caller.has_extensions and 0 <= length <= self._max_frame_bytes + TRAILER.size
+
     def _serve_frames(self, connection: Connection, data: bytes) -> None:
         """Serve the complete frames in `data`, as far as the connection and the budget allow, and store the rest."""
         offset, size = 0, len(data)
@@ -195,7 +201,7 @@ class Intake:
         slice_end = SLICE_BYTES
         while offset + 4 <= size:
             (length,) = _unpack_length(data, offset)
-            if not 0 <= length <= self._max_frame_bytes:
+            if not 0 <= length <= self._max_frame_bytes and not self._fits_without_number(connection, length):
                 self._on_event(FrameTooLong(connection.caller.address, length, self._max_frame_bytes))
                 self._connections.close(connection)
                 return

@@ -12,21 +12,20 @@ from collections.abc import Mapping
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.handlers.writes import Proposal, WriteHandler, count_operations
 from coord.core.frontend.request import BODY, Caller, RequestRefused
-from coord.core.frontend.sessions.passwords import is_password_of, password_of
+from coord.core.frontend.sessions.passwords import is_password_of
 from coord.core.state import commands
 from coord.core.state.command_bodies import MAX_LEASE_TTL_MS
-from coord.core.state.leases import MAX_LEASES_BYTES, Lease
+from coord.core.state.leases import MAX_LEASES_BYTES
 from coord.core.state.machine import Machine
 from coord.core.state.outcomes import Outcome
+from coord.core.state.reply_bodies import body_of
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     MAX_LEASES_PER_REQUEST,
     CreateWithLeaseRequest,
     EndLeaseRequest,
     LeaseGrantRequest,
-    LeaseGrantResponse,
     LeaseKeepAliveRequest,
-    LeaseKeepAliveResponse,
     LeaseRevokeRequest,
 )
 from coord_protocol.requests import CreateMode, OpCode
@@ -45,7 +44,7 @@ class LeaseWrites:
         self._machine = machine
         self.handlers: Mapping[int, WriteHandler] = {
             OpCode.LEASE_GRANT: WriteHandler(self._grant, self._granted),
-            OpCode.LEASE_KEEP_ALIVE: WriteHandler(self._keep_alive, self._kept_alive),
+            OpCode.LEASE_KEEP_ALIVE: WriteHandler(self._keep_alive, self._reply),
             OpCode.LEASE_REVOKE: WriteHandler(self._revoke, reply_encoding.done),
             OpCode.CREATE_WITH_LEASE: WriteHandler(self._create, reply_encoding.created2),
             OpCode.END_LEASE: WriteHandler(self._end, reply_encoding.done),
@@ -72,13 +71,12 @@ class LeaseWrites:
                 f" {MAX_LEASES_BYTES}; revoke leases (`coord lease list`), or delete znodes"
             )
             return reply_encoding.error(xid, zxid, Code.EXTENSION_ERROR, text)
+        return self._reply(xid, zxid, outcome)
+
+    def _reply(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
         if type(outcome) is Code:  # a leader of another release may refuse a command that this release accepts
             return reply_encoding.error(xid, zxid, outcome)
-        assert isinstance(outcome, Lease)
-        cluster = self._machine.cluster
-        assert cluster is not None, "a cluster that has sessions has a secret"
-        secret = password_of(cluster.secret, outcome.id)
-        return reply_encoding.ok(xid, zxid, LeaseGrantResponse(outcome.id, outcome.ttl_ms, secret).encode())
+        return reply_encoding.ok(xid, zxid, body_of(outcome, self._machine.cluster))
 
     def _keep_alive(self, caller: Caller, frame: bytes) -> Proposal:
         leases = LeaseKeepAliveRequest.decode(frame, BODY).leases
@@ -87,12 +85,6 @@ class LeaseWrites:
             raise RequestRefused(Code.EXTENSION_ERROR, text)
         ids = [one.lease_id if self._is_secret_of(one.secret, one.lease_id) else _NO_LEASE_ID for one in leases]
         return commands.lease_keep_alive(caller.session, caller.epoch, ids), 1
-
-    def _kept_alive(self, xid: int, zxid: int, outcome: Outcome) -> bytes:
-        if type(outcome) is Code:
-            return reply_encoding.error(xid, zxid, outcome)
-        assert isinstance(outcome, list)
-        return reply_encoding.ok(xid, zxid, LeaseKeepAliveResponse(outcome).encode())
 
     def _revoke(self, caller: Caller, frame: bytes) -> Proposal:
         request = LeaseRevokeRequest.decode(frame, BODY)
@@ -123,4 +115,4 @@ class LeaseWrites:
 
     def _is_secret_of(self, secret: bytes | None, lease: int) -> bool:
         cluster = self._machine.cluster
-        return cluster is not None and 0 < lease < 1 << 63 and is_password_of(secret, cluster.secret, lease)
+        return cluster is not None and 0 < lease < 1 << 63 and is_password_of(secret, cluster, lease)

@@ -282,17 +282,14 @@ class ReadHandler:
         """Return the reply, or None if the children are not sorted yet."""
         path, tree = request.path or "/", self._machine.tree
         found = self._look_up(caller, path, READ)
-        excluded = self._look_up(caller, request.unless_in, READ) if request.unless_in else Code.NO_NODE
-        if isinstance(found, Code) or excluded is Code.NO_AUTH:
-            return self._error(xid, found if isinstance(found, Code) else Code.NO_AUTH)
+        if isinstance(found, Code):
+            return self._error(xid, found)
         if found.children and (path not in tree.znodes or found.children is not tree.znodes[path].children):
             result = ChildrenRange([], is_cut=True)  # the index lacks the unmerged children of a CRDT znode
         elif (children := tree.child_indexes.find(path, found.children or (), ChildOrder(request.order))) is None:
             return None
         else:
-            result = range_of(children, request, None if isinstance(excluded, Code) else excluded)
-        if request.watch:
-            self._watches.add_child(caller.connection, path)
+            result = range_of(children, request)
         return self._ok(xid, result)
 
     def _get_acl(self, caller: Caller, xid: int, frame: bytes) -> bytes:

@@ -13,12 +13,16 @@ from typing import Final, NamedTuple
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.reply_encoding import EncodeOutcome
 from coord.core.frontend.request import BODY, Caller, LimitExceeded
+from coord.core.state import command_bodies as bodies
 from coord.core.state import commands
 from coord.core.state.commands import CommandKind, on_ascii_path
 from coord.core.state.outcomes import STEP
 from coord_protocol.errors import MarshallingError
-from coord_protocol.extensions import NameSessionRequest, RaiseCountersRequest
+from coord_protocol.extensions import AddRequest, EnsurePathRequest, NameSessionRequest, RaiseCountersRequest
+from coord_protocol.jute import Record
 from coord_protocol.multi import iterate_multi_request
+from coord_protocol.numbering import RecallRequest
+from coord_protocol.queues import MAX_TEXT_LENGTH, CreateDelayedRequest, Settlement, SettleRequest
 from coord_protocol.records import ACL, OPEN_ACL_BYTES
 from coord_protocol.requests import (
     CheckVersionRequest,
@@ -42,6 +46,11 @@ _PLAIN_MODES: Final = {OPEN_ACL_BYTES + mode.to_bytes(4, "big"): mode for mode i
 _NO_SESSION: Final = (0, 0)
 """Session and epoch in the operations of a multi. Only the multi itself names its session."""
 
+_ANCESTOR_BYTES: Final = 200
+_BYTES_PER_OPERATION: Final = 1000
+"""An ensurePath counts as one more operation for so many bytes of the ancestors that it may create. Each ancestor
+counts as `_ANCESTOR_BYTES` plus the length of the path. So a short path is one operation."""
+
 CheckPath = Callable[[Caller, str], None]
 """Raises `RequestRefused` if a znode cannot be part of a multi."""
 
@@ -59,6 +68,9 @@ class WriteHandler(NamedTuple):
 
     command_in_steps: Callable[[Caller, bytes], Generator[None, None, Proposal]] | None = None
     """Does the same as `command`, with pauses. Only requests that can take long to decode need it."""
+
+    encoder_for: Callable[[Caller, bytes], EncodeOutcome] | None = None
+    """Returns the function that replaces `encode` for one request, if the reply depends on the request."""
 
 
 def _path_and_data(frame: bytes) -> tuple[bytes, bytes, int]:
@@ -160,24 +172,10 @@ def _multi_in_steps(check_path: CheckPath, limit: int, caller: Caller, frame: by
     operations = []
     count, pause_at = 0, STEP
     for opcode, request in iterate_multi_request(frame, BODY):
-        match request:
-            case CreateTTLRequest():
-                operation = _with_ttl(*_NO_SESSION, request)
-            case CreateRequest():
-                operation = commands.create(*_NO_SESSION, request.path, request.data, request.acl, request.flags)
-            case DeleteRequest():
-                operation = commands.delete(*_NO_SESSION, request.path, request.version)
-            case SetDataRequest():
-                operation = commands.set_data(*_NO_SESSION, request.path, request.data, request.version)
-            case CheckVersionRequest():
-                operation = commands.check(*_NO_SESSION, request.path, request.version)
-            case RaiseCountersRequest():
-                operation = commands.raise_counters(*_NO_SESSION, request.path, request.version, request.creates)
-            case _:
-                raise MarshallingError(detail=f"{type(request).__name__} is not allowed in a multi")
-        check_path(caller, request.path)
+        path, operation, weight = _operation_of(caller, request)
+        check_path(caller, path)
         operations.append((opcode, operation))
-        count += count_operations(caller, request.acl) if isinstance(request, CreateRequest | CreateTTLRequest) else 1
+        count += weight
         if count > limit:
             what = "a multi that must be split, because it has too many operations or entries of ACLs"
             raise LimitExceeded(what, f"limits.max_multi_operations = {limit}")
@@ -187,9 +185,60 @@ def _multi_in_steps(check_path: CheckPath, limit: int, caller: Caller, frame: by
     return commands.multi(caller.session, caller.epoch, operations), max(1, count)
 
 
+def _operation_of(caller: Caller, request: Record) -> tuple[str, bytes, int]:
+    """Return the path of one operation of a multi, its command, and the number of operations that it counts as."""
+    count = 1
+    match request:
+        case CreateTTLRequest():
+            command, count = _with_ttl(*_NO_SESSION, request), count_operations(caller, request.acl)
+        case CreateRequest():
+            command = commands.create(*_NO_SESSION, request.path, request.data, request.acl, request.flags)
+            count = count_operations(caller, request.acl)
+        case DeleteRequest():
+            command = commands.delete(*_NO_SESSION, request.path, request.version)
+        case SetDataRequest():
+            command = commands.set_data(*_NO_SESSION, request.path, request.data, request.version)
+        case CheckVersionRequest():
+            command = commands.check(*_NO_SESSION, request.path, request.version)
+        case SettleRequest():
+            command = commands.settle(*_NO_SESSION, request.path, _settlement_of(request))
+        case EnsurePathRequest():
+            ttl_ms = request.ttl_ms if request.flags in commands.TTL_MODES else 0
+            command = _like_create(CommandKind.ENSURE_PATH, request, request.flags, ttl_ms)
+            ancestor_bytes = request.path.count("/") * (_ANCESTOR_BYTES + len(request.path))
+            count = count_operations(caller, request.acl) * (1 + ancestor_bytes // _BYTES_PER_OPERATION)
+        case CreateDelayedRequest():
+            mode = CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL
+            command = _like_create(CommandKind.CREATE_DELAYED, request, mode, request.delay_ms)
+            count = count_operations(caller, request.acl)
+        case AddRequest():
+            addition = bodies.Add(request.amount, request.default, request.is_float)
+            command = commands.add(*_NO_SESSION, request.path, addition)
+        case RaiseCountersRequest():
+            command = commands.raise_counters(*_NO_SESSION, request.path, request.version, request.creates)
+        case _:
+            raise MarshallingError(detail=f"{type(request).__name__} is not allowed in a multi")
+    return request.path, command, count
+
+
+def _like_create(kind: int, request: EnsurePathRequest | CreateDelayedRequest, mode: int, ttl_ms: int) -> bytes:
+    return commands.create(*_NO_SESSION, request.path, request.data, request.acl, mode, ttl_ms=ttl_ms, kind=kind)
+
+
+def _settlement_of(request: SettleRequest) -> bodies.Settle:
+    try:
+        return bodies.Settle(Settlement(request.how), request.delay_ms, request.error[:MAX_TEXT_LENGTH])
+    except ValueError as error:
+        raise MarshallingError(request.path, str(error)) from None
+
+
 def _name_session(caller: Caller, frame: bytes) -> Proposal:
     request = NameSessionRequest.decode(frame, BODY)
     return commands.name_session(caller.session, caller.epoch, request.name), 1
+
+
+def _recall(caller: Caller, frame: bytes) -> Proposal:
+    return commands.recall(caller.session, caller.epoch, RecallRequest.decode(frame, BODY).acknowledged), 1
 
 
 def _erase_history(caller: Caller, frame: bytes) -> Proposal:
@@ -210,5 +259,6 @@ def write_handlers(check_path: CheckPath, limit: int) -> Mapping[int, WriteHandl
             partial(_multi, check_path, limit), reply_encoding.multi, partial(_multi_in_steps, check_path, limit)
         ),
         OpCode.ERASE_HISTORY: WriteHandler(_erase_history, reply_encoding.done),
+        OpCode.RECALL: WriteHandler(_recall, reply_encoding.recalled),
         OpCode.NAME_SESSION: WriteHandler(_name_session, reply_encoding.done),
     }

@@ -9,7 +9,7 @@ other.
 
 import hmac
 
-from coord.core.state.machine import Machine
+from coord.core.state.machine import ClusterIdentity, Machine
 
 PASSWORD_BYTES = 16
 
@@ -24,15 +24,10 @@ _INCREMENT = 0xB
 _MASK = (1 << 48) - 1
 
 
-def password_of(cluster_secret: bytes, lease: int) -> bytes:
-    """Return the password of a session, or the secret of a lease, with the id `lease`."""
-    return hmac.digest(cluster_secret, lease.to_bytes(8, "big", signed=True), "sha256")[:PASSWORD_BYTES]
-
-
-def is_password_of(password: bytes | None, cluster_secret: bytes, lease: int) -> bool:
+def is_password_of(password: bytes | None, cluster: ClusterIdentity, lease: int) -> bool:
     """Return whether `password` belongs to the session or lease. The comparison takes constant time, so that the
     response time reveals nothing."""
-    return hmac.compare_digest(password or b"", password_of(cluster_secret, lease))
+    return hmac.compare_digest(password or b"", cluster.password_of(lease))
 
 
 def password_of_session(machine: Machine, session: int) -> bytes:
@@ -40,7 +35,7 @@ def password_of_session(machine: Machine, session: int) -> bytes:
     if session in machine.leases.imported:
         return zookeeper_password_of(session)
     assert machine.cluster is not None, "the first leader puts the cluster's secret into the log before anything else"
-    return password_of(machine.cluster.secret, session)
+    return machine.cluster.password_of(session)
 
 
 def zookeeper_password_of(session: int) -> bytes:

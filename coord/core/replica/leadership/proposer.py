@@ -110,8 +110,8 @@ class Proposer:
         return now if self._has_waited_for_disk and not self._is_writing() else self._held_until
 
     def _lease_deadline(self, now: float) -> float:
-        """Return the time at which an entry is needed so that a lease ends on time."""
-        ends_ms = self._machine.leases.next_deadline_ms
+        """Return the time at which an entry is needed so that a lease or a delay ends on time."""
+        ends_ms = self._machine.next_deadline_ms
         if ends_ms is None or self._machine.clock_ms <= ends_ms < self._clock_in_flight:
             return inf  # nothing can expire, or an entry that is already proposed will end it
         return now + max(0.0, (ends_ms + 1) / 1000 - self._clock)

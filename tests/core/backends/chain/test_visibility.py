@@ -7,7 +7,7 @@ from coord.core.raft.types import MemberId
 from coord.core.replica.messages import ChainReport
 from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
-from coord_protocol.extensions import EXTENSIONS_VERSION
+from coord_protocol.extensions import EXTENSIONS_VERSION, AddRequest
 from coord_protocol.frames import PING_XID
 from coord_protocol.jute import Record
 from coord_protocol.multi import encode_multi_request
@@ -44,6 +44,7 @@ from tests.core.backends.chain.world import (
     take_code,
     take_data,
 )
+from tests.core.sdk_requests import claiming, ensuring
 from tests.core.world import TIMEOUT_MS, World
 
 Request = tuple[OpCode, Record | bytes]
@@ -73,6 +74,9 @@ WRITES: dict[str, Request] = {
     "delete": DELETE,
     "setACL": SET_ACL,
     "mixed multi": multi(SET_PLAIN, SET),
+    "claim": claiming("/c"),
+    "ensurePath of an existing znode": multi(ensuring("/c/a")),
+    "add": multi((OpCode.ADD, AddRequest("/c", "1", "0", False))),
     "check": multi((OpCode.CHECK, CheckVersionRequest("/c/a", 0)), SET_PLAIN),
 }
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from coord.testing.local.ports import free_ports
 from coord_client import Client
-from coord_client._session.connection import ANSWER_OFFSET, Request
+from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.requests import OpCode, WhoAmIResponse
 from tests.compatibility.foreign.clients import CLASSPATH, compile_java
 from tests.e2e.clusters import TEST_TIMEOUT

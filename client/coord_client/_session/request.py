@@ -1,0 +1,113 @@
+"""A request of the client, from its creation to its outcome."""
+
+from enum import Enum, auto
+from typing import Final
+
+from coord_client._runtime.blocks import Block
+from coord_client._runtime.event_loop import Event
+from coord_client._session.watches import Change
+from coord_protocol.errors import CoordError
+from coord_protocol.frames import REPLY_HEADER, REQUEST_HEADER
+from coord_protocol.numbering import WriteNumber
+
+ANSWER_OFFSET: Final = REPLY_HEADER.size
+
+
+class RequestState(Enum):
+    """State of a request. The last three states are outcomes."""
+
+    WAITING = auto()
+    """The request waits for its turn, or for its answer."""
+
+    RECALLING = auto()
+    """The connection has ended before the answer to this numbered write. The next server knows its outcome."""
+
+    ANSWERED = auto()
+
+    UNSENT = auto()
+    """The request has had no effect."""
+
+    LOST = auto()
+    """The request was sent, and the client cannot learn its outcome."""
+
+
+class Request:
+    """A request and, once its state is ANSWERED, the answer in `err`, `zxid` and `frame`.
+
+    The answer's record starts at `ANSWER_OFFSET` in `frame`.
+    """
+
+    __slots__ = (
+        "blocks",
+        "body",
+        "done",
+        "err",
+        "failure",
+        "frame",
+        "is_abandoned",
+        "is_repeatable",
+        "is_sent_ahead",
+        "number",
+        "opcode",
+        "path",
+        "state",
+        "watch",
+        "xid",
+        "zxid",
+    )
+
+    def __init__(
+        self,
+        opcode: int,
+        body: bytes,
+        path: str = "",
+        *,
+        is_repeatable: bool = False,
+        watch: Change | None = None,
+    ) -> None:
+        self.opcode = opcode
+        self.body = body
+        self.path = path
+        """Path on the server, for error messages and for the watch."""
+        self.is_repeatable = is_repeatable
+        """True if the request may be sent again after its answer was lost."""
+        self.watch = watch
+        """One-shot watch that this request sets, or None."""
+        self.blocks: tuple[Block, ...] = ()
+        """Blocks that have asked for this write. It is not sent after the end of one of their grants."""
+        self.is_abandoned = False
+        """Whether the caller of this write has stopped waiting. The write is not sent after that."""
+        self.is_sent_ahead = False
+        """Whether this read was sent before its own call: see `Session.send_ahead`."""
+        self.number: WriteNumber | None = None
+        """Number of a write that was sent to a coord server; None for other requests."""
+        self.done: Event | None = None
+        """Event that is set when the request has an outcome or its connection ends; None if no caller waits."""
+        self.failure: CoordError | None = None
+        """Reason why the session has ended a write without an answer, or None."""
+        self.state = RequestState.WAITING
+        self.xid = 0
+        self.zxid = 0
+        self.err = 0
+        self.frame = b""
+
+    @property
+    def size(self) -> int:
+        """Size of the request in bytes, as the server's limit counts it."""
+        return REQUEST_HEADER.size + len(self.body)
+
+    @property
+    def has_outcome(self) -> bool:
+        return self.state is not RequestState.WAITING and self.state is not RequestState.RECALLING
+
+    @property
+    def is_withdrawn(self) -> bool:
+        """Whether this write must not be sent any more."""
+        return self.is_abandoned or any(block.ended for block in self.blocks)
+
+    def on_answer(self, zxid: int, err: int, frame: bytes) -> None:
+        self.state, self.zxid, self.err, self.frame = RequestState.ANSWERED, zxid, err, frame
+
+    def wake_caller(self) -> None:
+        if self.done is not None:
+            self.done.set()

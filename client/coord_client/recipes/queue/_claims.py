@@ -1,0 +1,164 @@
+"""Claims the items of one directory, and waits for a free item."""
+
+from contextlib import suppress
+from functools import partial
+from typing import NamedTuple
+
+import anyio
+
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Extension, commit
+from coord_client._runtime.retry import RETRY_PAUSE
+from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
+from coord_client._session.watches import Change
+from coord_client.recipes._common.recovery import clean_up
+from coord_client.recipes.queue._retries import Verdict
+from coord_protocol.errors import NoAuth, NoNode
+from coord_protocol.paths import join, parent_of
+from coord_protocol.queues import DELAY, ERROR, MAX_TEXT_LENGTH, ClaimRequest, ClaimResponse, Settlement, SettleRequest
+from coord_protocol.requests import OpCode
+
+
+class ItemClaim(NamedTuple):
+    """This session's claim of an item."""
+
+    path: str
+    """Path of the claim's znode."""
+    token: int
+    session_id: int
+    attempt: int
+    data: bytes | None
+    """Data of the item; None if the client may not read the item."""
+    error: str
+    change: Change
+    """Watch of the claim's znode."""
+
+
+def settlement(claim: str, verdict: Verdict) -> Extension:
+    """Return the operation that ends the claim whose znode is `claim`."""
+    # The text of an exception can have lone surrogates, which UTF-8 cannot encode.
+    error = verdict.error[:MAX_TEXT_LENGTH].encode(errors="replace").decode()
+    return Extension(claim, OpCode.SETTLE, lambda full: SettleRequest(full, verdict.how, verdict.delay_ms, error))
+
+
+class Claims:
+    """The claims of one `Queue` object."""
+
+    def __init__(self, client: BaseClient, directory: str, retry_delay_ms: int) -> None:
+        self._client = client
+        self.directory = directory
+        self._retry_delay_ms = retry_delay_ms
+        self._first_waiter = anyio.Lock(fast_acquire=True)
+        """A connection gets one event for a free item. So only one task waits for it, and the others wait behind."""
+
+    async def require_coord(self) -> None:
+        await self._client.session.require_extensions(f"{self.directory}: a queue needs coord's servers")
+
+    async def settle(self, claim: str, verdict: Verdict) -> None:
+        """End the claim whose znode is `claim`. Raises `NoNode` if the claim has ended."""
+        await commit(self._client.session, self._client.default_acl, (), first=[settlement(claim, verdict)])
+
+    async def requeue_due(self, limit: int) -> int:
+        """Move up to `limit` free items to the end of the queue, and return their number."""
+        count = 0
+        while count < limit and (claim := await self.claim_now()):
+            claim.change.cancel()
+            try:
+                await self.settle(claim.path, Verdict(Settlement.TO_ITEMS))
+            except BaseException:
+                await clean_up(self._client, partial(self.settle, claim.path, Verdict(Settlement.UNDO)))
+                raise
+            count += 1
+        return count
+
+    async def end_delays(self) -> None:
+        """Make all items due that this client may change."""
+        for name in await self._client.get_children(self.directory):
+            with suppress(NoNode, NoAuth):
+                await self._client.delete(join(join(self.directory, name), DELAY))
+
+    async def claim_now(self, *, only_new: bool = False) -> ItemClaim | None:
+        """Claim the first free item, or return None. `only_new`: see `ClaimRequest`."""
+        found = await self._request(waits=False, only_new=only_new)
+        return found if isinstance(found, ItemClaim) else None
+
+    async def claim(self, deadline: float) -> ItemClaim | None:
+        """Claim the first free item, or wait for one until `deadline`. The deadline does not end a request."""
+        found = await self._request(waits=True)
+        if isinstance(found, ItemClaim):
+            return found
+        try:
+            with anyio.CancelScope(deadline=deadline) as waiting:
+                await self._first_waiter.acquire()
+            if waiting.cancelled_caught:
+                return None
+            try:
+                while not isinstance(found, ItemClaim):
+                    if not await _wait_for_item(found, deadline):
+                        return None
+                    found = await self._request(waits=True)
+                return found
+            finally:
+                self._first_waiter.release()
+        finally:
+            if isinstance(found, Change):
+                found.cancel()
+
+    async def _request(self, *, waits: bool, only_new: bool = False) -> ItemClaim | Change | None:
+        """Send one claim. If no item is free, return the watch for a free item, or None if the server has set none."""
+        session, change = self._client.session, Change()
+        full = session.chroot.to_server(self.directory)
+        record = ClaimRequest(full, self._client.name[:MAX_TEXT_LENGTH], self._retry_delay_ms, waits, only_new)
+        request = Request(OpCode.CLAIM, record.encode(), full, watch=change)
+        await session.wait_connected()
+        await self.require_coord()
+        session_id = session.session_id  # the request is sent in this session or not at all
+        try:
+            response = _response_of(await session.call(request))
+            if not response.path:
+                return change if response.is_watched else None
+            path = session.chroot.to_client(response.path)
+            claim = ItemClaim(path, request.zxid, session_id, response.attempt, response.data, response.error, change)
+            return claim if response.is_watched and response.data is not None else await self._complete(claim)
+        except BaseException:
+            change.cancel()
+            if request.xid and not request.err:
+                await clean_up(self._client, partial(self._undo, request))
+            raise
+
+    async def _complete(self, claim: ItemClaim) -> ItemClaim | None:
+        """Read and watch what a reply lacks. Return None if another client has deleted the claim meanwhile."""
+        client, item = self._client, parent_of(claim.path)
+        claim.change.cancel()
+        try:
+            data, _ = await client.get(item)
+            error = b""
+            with suppress(NoNode):
+                error, _ = await client.get(join(item, ERROR))
+            _, change = await client.get_and_watch(claim.path)
+        except NoNode:
+            return None
+        except NoAuth:
+            return claim._replace(data=None)
+        return claim._replace(data=data, error=error.decode(errors="replace"), change=change)
+
+    async def _undo(self, request: Request) -> None:
+        """Return the item of a claim whose caller has stopped waiting, and take back the attempt."""
+        session = self._client.session
+        await session.wait_for_outcome(request)
+        if request.state is RequestState.ANSWERED and not request.err and (path := _response_of(request).path):
+            await self.settle(session.chroot.to_client(path), Verdict(Settlement.UNDO))
+
+
+async def _wait_for_item(change: Change | None, deadline: float) -> bool:
+    """Wait until an item may be free. Return False at the deadline."""
+    with anyio.CancelScope(deadline=deadline):
+        await (anyio.sleep(RETRY_PAUSE) if change is None else change.wait())
+        return True
+    return False
+
+
+def _response_of(request: Request) -> ClaimResponse:
+    if len(request.frame) == ANSWER_OFFSET:  # the recalled outcome of a claim without an item
+        return ClaimResponse("", 0, None, "", is_watched=False)
+    return ClaimResponse.decode(request.frame, ANSWER_OFFSET)

@@ -1,0 +1,314 @@
+"""The public class of the queue. `coord_client.recipes.queue` describes its guarantees."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import AbstractAsyncContextManager
+from functools import cached_property, partial
+from math import ceil
+from traceback import format_exception_only
+from typing import Any, Final, Generic, NoReturn, TypeVar, overload
+
+import anyio
+
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.parents import Parent, commit_below
+from coord_client._operations.transaction import Check, Create, Extension, Op, fencing
+from coord_client._runtime.blocks import SHORTEST_CLEAN_UP, ended_block, guarded
+from coord_client._runtime.logs import log
+from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY, retry_forever
+from coord_client._runtime.supervision import (
+    is_own_cancellation,
+    pause_if_interrupted,
+    require_async,
+    run_in_block,
+    takes_work,
+)
+from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
+from coord_client.recipes._common.background import in_background
+from coord_client.recipes._common.recovery import clean_up
+from coord_client.recipes.codec import BYTES, Codec
+from coord_client.recipes.queue._claims import Claims, ItemClaim
+from coord_client.recipes.queue._grant import ItemGrant, ItemState
+from coord_client.recipes.queue._item import Item
+from coord_client.recipes.queue._retries import ConsumerHealth, RetryPolicy, Verdict
+from coord_protocol.arguments import require_seconds, require_type
+from coord_protocol.errors import ApiError, BadArguments, LocalProtocolError, NoAuth, NoNode, WaitTimeout
+from coord_protocol.paths import join, parent_of, validate_path
+from coord_protocol.queues import DEAD, ITEMS, LONGEST_RETRY_DELAY_MS, CreateDelayedRequest, Settlement, item_prefix
+from coord_protocol.requests import CreateMode, OpCode
+
+V = TypeVar("V")
+
+DEFAULT_PRIORITY: Final = 100  # as in kazoo
+LAST_PRIORITY: Final = 999  # three digits, so that names sort in numeric order
+LONGEST_DELAY: Final = 1e9  # seconds: 31 years, which is less than the longest TTL of a znode
+
+DEFAULT_MAX_ATTEMPTS: Final = 10
+"""With the default delays, these attempts last about four minutes. So a short outage of a database loses no item."""
+
+_UNFINISHED: Final = "no consumer has finished it: each consumer has died, was stopped, or has given it back"
+
+
+class Queue(Generic[V]):
+    """A queue with at-least-once delivery; see `coord_client.recipes.queue`. Several tasks may share the object.
+
+    `client` is an open client, and `path` is the queue's znode. `codec` converts the values of the items to bytes. Two
+    arguments apply to this object's takes:
+
+    - `max_attempts`: number of attempts after which an item moves to `dead_letters`; None: no limit.
+    - `retry_delay`: seconds between the second and the third attempt. The second attempt has no delay. Later delays
+      are 3, 7, 15, … times as long, up to a minute. The pauses of a failing consumer grow alike, up to 30 times.
+    """
+
+    @overload
+    def __init__(
+        self: Queue[bytes], client: BaseClient, path: str, *, max_attempts: int | None = ..., retry_delay: float = ...
+    ) -> None: ...
+    @overload
+    def __init__(
+        self,
+        client: BaseClient,
+        path: str,
+        *,
+        codec: Codec[V],
+        max_attempts: int | None = ...,
+        retry_delay: float = ...,
+    ) -> None: ...
+    def __init__(
+        self,
+        client: BaseClient,
+        path: str,
+        *,
+        codec: Codec[Any] = BYTES,
+        max_attempts: int | None = DEFAULT_MAX_ATTEMPTS,
+        retry_delay: float = 1.0,
+    ) -> None:
+        validate_path(path)
+        require_type("codec", codec, Codec)
+        require_type("max_attempts", max_attempts, int, optional=True)
+        if max_attempts is not None and max_attempts < 1:
+            raise LocalProtocolError(f"{path}: max_attempts must be at least 1, or None, not {max_attempts}")
+        self.path = path
+        self.max_attempts = max_attempts
+        self.retry_delay = retry_delay
+        self._client = client
+        self._codec: Codec[V] = codec
+        self._policy = RetryPolicy(max_attempts, _milliseconds(path, retry_delay=retry_delay))
+        self._health = ConsumerHealth(retry_delay)
+        self._claims = Claims(client, join(path, ITEMS), self._policy.first_delay_ms)
+
+    @cached_property
+    def dead_letters(self) -> Queue[V]:
+        """The items that had their last attempt, as a queue without a limit of attempts. See `Item.requeue`."""
+        dead = Queue(self._client, self.path, codec=self._codec, max_attempts=None, retry_delay=self.retry_delay)
+        dead._claims = Claims(self._client, join(self.path, DEAD), self._policy.first_delay_ms)
+        return dead
+
+    # Producers.
+
+    async def put(
+        self, value: V, priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0, fence: Check | None = None
+    ) -> None:
+        """Add an item with `value`. Returns when it is committed. Creates missing parents.
+
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `delay`: seconds before the
+        item is due. Time without a leader does not count. `fence`: see `Held.fence`.
+        """
+        await self.put_all([value], priority, delay=delay, fence=fence)
+
+    async def put_all(
+        self, values: Iterable[V], priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0, fence: Check | None = None
+    ) -> None:
+        """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
+
+        `put` explains `priority`, `delay` and `fence`.
+        """
+        require_type("priority", priority, int)
+        if not 0 <= priority <= LAST_PRIORITY:
+            raise BadArguments(self.path, f"the priority must be a number from 0 to {LAST_PRIORITY}, not {priority}")
+        directory, delay_ms = self._claims.directory, _milliseconds(self.path, delay=delay)
+        prefix = join(directory, item_prefix(priority))
+        if creates := [self._creation(prefix, self._codec.encode(value), delay_ms) for value in values]:
+            await self._claims.require_coord()
+            await commit_below(self._client, Parent(directory, mode=CreateMode.PERSISTENT), [*creates, *fencing(fence)])
+
+    def _creation(self, prefix: str, data: bytes, delay_ms: int) -> Op | Extension:
+        if not delay_ms:
+            return Create(prefix, data, sequence=True)
+        acl = self._client.default_acl
+        return Extension(prefix, OpCode.CREATE_DELAYED, lambda full: CreateDelayedRequest(full, data, acl, delay_ms))
+
+    async def size(self) -> int:
+        """Return the number of items, including those that are held or delayed."""
+        try:
+            return (await self._client.get(self._claims.directory)).stat.num_children
+        except NoNode:
+            return 0
+
+    async def requeue_dead_letters(self) -> int:
+        """Move the dead letters back to the queue, with all their attempts again. Return their number.
+
+        Dead letters that a client holds stay.
+        """
+        await self._client.sync(self.path)
+        dead, size = self.dead_letters._claims, await self.dead_letters.size()
+        count = await dead.requeue_due(size)  # consumers may add dead letters as fast as they are requeued
+        if count < size:  # a dead letter has a delay if it was given back repeatedly
+            await dead.end_delays()
+            count += await dead.requeue_due(size - count)
+        return count
+
+    # Consumers.
+
+    @takes_work
+    async def run(self, work: Callable[[Item[V]], Awaitable[object]]) -> NoReturn:
+        """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
+
+        An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
+        expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent all takes.
+        """
+        require_async(self.path, work)
+        taken: list[Item[V]] = []
+
+        async def note_and_work(item: Item[V]) -> None:
+            taken.append(item)
+            await work(item)
+
+        while True:
+            taken.clear()
+            try:
+                await run_in_block(self.take(), note_and_work, Item.give_back)
+            except (Exception, anyio.get_cancelled_exc_class()) as error:
+                if is_own_cancellation(error):
+                    raise
+                if await pause_if_interrupted(self.path, error):
+                    continue
+                if self._client.session.is_closed or ended_block() is not None:
+                    raise
+                if taken:
+                    log.exception("%s: attempt %d has failed", taken[0].path, taken[0].attempt)
+                elif isinstance(error, NoAuth) and parent_of(error.path) == self._claims.directory:
+                    log.error("%s", error)
+                else:
+                    raise
+
+    @takes_work
+    def running(self, work: Callable[[Item[V]], Awaitable[object]]) -> AbstractAsyncContextManager[None]:
+        """`async with queue.running(work): …`: call `run` with `work` in the background, and log its errors.
+
+        The end of the scope stops `work`, and waits for it. The item returns to the queue, unless it was consumed.
+        """
+        require_async(self.path, work)
+        return in_background(self._client, self.path, partial(self.run, work))
+
+    @scope_function
+    async def take(self, *, timeout: float | None = None) -> AsyncIterator[Item[V]]:
+        """`async with queue.take() as item: …`: take the first item that is free and due.
+
+        Raises `WaitTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
+        call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
+        `LockLost` if we no longer hold the item. An item that this client may not read raises `NoAuth`, and counts as
+        a failed attempt.
+
+        If the call is just taking an item when its timeout ends, it waits up to one more second for the server.
+        """
+        claim = await self._next_claim(timeout)
+        grant = ItemGrant(self._client, claim)
+        item = Item(grant, self._codec)
+        validity, verdict = grant.validity, Verdict(Settlement.UNDO)
+        try:
+            with self._client.session.lifetime.guarding(validity, claim.session_id), guarded(validity):
+                verdict = self._policy.verdict(item.attempt, "")
+                try:
+                    yield item
+                except Exception as error:
+                    if validity.ended is None and not item.is_over:
+                        verdict = self._on_failure(claim, error)
+                    raise
+            if grant.state is ItemState.GIVEN_BACK:
+                verdict = self._on_failure(claim, None)
+            elif not item.is_over:
+                await item.consume()
+        finally:
+            validity.give_up()
+            claim.change.cancel()
+            if grant.state is ItemState.SETTLED:
+                self._health.on_success()
+            else:
+                await clean_up(self._client, partial(self._return, claim, verdict))
+
+    async def _next_claim(self, timeout: float | None) -> ItemClaim:
+        """Claim an item that this client can read, and that has an attempt left. Raises `WaitTimeout` and `NoAuth`."""
+        now, seconds = anyio.current_time(), seconds_of(timeout)
+        end_of_wait = now + seconds
+        end_of_reply = end_of_wait + (REPLY_TIMEOUT - SHORTEST_CLEAN_UP if timeout else 0)
+        find = partial(retry_forever, partial(self._claim_after_pause, end_of_wait))
+        with anyio.CancelScope(deadline=end_of_reply):
+            while claim := await (self._claim_now() if timeout == 0 else find()):
+                if self._policy.is_exhausted_by(claim.attempt - 1):
+                    claim.change.cancel()
+                    await clean_up(self._client, partial(self._return, claim, Verdict(Settlement.TO_DEAD)))
+                elif claim.data is None:
+                    error = NoAuth(parent_of(claim.path), "this consumer may not read the item; correct the item's ACL")
+                    await clean_up(self._client, partial(self._return, claim, self._on_failure(claim, error)))
+                    raise error
+                else:
+                    return claim
+        raise WaitTimeout(f"{self.path}: no item in {timeout:g} s")
+
+    async def _claim_now(self) -> ItemClaim | None:
+        """Claim a free item. A failing consumer leaves the items that have failed before to other consumers."""
+        return await self._claims.claim_now(only_new=anyio.current_time() < self._health.takes_all_at)
+
+    async def _claim_after_pause(self, deadline: float) -> ItemClaim | None:
+        """Wait for an item until `deadline`. A failing consumer first pauses; at the deadline, it takes a new item."""
+        health = self._health
+        while (now := anyio.current_time()) < health.takes_all_at:
+            if now >= deadline:
+                return await self._claim_now()
+            if now >= health.takes_new_at and (claim := await self._claim_now()):
+                return claim
+            # A watch would also fire for the items that this consumer leaves to other consumers.
+            next_try = health.takes_new_at if now < health.takes_new_at else now + RETRY_PAUSE
+            with self._client.session.states.until_closed():
+                await anyio.sleep_until(min(next_try, health.takes_all_at, deadline))
+        return await self._claims.claim(deadline)
+
+    def _on_failure(self, claim: ItemClaim, error: Exception | None) -> Verdict:
+        text = "" if error is None else "".join(format_exception_only(error)).strip()
+        verdict = self._policy.verdict(claim.attempt, text)
+        self._health.on_failure(parent_of(claim.path), claim.attempt, verdict, anyio.current_time())
+        return verdict
+
+    async def _return(self, claim: ItemClaim, verdict: Verdict) -> None:
+        """End the claim of an item that was not consumed. If the item cannot move, it stays for a minute."""
+        item, dead = parent_of(claim.path), join(self.path, DEAD)
+        if verdict.how is Settlement.TO_DEAD and not verdict.error and not claim.error:
+            verdict = verdict._replace(error=_UNFINISHED)
+        try:
+            await self._claims.settle(claim.path, verdict)
+        except (*TEMPORARY, NoNode):
+            raise
+        except ApiError as error:
+            if verdict.how is not Settlement.TO_DEAD:
+                raise
+            log.error(
+                "%s: cannot move the item to %s: %s; it is kept, so delete it or remove the cause", item, dead, error
+            )
+            await self._claims.settle(claim.path, Verdict(Settlement.RETRY, LONGEST_RETRY_DELAY_MS, verdict.error))
+        else:
+            if verdict.how is Settlement.TO_DEAD:
+                log.warning("%s: moved to %s after %d attempts", item, dead, self.max_attempts)
+
+
+def _milliseconds(path: str, **argument: float) -> int:
+    """Check an argument in seconds, and return it in milliseconds."""
+    require_seconds(**argument)
+    [(name, seconds)] = argument.items()
+    if not 0 <= seconds <= LONGEST_DELAY:
+        raise LocalProtocolError(
+            f"{path}: {name} must be a number of seconds from 0 to {LONGEST_DELAY:g}, not {seconds}"
+        )
+    return ceil(seconds * 1000)

@@ -1,0 +1,92 @@
+"""Numbered writes, whose outcomes the cluster remembers until the client has them (Ongaro's thesis, §6.3).
+
+A client with extensions numbers a write by giving it an xid from `FIRST_NUMBERED_XID` on, and by appending a
+`WriteNumber` to its record. Each member remembers the write's outcome as part of the replicated state.
+
+After a lost connection, the client resumes its session at any member. That begins a new epoch of the session, so the
+log refuses all writes that the old connection still has under way. The client then sends a `RecallRequest`. The reply
+has the outcome of each write that the log has applied. The log will never apply the other writes, so the client can
+send them again.
+
+The log has no outcome for a write that was malformed or throttled. If the client sends it again after a later write was
+applied, the log refuses it, so that the writes keep their order. A write to a CRDT subtree has no outcome either. A
+member recognizes its repetition by `WriteNumber.is_sent_again`.
+"""
+
+from struct import Struct
+from typing import Final, NamedTuple
+
+from coord_protocol.frames import REQUEST_HEADER
+from coord_protocol.jute import Record, buffer, int32, int64
+from coord_protocol.requests import OpCode
+
+FIRST_NUMBERED_XID: Final = 1 << 30
+
+NUMBERED_WRITES: Final = frozenset(
+    {
+        *(OpCode.CREATE, OpCode.CREATE2, OpCode.CREATE_CONTAINER, OpCode.CREATE_TTL, OpCode.CREATE_WITH_LEASE),
+        *(OpCode.DELETE, OpCode.SET_DATA, OpCode.SET_ACL, OpCode.MULTI, OpCode.CLAIM),
+        *(OpCode.LEASE_GRANT, OpCode.LEASE_REVOKE, OpCode.END_LEASE, OpCode.ERASE_HISTORY),
+    }
+)
+"""Requests that can have a number. The other commands of a session may be applied twice, such as keep-alives."""
+
+MAX_PENDING_WRITES: Final = 1000
+MAX_PENDING_BYTES: Final = 2 * 1024 * 1024
+"""A client sends a numbered write only while fewer writes, and fewer bytes of writes, have no reply."""
+
+SMALL_OUTCOMES_BYTES: Final = 2048
+"""Memory for outcomes that a session always gets. An idle client acknowledges its outcomes if they are larger."""
+
+OUTCOME_BYTES: Final = 200
+"""Memory of a remembered outcome in bytes, without its body."""
+
+TRAILER: Final = Struct(">qqi?")
+
+
+class WriteNumber(NamedTuple):
+    """Trailer of a numbered write. If the client sends the write again, only `is_sent_again` changes."""
+
+    number: int
+    """Position of the write among the numbered writes of its session. Later writes have higher numbers."""
+
+    acknowledged: int
+    """The client has the outcomes of all writes with lower numbers, so the cluster may forget these outcomes."""
+
+    connection: int
+    """Identifies, within the session, the connection on which the write was first sent."""
+
+    is_sent_again: bool
+    """Whether the client has already sent this write on an earlier connection."""
+
+
+def split_numbered(frame: bytes) -> tuple[bytes, WriteNumber | None]:
+    """Return a numbered request without its trailer, and the trailer. A request that is too short loses its record."""
+    end = len(frame) - TRAILER.size
+    if end < REQUEST_HEADER.size:
+        return frame[: REQUEST_HEADER.size], None
+    return frame[:end], WriteNumber(*TRAILER.unpack_from(frame, end))
+
+
+class RecallRequest(Record):
+    """Forget the outcomes of the session's writes with numbers below `acknowledged`, and return the other outcomes."""
+
+    acknowledged: int64
+
+
+class RecalledOutcome(Record):
+    """The reply to the write with this `number`: `zxid` and `err` of its header, and its record as `body`.
+
+    The `body` of a create is a `Create2Response`. An error has no `body`.
+    """
+
+    number: int64
+    zxid: int64
+    err: int32
+    body: buffer
+
+
+class RecallResponse(Record):
+    """The remembered outcomes, in the order in which their writes were applied."""
+
+    outcomes: list[RecalledOutcome]

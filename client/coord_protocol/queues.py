@@ -1,0 +1,138 @@
+"""The znodes of a queue, and the requests by which the log gives each item to one consumer.
+
+    /jobs/items/item-100-0000000007    an item with the priority 100; a sequential create of any client adds one
+        claim-4711                     ephemeral; its session holds the item, with the fencing token 4711
+        delay                          the item is not due before this znode's TTL has passed
+        error                          the error of the latest failed attempt
+    /jobs/dead/item-100-0000000000     a dead letter; /jobs/dead is a directory of items, like /jobs/items
+
+An item is *free* if it has no child other than `error` and a `delay` without a TTL. Free items are claimed in the order
+of their priorities, and then in the order of their creation. An item that returns after two or more attempts goes
+behind the other items of its priority, so that items which always fail do not block the queue.
+
+The children of an item have the item's ACL. Claiming and settling need the permissions READ and DELETE on the item's
+directory. No quota or limit refuses these children, because a full queue could not be emptied otherwise. An item
+or a child of an item cannot be the root of a CRDT subtree.
+"""
+
+import re
+from enum import IntEnum
+from typing import Final
+
+from coord_protocol.jute import Record, boolean, buffer, int32, int64, pathname, ustring
+from coord_protocol.records import RequestAclsField
+
+ITEMS: Final = "items"
+DEAD: Final = "dead"
+CLAIM_PREFIX: Final = "claim-"
+DELAY: Final = "delay"
+ERROR: Final = "error"
+ITEM_MARK: Final = "/item-"
+"""Text that is part of the path of each item, and of each child of an item."""
+
+MAX_TEXT_LENGTH: Final = 1000
+"""Number of characters to which a server cuts the name of a holder, and an error."""
+
+SHORT_TEXT_BYTES: Final = 200
+"""Number of bytes to which the log cuts these texts if a quota or the limit of the state has no room for them."""
+
+LONGEST_RETRY_DELAY_MS: Final = 60_000
+
+is_item_name: Final = re.compile(r"item-[0-9]{3}-[0-9]{10}").fullmatch
+
+
+def item_prefix(priority: int) -> str:
+    """Return the name of an item without its sequence number.
+
+    >>> item_prefix(7)
+    'item-007-'
+    """
+    return f"item-{priority:03d}-"
+
+
+def retry_delay_ms(first_ms: int, attempt: int) -> int:
+    """Return the time for which an item is not due after the failure of an attempt.
+
+    >>> [retry_delay_ms(1000, attempt) for attempt in range(1, 9)]
+    [0, 1000, 3000, 7000, 15000, 31000, 60000, 60000]
+    """
+    return min(first_ms * ((1 << min(attempt - 1, 32)) - 1), max(LONGEST_RETRY_DELAY_MS, first_ms))
+
+
+class ClaimRequest(Record):
+    """Claim the first free item in the directory `path`, and count the attempt. A missing directory has no items.
+
+    `holder`: the data of the claim's znode. `retry_delay_ms`: the first delay of the function `retry_delay_ms`. The
+    item's delay begins with the claim, so that it also applies if the consumer dies. `only_new`: whether to skip the
+    items that have had an attempt.
+
+    A claim sets a data watch on its znode. If no item is free and `waits` is true, the request sets a one-shot watch of
+    the type `ITEM_FREE` on the directory. A new free item fires only one such watch at each member. If the item stays
+    free, further watches fire soon. The watch ends with its connection.
+    """
+
+    path: pathname
+    holder: ustring
+    retry_delay_ms: int64
+    waits: boolean
+    only_new: boolean = False
+
+
+class ClaimResponse(Record):
+    """The claimed item. `path` is the claim's znode, or "" if no item was free. The reply's zxid is the fencing token.
+
+    `attempt` counts from 1. `data` and `error` are the data of the item and of its child `error`. `data` is null if the
+    client must read both itself: in a recalled outcome, behind a megabyte of replies that the client has not read, and
+    if the item's ACL does not permit reading.
+
+    `is_watched`: whether the watch was set. It is false in a recalled outcome, and at the limit for watches.
+    """
+
+    path: ustring
+    attempt: int32
+    data: buffer
+    error: ustring
+    is_watched: boolean
+
+
+class Settlement(IntEnum):
+    """What becomes of an item at the end of its claim."""
+
+    CONSUME = 0
+    """The item is deleted."""
+
+    RETRY = 1
+    """The item returns to its directory, and is due after a delay."""
+
+    UNDO = 2
+    """The item returns to its directory at once, and the attempt does not count."""
+
+    TO_DEAD = 3
+    """The item moves to the directory `dead` beside its directory."""
+
+    TO_ITEMS = 4
+    """The item moves to the directory `items` beside its directory."""
+
+
+class SettleRequest(Record):
+    """End the session's claim whose znode is `path`. This is an operation of a multi. `how` is a `Settlement`.
+
+    `delay_ms` is used by RETRY. `error` replaces the item's error, unless it is "".
+
+    A moved item keeps its data, ACL, priority and error. It gets a new sequence number, and has no attempts. The move
+    needs the permission CREATE on the new directory. If that directory is missing, it gets the old directory's ACL.
+    """
+
+    path: pathname
+    how: int32
+    delay_ms: int64
+    error: ustring
+
+
+class CreateDelayedRequest(Record):
+    """Create a sequential item that is due after `delay_ms`. This is an operation of a multi."""
+
+    path: pathname
+    data: buffer
+    acl: RequestAclsField
+    delay_ms: int64

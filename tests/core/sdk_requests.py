@@ -1,0 +1,58 @@
+"""Requests of a client with extensions, for a `World`: numbered writes, recalls and claims."""
+
+from coord.core.state.acl import OPEN
+from coord_protocol.extensions import EXTENSIONS_VERSION, EnsurePathRequest
+from coord_protocol.jute import Record
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.numbering import FIRST_NUMBERED_XID, TRAILER, RecalledOutcome, RecallRequest, RecallResponse
+from coord_protocol.queues import ClaimRequest, ClaimResponse, Settlement, SettleRequest, item_prefix
+from coord_protocol.requests import CreateMode, CreateRequest, OpCode
+from tests.core.world import Client, World
+
+Request = tuple[OpCode, Record | bytes]
+
+
+def multi(*operations: tuple[OpCode, Record]) -> Request:
+    return OpCode.MULTI, encode_multi_request(operations)
+
+
+def ensuring(path: str) -> tuple[OpCode, Record]:
+    return OpCode.ENSURE_PATH, EnsurePathRequest(path, b"", OPEN, CreateMode.PERSISTENT, 0)
+
+
+def putting(directory: str, data: bytes = b"job") -> tuple[OpCode, Record]:
+    return OpCode.CREATE, CreateRequest(f"{directory}/{item_prefix(100)}", data, OPEN, CreateMode.PERSISTENT_SEQUENTIAL)
+
+
+def claiming(directory: str, *, waits: bool = False) -> tuple[OpCode, Record]:
+    return OpCode.CLAIM, ClaimRequest(directory, "holder", 1000, waits)
+
+
+def settling(claim: str, how: Settlement = Settlement.CONSUME, error: str = "") -> tuple[OpCode, Record]:
+    return OpCode.SETTLE, SettleRequest(claim, how, 0, error)
+
+
+def numbered(request: Request, number: int, *, is_sent_again: bool = False) -> tuple[OpCode, bytes, int]:
+    """Return the opcode, the body and the xid of a numbered write that acknowledges nothing."""
+    opcode, record = request
+    body = record if isinstance(record, bytes) else record.encode()
+    return opcode, body + TRAILER.pack(number, 0, 1, is_sent_again), FIRST_NUMBERED_XID + number
+
+
+class SdkSession:
+    """A session with extensions, and its latest connection."""
+
+    def __init__(self, world: World, member: int = 1, *, is_operator: bool = False) -> None:
+        self.client: Client = world.client(member, is_operator=is_operator)
+        self.welcome = self.client.connect(version=EXTENSIONS_VERSION)
+
+    def move(self, member: int) -> None:
+        """Resume the session on a new connection."""
+        self.client = self.client.world.client(member)
+        assert self.client.connect(self.welcome.session_id, self.welcome.password, 0, EXTENSIONS_VERSION).session_id
+
+    def recall(self) -> list[RecalledOutcome]:
+        return self.client.call(OpCode.RECALL, RecallRequest(0), RecallResponse).outcomes
+
+    def claim(self, directory: str, *, waits: bool = False) -> ClaimResponse:
+        return self.client.call(*claiming(directory, waits=waits), ClaimResponse)

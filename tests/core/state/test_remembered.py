@@ -1,0 +1,201 @@
+"""The outcomes of numbered writes in the state. `check_invariants` checks the count of their memory."""
+
+import pytest
+
+from coord.core.state import commands, remembered
+from coord.core.state.acl import SUPER
+from coord.core.state.command_bodies import Claim
+from coord.core.state.outcomes import Created, MultiDone, Outcome, Recalled
+from coord.core.state.reply_bodies import body_fits
+from coord_protocol.errors import Code
+from coord_protocol.numbering import MAX_PENDING_WRITES, OUTCOME_BYTES, SMALL_OUTCOMES_BYTES
+from coord_protocol.requests import OpCode
+from tests.core.state.world import ANYONE, SEQUENTIAL, Client, MachineWorld, adding, creating, deleting, setting
+
+
+@pytest.fixture
+def world() -> MachineWorld:
+    world = MachineWorld()
+    world.do(commands.init_cluster(1, b"secret"))
+    return world
+
+
+def numbered_create(client: Client, number: int, acknowledged: int = 0, path: str = "/n-") -> bytes:
+    create = commands.create(client.session, client.epoch, path, b"", ANYONE, SEQUENTIAL)
+    return commands.numbered(create, number, acknowledged)
+
+
+def create(client: Client, number: int, acknowledged: int = 0, path: str = "/n-") -> Outcome:
+    return client.world.do(numbered_create(client, number, acknowledged, path))
+
+
+def recall(client: Client, acknowledged: int = 0) -> Recalled:
+    outcome = client.world.do(commands.recall(client.session, client.epoch, acknowledged))
+    assert isinstance(outcome, Recalled)
+    return outcome
+
+
+def numbers(client: Client, acknowledged: int = 0) -> list[int]:
+    return [outcome.number for outcome in recall(client, acknowledged).outcomes]
+
+
+def test_outcomes_survive_a_snapshot(world: MachineWorld) -> None:
+    client = world.session()
+    create(client, 1)
+    create(client, 2**63 - 1, path="/missing/n-")
+    before, digest = recall(client), world.machine.digest()
+
+    world.restart_from_snapshot()
+
+    assert world.machine.digest() == digest
+    assert recall(client) == before
+    assert [outcome.code for outcome in before.outcomes] == [Code.OK, Code.NO_NODE]
+
+
+def test_outcomes_are_part_of_the_digest() -> None:
+    def digest_after(number: int) -> bytes:
+        client = MachineWorld().session()
+        create(client, number)
+        return client.world.machine.digest()
+
+    assert digest_after(1) == digest_after(1) != digest_after(2)
+
+
+def test_write_or_recall_acknowledges_only_earlier_outcomes_of_its_session(world: MachineWorld) -> None:
+    client, other = world.session(), world.session()
+    for number in 1, 2, 3:
+        create(client, number)
+    create(other, 1)
+
+    create(client, 4, acknowledged=2)
+
+    assert [numbers(client), numbers(client, 4), numbers(client), numbers(client, 5)] == [[2, 3, 4], [4], [4], []]
+    assert numbers(other) == [1]
+
+
+@pytest.mark.parametrize("end", ["close", "expiry", "numbered end of the own session"])
+def test_end_of_a_session_frees_its_outcomes(world: MachineWorld, end: str) -> None:
+    client = world.session(timeout_ms=1000)
+    client.add_auth(*SUPER)
+    create(client, 1)
+    assert world.machine.leases.outcomes.size
+
+    if end == "close":
+        client.close()
+    elif end == "expiry":
+        world.pass_time(2000)
+    else:
+        world.do(commands.numbered(commands.end_lease(client.session, client.epoch, client.session), 2, 0))
+
+    assert (client.is_alive, world.machine.leases.outcomes.size) == (False, 0)
+
+
+def test_old_connection_neither_writes_nor_acknowledges(world: MachineWorld) -> None:
+    old = world.session()
+    create(old, 1)
+    world.do(commands.attach_session(old.session, 10_000, "10.0.0.1"))
+    new = Client(world, old.session, world.zxid)
+
+    assert create(old, 2, acknowledged=2) == Code.SESSION_MOVED
+    assert world.do(commands.recall(old.session, old.epoch, 2)) == Code.SESSION_MOVED
+    assert (numbers(new), world.children("/")) == ([1], ["n-0000000000", "zookeeper"])
+
+
+def test_session_at_its_limit_is_refused_until_it_acknowledges(
+    world: MachineWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(remembered, "MAX_SESSION_BYTES", 2 * OUTCOME_BYTES)
+    monkeypatch.setattr(remembered, "_SHRINKING_SHARES", [(1, 2 * OUTCOME_BYTES)])
+    client = world.session()
+    create(client, 1)
+    create(client, 2)
+
+    assert create(client, 3) == Code.THROTTLED_OP
+    assert (numbers(client), world.znode("/").creates) == ([1, 2], 2)
+    assert isinstance(create(world.session(), 1), Created)
+    assert isinstance(create(client, 4, acknowledged=2), Created)
+
+
+def test_number_of_outcomes_is_limited(world: MachineWorld) -> None:
+    """All members look at each outcome in a recall, without a pause."""
+    client = world.session()
+    failing = commands.delete(client.session, client.epoch, "/none", -1)
+
+    codes = world.apply(*(commands.numbered(failing, number, 0) for number in range(3 * MAX_PENDING_WRITES)))
+
+    assert set(codes[:MAX_PENDING_WRITES]) == {Code.NO_NODE}
+    assert codes[-1] == Code.THROTTLED_OP
+
+
+def test_write_is_not_applied_after_a_later_write(world: MachineWorld) -> None:
+    """The client sends write 1 again if it was throttled, and the reply was lost."""
+    client = world.session()
+    create(client, 2)
+
+    assert create(client, 1) == create(client, 2) == Code.THROTTLED_OP
+    assert world.znode("/").creates == 1
+
+
+def test_sessions_that_never_acknowledge_leave_room_for_a_pipeline(
+    world: MachineWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(remembered, "MAX_TOTAL_BYTES", 16 * 1024 * 1024)
+    for _ in range(4):
+        greedy = world.session()
+        failing = commands.multi(greedy.session, greedy.epoch, [(OpCode.DELETE, deleting("/none"))] * 6000)
+        world.apply(*(commands.numbered(failing, number, 0) for number in range(60)))
+    client = world.session()
+
+    outcomes = world.apply(*(numbered_create(client, number) for number in range(MAX_PENDING_WRITES)))
+
+    assert all(isinstance(outcome, Created) for outcome in outcomes)
+
+
+def test_small_writes_pass_when_the_memory_of_all_sessions_is_full(
+    world: MachineWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(remembered, "MAX_TOTAL_BYTES", 1)
+    create(world.session(), 1)
+    client = world.session()
+
+    assert create(client, 1, path="/".ljust(SMALL_OUTCOMES_BYTES, "n")) == Code.THROTTLED_OP
+    assert all(isinstance(create(client, number, acknowledged=number), Created) for number in range(2, 22))
+    assert [create(client, number) for number in range(22, 42)][-1] == Code.THROTTLED_OP
+    assert world.machine.leases.table[client.session].outcomes.size <= SMALL_OUTCOMES_BYTES
+    assert world.znode("/").creates == 20 + len(numbers(client))
+
+
+def test_no_outcome_is_longer_than_the_room_that_is_checked_for_it(world: MachineWorld) -> None:
+    client = world.session()
+    ids = client.session, client.epoch
+    client.multi(creating("/q"), creating("/q/item-100-0000000000", bytes(10_000)), creating("/n", b"1" * 64))
+    operations = [creating("/", mode=SEQUENTIAL), setting("/", b""), adding("/n", "0", ""), deleting("/")]
+    writes = [
+        commands.create(*ids, "/", b"", ANYONE, SEQUENTIAL),
+        commands.set_data(*ids, "/", None, -1),
+        commands.lease_grant(*ids, 1000, "", b""),
+        commands.claim(*ids, "/q", Claim("", 0)),
+        *(commands.multi(*ids, [(OpCode.CREATE2, operation)] * 100) for operation in operations),
+    ]
+
+    outcomes = world.apply(*(commands.numbered(write, number, 0) for number, write in enumerate(writes)))
+
+    assert all(isinstance(outcome, MultiDone) for outcome in outcomes[4:-1])
+    for write, outcome in zip(writes, recall(client).outcomes, strict=True):
+        assert outcome.body
+        assert not body_fits(write, 0, len(write), room=len(outcome.body) - 1)
+
+
+def test_the_room_for_the_outcome_of_a_transaction_does_not_grow_with_its_data(world: MachineWorld) -> None:
+    client = world.session()
+    write = commands.multi(client.session, client.epoch, [(OpCode.SET_DATA, setting("/", bytes(100_000)))] * 3)
+
+    assert body_fits(write, 0, len(write), room=SMALL_OUTCOMES_BYTES - OUTCOME_BYTES)
+
+
+def test_tools_for_the_log_see_the_command_behind_its_number(world: MachineWorld) -> None:
+    command = numbered_create(world.session(), 1)
+    batch = commands.batch_data(0, 0, [commands.block(1, 1, 1, [command] * 2)])
+
+    assert list(commands.kinds_and_paths(batch)) == [(commands.CommandKind.CREATE, "/n-")] * 2
+    assert "/n-" in commands.describe(command)

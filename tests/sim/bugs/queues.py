@@ -1,0 +1,75 @@
+"""Bugs of the queue, in the server and in the client."""
+
+from collections.abc import Mapping
+
+import pytest
+
+from coord.core.frontend.consumers import ConsumerWakeups
+from coord.core.state import queue_index, queue_operations
+from coord.core.state.command_bodies import Settle
+from coord.core.state.queue_index import QueueIndex
+from coord.core.state.transaction import Transaction
+from coord.core.state.znode import Znode
+from coord_client.recipes.queue._claims import Claims
+from coord_protocol.errors import Code
+from coord_protocol.queues import Settlement
+from tests.sim import scenarios
+from tests.sim.bugs.registry import bug
+from tests.sim.programs.once import CONSUMED, ONE_CLAIM
+
+
+@bug(scenarios.JOBS, "never too many believers of one lock", ONE_CLAIM, is_slow=True)
+def claim_gives_a_held_item(patch: pytest.MonkeyPatch) -> None:
+    """Two consumers work on one item."""
+
+    def always_free(znodes: Mapping[str, Znode], path: str) -> tuple[int, int, str] | None:
+        return (0, znodes[path].czxid, path) if path in znodes else None
+
+    patch.setattr(queue_index, "_place_of", always_free)
+
+
+@bug(scenarios.JOBS, CONSUMED, is_slow=True)
+def failed_item_is_deleted(patch: pytest.MonkeyPatch) -> None:
+    """An item is lost if its consumer fails."""
+    settle = queue_operations.settle
+
+    def always_consume(transaction: Transaction, claim_path: str, request: Settle) -> Code | None:
+        return settle(transaction, claim_path, Settle(Settlement.CONSUME, 0, ""))
+
+    patch.setattr(queue_operations, "settle", always_consume)
+
+
+@bug(scenarios.MAIL, CONSUMED, is_slow=True)
+def consumed_item_returns_once(patch: pytest.MonkeyPatch) -> None:
+    """An item is consumed twice."""
+    settle = queue_operations.settle
+
+    def retry_first(transaction: Transaction, claim_path: str, request: Settle) -> Code | None:
+        item = transaction.tree.znodes.get(claim_path.rpartition("/")[0])
+        is_first = item is not None and item.attempts == 1 and request.how is Settlement.CONSUME
+        return settle(transaction, claim_path, Settle(Settlement.RETRY, 0, "") if is_first else request)
+
+    patch.setattr(queue_operations, "settle", retry_first)
+
+
+@bug(scenarios.MAIL, CONSUMED, is_slow=True)
+def consumers_are_not_woken(patch: pytest.MonkeyPatch) -> None:
+    """Consumers sleep although an item is free."""
+    patch.setattr(ConsumerWakeups, "_wake", lambda self, directory, count: None)
+
+
+@bug(scenarios.MAIL, CONSUMED, is_slow=True)
+def delay_never_ends(patch: pytest.MonkeyPatch) -> None:
+    """A delayed item is never due."""
+    patch.setattr(QueueIndex, "_update_delay", lambda self, path, znode: None)
+    patch.setattr(Znode, "is_expired", lambda self, clock_ms: False)
+
+
+@bug(scenarios.JOBS, CONSUMED, is_slow=True)
+def claim_of_a_cancelled_take_stays(patch: pytest.MonkeyPatch) -> None:
+    """No consumer gets the item until the session of the cancelled take ends."""
+
+    async def keep(*_: object) -> None:
+        pass
+
+    patch.setattr(Claims, "_undo", keep)
