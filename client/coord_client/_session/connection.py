@@ -10,8 +10,9 @@ calls `advance_time` at `next_deadline`. `now` is the owner's monotonic clock, i
 The server ends a session if it hears nothing from the client for the session's timeout. The client relies on the
 session only until `confirmed_at` + timeout·(1 − drift), where `confirmed_at` is the time at which the last answered
 ping or handshake was *sent*. Answers to reads do not count: they prove that a server is alive, not that the leader has
-extended the session. So a ping is sent every third of the timeout, also when there are other requests. If the server is
-silent for two thirds of the timeout, the connection is closed.
+extended the session. So a ping is sent every third of the timeout, also when there are other requests. The connection
+is closed two thirds of the timeout after the last answered ping. If the server still answers other requests, that time
+counts from the next ping.
 
 A call of `advance_time` that is much too late shows that the client itself was paused, so it may not have sent its
 ping. The server then gets a little more time.
@@ -146,6 +147,7 @@ class Connection:
         self._numbers: WriteNumbers | None = None
         self._number = 0
         self._heard_at = now
+        self._confirmation_heard_at = now
         self._advanced_at = now
         self._resumed_at = -inf
         """End of the latest pause of the client for which the server got more time."""
@@ -243,7 +245,7 @@ class Connection:
             return
         if xid == PING_XID:
             if self._ping_sent_at is not None:
-                self.confirmed_at = self._ping_sent_at
+                self.confirmed_at, self._confirmation_heard_at = self._ping_sent_at, self._heard_at
                 self._ping_sent_at = None
             events.append(Pong(zxid))
             return
@@ -271,7 +273,7 @@ class Connection:
             events.append(self.handshake)
             self.close("the session has expired")
             return
-        self.phase = Phase.OPEN
+        self.phase, self._confirmation_heard_at = Phase.OPEN, self._heard_at
         self.timeout = response.timeout_ms / 1000
         is_read_only = bool(response.read_only)
         self.handshake = Connected(response.session_id, password, self.timeout, extensions, is_read_only, server)
@@ -283,7 +285,9 @@ class Connection:
     def _silent_at(self) -> float:
         since = self._heard_at
         if self._ping_sent_at is not None:
-            since = min(since, self._ping_sent_at)  # answers to other requests do not confirm the session
+            # Answers to other requests do not confirm the session. They only earn the ping more time if they arrive
+            # after it was sent. Otherwise a busy client would leave a frozen server too late to keep its locks.
+            since = self._ping_sent_at if self._heard_at > self._ping_sent_at else self._confirmation_heard_at
         return max(since + self.timeout * 2 / 3, self._resumed_at + self.timeout * PAUSE_SHARE)
 
     def is_silent(self, now: float) -> bool:

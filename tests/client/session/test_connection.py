@@ -292,6 +292,17 @@ def test_silence_for_two_thirds_of_timeout_closes_connection() -> None:
     assert "silent" in connection.closed_because
 
 
+def test_busy_client_leaves_a_frozen_server_as_early_as_an_idle_client() -> None:
+    """Its locks end at 108.1, so it needs the time until then to reach another server."""
+    connection = opened(now=100.0)
+    connection.receive(reply(-1, 1, body=WatcherEvent(3, 3, "/a").encode()), 102.9)
+    connection.advance_time(103.0)
+
+    connection.advance_time(106.0)
+
+    assert not is_open(connection)
+
+
 def test_server_gets_more_time_once_after_a_pause_of_the_client() -> None:
     connection = opened(now=100.0)
 
