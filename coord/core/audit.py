@@ -162,11 +162,11 @@ class Auditor(RequestListener, Subsystem):
     def _report(self, request: _Undecided, reply: bytes | None, zxid: int) -> None:
         """Make the records of a request, now or in later turns. `reply` is None if the outcome is unknown."""
         caller = request.caller
-        identities, name = caller.identities, ""
         session = self._machine.leases.session(caller.session)
+        identities, name = caller.identities, "" if session is None else session.name
         if session is not None and session.epoch == caller.epoch:
             # The session is more recent than the caller, which lacks an `auth` that is applied after a disconnect.
-            identities, name = session.identities, session.name
+            identities = session.identities
         audited = AuditedRequest(
             session=caller.session,
             session_name=name,

@@ -6,7 +6,14 @@ from coord.core import audit
 from coord.core.frontend.dispatcher import LONG_MULTI_BYTES
 from coord.core.frontend.operations import OPERATIONS
 from coord.core.state.acl import OPEN
-from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, JoiningMember, RaiseCountersRequest
+from coord_protocol.extensions import (
+    EXTENSIONS_VERSION,
+    ChangeMembersRequest,
+    CrdtRequest,
+    JoiningMember,
+    NameSessionRequest,
+    RaiseCountersRequest,
+)
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.records import ACL
@@ -178,3 +185,22 @@ def test_passwords_in_malformed_identities_are_not_recorded() -> None:
 
     (record,) = take_records(world)
     assert "secret" not in str(record)
+
+
+def test_write_that_a_reconnect_has_fenced_has_the_name_of_its_session() -> None:
+    world = World(3, audit=True)
+    leader = world.leader.member
+    old = world.client(leader % 3 + 1)
+    session = old.connect(version=EXTENSIONS_VERSION)
+    old.ask(OpCode.NAME_SESSION, NameSessionRequest("billing"))
+    take_records(world)
+
+    world.client(leader).greet(session.session_id, session.password)
+    for _ in range(5):  # the old member takes no turn, so it does not learn of the new connection
+        world.turn(leader)
+        world.turn((leader + 1) % 3 + 1)
+    old.request(OpCode.DELETE, DeleteRequest("/a", -1))
+    world.settle()
+
+    [record] = [each for each in take_records(world) if each["operation"] == "delete"]
+    assert (record["result"], record["session_name"]) == ("session_moved", "billing")
