@@ -22,8 +22,8 @@ from tests.sim.programs.once import CONSUMED, ONE_CLAIM
 def claim_gives_a_held_item(patch: pytest.MonkeyPatch) -> None:
     """Two consumers work on one item."""
 
-    def always_free(znodes: Mapping[str, Znode], path: str) -> tuple[int, int, str] | None:
-        return (0, znodes[path].czxid, path) if path in znodes else None
+    def always_free(znodes: Mapping[str, Znode], path: str) -> tuple[int, int, str, bool] | None:
+        return (0, znodes[path].czxid, path, True) if path in znodes else None
 
     patch.setattr(queue_index, "_place_of", always_free)
 

@@ -99,7 +99,12 @@ def reader_skips_truncated_entries(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.RESTORED_LOGS, "a log has no gaps", is_slow=True)
 def restore_skips_sequence_numbers_of_a_log(patch: pytest.MonkeyPatch) -> None:
     """In a restored cluster, no reader gets beyond the saved entries."""
+
+    async def accept(*_: object) -> None:
+        """Switch off the recipe's own check, so that the simulator's check must find the bug."""
+
     patch.setattr(restore, "GAPLESS", ".unused")
+    patch.setattr(Appender, "_require_whole", accept)
 
 
 # -- the state machine
