@@ -34,7 +34,10 @@ SAME: Final = "a write has the outcome that the log had"
 PLAIN_REGISTER: Final = "/i-register"
 """The CRDT register that clients write with setData. Only such a write may have an unknown outcome."""
 
-_is_in_crdt: Final = re.compile(r"/(s|t|i-max|i-register)(/|$)").match
+_REGISTERS: Final = (PLAIN_REGISTER, "/v")
+"""The CRDT registers of all workloads. A lost reply leaves the outcome of a write to a register unknown."""
+
+_is_in_crdt: Final = re.compile(r"/(s|t|v|i-max|i-register)(/|$)").match
 
 
 class _Applied(NamedTuple):
@@ -144,8 +147,8 @@ class ExactlyOnce:
                 raise Violation(SAME, f"{sent} has {request.zxid, request.err, request.frame}; the log has {applied}")
         else:
             self._without_effect.append(sent)
-            if request.err == Code.REQUEST_TIMEOUT and _path_of(request) != PLAIN_REGISTER:
-                raise Violation(KNOWN, f"{sent} is answered with REQUEST_TIMEOUT")
+            if request.err == Code.REQUEST_TIMEOUT and _path_of(request) not in _REGISTERS:
+                raise Violation(KNOWN, f"{sent} of {_path_of(request)} is answered with REQUEST_TIMEOUT")
             if request.state is RequestState.ANSWERED and not request.err and not _is_in_crdt(_path_of(request)):
                 raise Violation(SAME, f"{sent} has succeeded at {request.zxid}, and is not in the log")
 
