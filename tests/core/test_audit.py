@@ -5,6 +5,7 @@ import pytest
 from coord.core import audit
 from coord.core.frontend.dispatcher import LONG_MULTI_BYTES
 from coord.core.frontend.operations import OPERATIONS
+from coord.core.raft.types import MemberId
 from coord.core.state.acl import OPEN
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
@@ -198,7 +199,7 @@ def test_write_that_a_reconnect_has_fenced_has_the_name_of_its_session() -> None
     world.client(leader).greet(session.session_id, session.password)
     for _ in range(5):  # the old member takes no turn, so it does not learn of the new connection
         world.turn(leader)
-        world.turn((leader + 1) % 3 + 1)
+        world.turn(MemberId((leader + 1) % 3 + 1))
     old.request(OpCode.DELETE, DeleteRequest("/a", -1))
     world.settle()
 
