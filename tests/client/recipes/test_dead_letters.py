@@ -132,6 +132,21 @@ async def test_dead_letter_that_was_given_back_repeatedly_is_requeued(autojump_c
         assert await queue.size() == 1
 
 
+async def test_failing_consumer_of_the_dead_letters_pauses(autojump_clock: object) -> None:
+    """Each take reads the attribute `dead_letters` again, and the consumer's failures still add up."""
+    async with client_of(InlineServer()) as client:
+        queue, seconds = Queue(client, "/jobs"), []
+        await queue.dead_letters.put_all([b"bad"] * 20)
+
+        for _ in range(6):
+            async with queue.dead_letters.take() as item:
+                seconds.append(int(anyio.current_time()))
+                item.give_back()
+
+        assert seconds == [0, 0, 0, 1, 1, 4]
+        assert queue.dead_letters is queue.dead_letters
+
+
 async def test_requeued_dead_letters_get_all_attempts_behind_the_other_items(autojump_clock: object) -> None:
     async with client_of(InlineServer()) as client:
         queue = Queue(client, "/jobs", max_attempts=2, retry_delay=0)

@@ -10,6 +10,7 @@ import pytest
 import trio.testing
 
 from coord_client import Client, Create, Delete, Set
+from coord_client._session import poison_requests
 from coord_client.recipes import Counter
 from coord_protocol.errors import (
     BadVersion,
@@ -356,3 +357,30 @@ async def test_idle_client_acknowledges_only_large_outcomes() -> None:
 
         assert len(server.sessions[client.session_id].outcomes) == 0
         assert server.count(OpCode.RECALL) == 1
+
+
+@on_both_backends
+async def test_write_is_not_sent_if_its_session_expires_during_the_pause_after_repeated_losses() -> None:
+    """Only ZooKeeper loses writes: coord's servers remember their outcomes."""
+
+    async def expire_during_pause() -> None:
+        await anyio.wait_all_tasks_blocked()
+        server.expire(client.session_id)
+
+    server = InlineServer(extensions=False)
+    async with client_of(server) as client, anyio.create_task_group() as tasks:
+        for _ in range(poison_requests.LOSSES_TO_PAUSE):
+            server.on_request = Once(Action.CUT_BEFORE, OpCode.CREATE2)
+            with pytest.raises(ConnectionLost):
+                await client.create("/a")
+        await client.sync()
+
+        tasks.start_soon(expire_during_pause)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(poison_requests, "LONGEST_PAUSE", 60.0)  # the client learns of the expiry within the pause
+            with pytest.raises(SessionExpired) as raised:
+                await client.create("/a")
+        await anyio.sleep(10)
+
+        assert raised.value.definite
+        assert server.count(OpCode.CREATE2) == poison_requests.LOSSES_TO_PAUSE
