@@ -69,7 +69,7 @@ def run(servers: str, directory: str, *, is_fenced: bool) -> int:
         connection.execute(FENCES_TABLE)
         connection.execute("CREATE TABLE accounts (balance INTEGER)")
         connection.execute("INSERT INTO accounts VALUES (100)")
-    path = f"/bank/{os.urandom(8).hex()}"
+    path = f"/fenced-account/{os.urandom(8).hex()}"
     command = [sys.executable, __file__, "--servers", servers, "--database", database, "--path", path]
     command += ["--fenced"] if is_fenced else []
     first = subprocess.Popen([*command, "--teller", "first"])

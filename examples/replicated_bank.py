@@ -1,65 +1,65 @@
 """A bank whose accounts are the same in every process. Run these commands in any order, also at the same time:
 
     python examples/replicated_bank.py deposit ann 5
-    python examples/replicated_bank.py withdraw bob 1000
-    python examples/replicated_bank.py withdraw ann 2
+    python examples/replicated_bank.py transfer bob 1000 --to ann
+    python examples/replicated_bank.py transfer ann 2 --to bob
 
-No account is ever overdrawn, although the program takes no lock: all processes apply the commands in the same order.
+No account is ever overdrawn, although the program takes no lock: each update is a transaction. Each account is a znode,
+so `coord history /bank --recursive` lists all changes.
 """
 
 import argparse
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 import anyio
 
 from coord_client import connect
+from coord_client.recipes import Draft
 
 
 @dataclass
-class Deposit:
-    account: str
-    amount: int
-
-
-@dataclass
-class Withdraw:
-    account: str
-    amount: int
+class Account:
+    balance: int = 0
 
 
 class Overdrawn(Exception):
-    """The account has less money than a command withdraws."""
+    """The account has less money than a transfer takes."""
 
 
-@dataclass
-class Bank:
-    balances: dict[str, int] = field(default_factory=dict)
-
-    def apply(self, command: Deposit | Withdraw) -> int:
-        """Change an account, and return its new balance."""
-        balance = self.balances.get(command.account, 0)
-        change = command.amount if isinstance(command, Deposit) else -command.amount
-        if balance + change < 0:  # check before the change: an exception does not undo anything
-            raise Overdrawn(f"{command.account} has only {balance}")
-        self.balances[command.account] = balance + change
-        return balance + change
+def deposit(draft: Draft[Account], name: str, amount: int) -> int:
+    """Add `amount`, which may be negative, to an account. Return the new balance."""
+    account = draft.setdefault(name, Account())
+    account.balance += amount
+    if account.balance < 0:  # the exception discards all changes of the update
+        raise Overdrawn(f"{name} has only {account.balance - amount}")
+    return account.balance
 
 
-async def main(servers: str, action: str, account: str, amount: int) -> None:
-    command = Deposit(account, amount) if action == "deposit" else Withdraw(account, amount)
-    async with connect(servers) as client, client.replicated("/bank", Bank) as bank:
+def transfer(draft: Draft[Account], source: str, target: str, amount: int) -> int:
+    """Move money between two accounts. Return the new balance of `source`."""
+    deposit(draft, target, amount)
+    return deposit(draft, source, -amount)
+
+
+async def main(servers: str, action: str, name: str, amount: int, target: str) -> None:
+    async with connect(servers) as client, client.replicated("/bank", Account) as accounts:
         try:
-            print(account, "has", await bank.submit(command))
+            if action == "deposit":
+                balance = await accounts.update(lambda draft: deposit(draft, name, amount))
+            else:
+                balance = await accounts.update(lambda draft: transfer(draft, name, target, amount))
+            print(name, "has", balance)
         except Overdrawn as error:
             print("refused:", error)
-        print("all accounts:", bank.state.balances)
+        print("all accounts:", dict(accounts.items()))
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
-    parser.add_argument("action", choices=["deposit", "withdraw"])
+    parser.add_argument("action", choices=["deposit", "transfer"])
     parser.add_argument("account")
     parser.add_argument("amount", type=int)
+    parser.add_argument("--to", default="savings", help="the account that receives a transfer")
     parser.add_argument("--servers", default="127.0.0.1:2181", help="host:port,host:port")
     given = parser.parse_args()
-    anyio.run(main, given.servers, given.action, given.account, given.amount)
+    anyio.run(main, given.servers, given.action, given.account, given.amount, given.to)

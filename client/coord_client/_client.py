@@ -13,9 +13,8 @@ them.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from coord_client._admin.admin import Admin
 from coord_client._history.pages import HistoryReader
@@ -32,10 +31,12 @@ from coord_client.recipes.once import once_per
 from coord_protocol.records import ACL
 
 if TYPE_CHECKING:
-    from coord_client.recipes.codec import Codec
-    from coord_client.recipes.replicated._replica import Replicated
+    from cattrs import Converter
 
-S = TypeVar("S")
+    from coord_client.recipes.replicated._mapping import Replicated
+    from coord_client.recipes.replicated._value import ReplicatedValue
+
+V = TypeVar("V")
 
 
 class Client(BaseClient):
@@ -112,37 +113,46 @@ class Client(BaseClient):
         """
         return once_per(self, path, interval, wait=wait, timeout=timeout)
 
+    @overload
     def replicated(
-        self,
-        path: str,
-        initial: Callable[[], S],
-        *,
-        commands: Codec[Any] | None = None,
-        snapshots: Codec[S] | None = None,
-        snapshot_bytes: int = 1024 * 1024,
-        version: int = 0,
-    ) -> AbstractAsyncContextManager[Replicated[S]]:
-        """Open a replicated state machine: `async with client.replicated("/bank", Bank) as bank: …`.
+        self, path: str, kind: type[V], *, converter: Converter | None = ...
+    ) -> AbstractAsyncContextManager[Replicated[V]]: ...
+    @overload
+    def replicated(
+        self, path: str, kind: object = ..., *, converter: Converter | None = ...
+    ) -> AbstractAsyncContextManager[Replicated[Any]]: ...
+    def replicated(
+        self, path: str, kind: object = Any, *, converter: Converter | None = None
+    ) -> AbstractAsyncContextManager[Replicated[Any]]:
+        """Open a replicated mapping: `async with client.replicated("/bank", Account) as accounts: …`; see
+        `coord_client.recipes.replicated`.
 
-        The log and the snapshots are stored below `path`. `initial` is a class with a method `apply(command)`, or a
-        function that returns such an object. It creates the state before the first command.
-        `coord_client.recipes.replicated` has the rules for `apply`. The scope begins when the state has all commands
-        that were submitted before.
+        The records are the children of `path`. The scope begins when the replica has all earlier writes.
 
-        `commands` and `snapshots` convert commands and states to bytes. By default, the annotations of `apply` and of
-        the state's fields describe them. `snapshots` must give equal states the same bytes, in all running releases.
-
-        `snapshot_bytes`: growth of the log after which a snapshot is due. Each entry counts as at least 1 KiB.
-
-        `version`: raise it only to change the effect of commands that are already in the log. A process that starts
-        does not compare its state with the state that processes of a lower version have agreed on.
-
-        Raises `TypeError` for an unsupported type, `ConnectionLost` if no server is reached, and `ReplicaStopped`. The
-        end of the scope waits for a snapshot that this replica is saving. It raises the error that has stopped the
-        replica, unless a method has raised that error already.
+        `kind` is the type of the records: a dataclass, an attrs class, a pydantic model, or a type such as `int` or
+        `list[str]`. By default, a record is any JSON value. `converter` replaces coord's own converter of cattrs, for
+        classes that need hooks. Raises `TypeError` for an unsupported type.
         """
-        from coord_client.recipes.replicated._replica import replicated  # noqa: PLC0415  (saves 25 ms at the start)
+        from coord_client.recipes.replicated._mapping import replicated  # noqa: PLC0415  (cattrs loads slowly)
 
-        return replicated(
-            self, path, initial, commands=commands, snapshots=snapshots, snapshot_bytes=snapshot_bytes, version=version
-        )
+        return replicated(self, path, kind, converter)
+
+    @overload
+    def replicated_value(
+        self, path: str, kind: type[V], *, default: V = ..., converter: Converter | None = ...
+    ) -> AbstractAsyncContextManager[ReplicatedValue[V]]: ...
+    @overload
+    def replicated_value(
+        self, path: str, kind: object, *, default: object = ..., converter: Converter | None = ...
+    ) -> AbstractAsyncContextManager[ReplicatedValue[Any]]: ...
+    def replicated_value(
+        self, path: str, kind: object, *, default: object = ..., converter: Converter | None = None
+    ) -> AbstractAsyncContextManager[ReplicatedValue[Any]]:
+        """Open one replicated object: `async with client.replicated_value("/visits", Visits) as visits: …`.
+
+        The object is stored in the child `value` of `path`. `default` is the value before the first update; without
+        that argument, it is `kind()`. `replicated` explains `kind` and `converter`.
+        """
+        from coord_client.recipes.replicated._value import replicated_value  # noqa: PLC0415  (as above)
+
+        return replicated_value(self, path, kind, default, converter)

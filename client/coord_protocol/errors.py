@@ -34,13 +34,7 @@
     ├── StaleToken                      a resource has seen the token of a newer holder
     ├── AppendConflict                  a log does not end at the position that an append has expected
     ├── LogTruncated                    the next entry of a log's reader was deleted
-    ├── ResultLost                      a command of a state machine was applied, but its result is unknown
-    ├── ReplicaStopped                  a replica of a state machine applies no more commands
-    │   ├── UnknownCommand              it cannot decode a command
-    │   ├── UnknownState                it cannot decode a snapshot
-    │   ├── CommandAborted              `apply` has raised an exception such as SystemExit
-    │   └── StateDiverged               its state is wrong
-    ├── UnsupportedState                a snapshot cannot store a value of a replicated state
+    ├── InvalidRecord                   a ValueError: a replicated record cannot be converted from or to JSON
     └── ProtocolError                   a bug on one side
         ├── LocalProtocolError          on this side: the call was invalid
         └── RemoteProtocolError         on the other side: invalid bytes
@@ -583,88 +577,15 @@ class LogTruncated(CoordError):
         """First position that the log keeps."""
 
 
-class ResultLost(CoordError):
-    """A command of a state machine was applied exactly once, but this replica does not know its result.
-
-    The replica was so far behind that it has loaded a snapshot which already contains the command.
-    """
-
-    def __init__(self, path: str, position: int) -> None:
-        super().__init__(
-            f"{path}: the command was applied at position {position}, but its result is unknown, because this replica"
-            " has continued from a later snapshot; do not submit the command again"
-        )
-        self.position = position
-        """Position of the log entry that has the command."""
-
-
-class ReplicaStopped(CoordError):
-    """A replica of a state machine applies no more commands. A command that it has sent may be applied by others."""
-
-    def __init__(self, message: str, position: int) -> None:
-        super().__init__(message)
-        self.position = position
-        """Position of the log entry that the error is about."""
-
-
-class UnknownCommand(ReplicaStopped):
-    """A replica cannot decode a command. It has applied all entries before `position`, and nothing of that entry."""
-
-    def __init__(self, path: str, position: int, offset: int, reason: str) -> None:
-        super().__init__(
-            f"{path}: this replica has stopped, because it cannot decode a command at position {position} ({reason});"
-            f" run a release that knows the command, or see `coord replicated skip {path} {position} {offset}`",
-            position,
-        )
-
-
-class UnknownState(ReplicaStopped):
-    """A replica cannot decode the snapshot at `position`, usually because a newer release has used a new field."""
-
-    def __init__(self, path: str, position: int, reason: str) -> None:
-        super().__init__(
-            f"{path}: this replica has stopped, because it cannot decode the state at position {position} ({reason});"
-            " run a release that knows all data in the state",
-            position,
-        )
-        self.reason = reason
-        """The codec's message."""
-
-
-class CommandAborted(ReplicaStopped):
-    """`apply` has raised `SystemExit`, `MemoryError` or a similar exception, which does not refuse a command."""
-
-    def __init__(self, path: str, position: int, offset: int, reason: str) -> None:
-        super().__init__(
-            f"{path}: this replica has stopped, because `apply` has raised {reason} at position {position}; let `apply`"
-            f" raise an ordinary exception, or see `coord replicated skip {path} {position} {offset}`",
-            position,
-        )
-
-
-class StateDiverged(ReplicaStopped):
-    """This replica had a wrong state after the entry at `position`."""
-
-    def __init__(self, path: str, position: int, field: str, reference: str) -> None:
-        super().__init__(
-            f"{path}: this replica has stopped, because its state at position {position} differs in {field} from"
-            f" {reference}",
-            position,
-        )
-        self.field = field
-        """The first field of the state that differs."""
-
-
-class UnsupportedState(CoordError):
-    """A replicated state has a value that a snapshot cannot store. The replicas continue without new snapshots."""
+class InvalidRecord(CoordError, ValueError):
+    """A replicated record cannot be decoded, or a value would not be read again as an equal value."""
 
     definite = True
 
-    def __init__(self, path: str, position: int, reason: str) -> None:
-        super().__init__(
-            f"{path}: the state at position {position} cannot be stored ({reason}); submit a command that replaces"
-            " the value, or correct the program"
-        )
+    def __init__(self, path: str, key: str, reason: str) -> None:
+        super().__init__(f"{path}: invalid record: {reason}")
+        self.key = key
+        """Key of the record."""
 
 
 class ProtocolError(CoordError):

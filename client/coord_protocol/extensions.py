@@ -34,8 +34,11 @@ read-only znode EXTENSIONS_PATH.
     1035 claim             ClaimRequest             ClaimResponse
     1036 settle            SettleRequest            no body; only in a multi
     1037 createDelayed     CreateDelayedRequest     CreateResponse; only in a multi
+    1038 checkChildren     CheckChildrenRequest     no body; only in a multi
+    1039 readChildren      ReadChildrenRequest      ChildrenData
 
-The records of recall are in `numbering.py`, and the records of the last three requests are in `queues.py`.
+The records of recall are in `numbering.py`, and the records of claim, settle and createDelayed are in
+`queues.py`.
 
 An error code from -1000 down is followed by an `ExtensionFailure`; standard opcodes never get such a code.
 """
@@ -232,6 +235,33 @@ class ChildrenRange(Record):
     is_cut: boolean
 
 
+class ReadChildrenRequest(Record):
+    """Read one page of a znode's children with their data, in descending order of their names.
+
+    `before`: the last name of the previous page, or "" for the first page. Like the history of changes, the page lacks
+    the writes to CRDT znodes that the log has not merged yet.
+    """
+
+    path: pathname
+    before: ustring
+
+
+HIDDEN_MZXID: Final = -1
+"""Value in `ChildrenData.mzxids` for a child that the client may not read."""
+
+
+class ChildrenData(Record):
+    """One page of children: their `names`, their `data`, and the `Stat.mzxid` of each child.
+
+    A child that the client may not read has no data, and the mzxid -1.
+    """
+
+    names: list[ustring]
+    data: list[buffer]
+    mzxids: list[int64]
+    has_more: boolean
+
+
 class ConnectExtension(Record):
     """Follows the `ConnectResponse` in its frame, also if the session has expired.
 
@@ -276,6 +306,29 @@ class RaiseCountersRequest(Record):
     path: pathname
     version: int32
     creates: int64
+
+
+ANY_ZXID: Final = -1
+"""Value of `CheckChildrenRequest.pzxid` that matches each zxid."""
+
+MAX_CHECKED_CHILDREN: Final = 64
+"""Maximum number of names in one `CheckChildrenRequest`. A server pauses only between the operations of a multi."""
+
+
+class CheckChildrenRequest(Record):
+    """Check that children of the znode `path` are unchanged. This is an operation of a multi.
+
+    `mzxids`: the `Stat.mzxid` of the child with each of the `names`. Unlike a version, it also changes if the child is
+    deleted and created again. `pzxid`: the znode's own `Stat.pzxid`, which changes if any child is created or deleted;
+    -1 for any. A missing znode has the zxids 0.
+
+    The error is BadVersion. The client needs READ on the znode, and on the named children.
+    """
+
+    path: pathname
+    pzxid: int64
+    names: list[ustring]
+    mzxids: list[int64]
 
 
 class EnsurePathRequest(Record):

@@ -16,7 +16,13 @@ from struct import Struct
 from typing import Final
 
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import AddRequest, AddResponse, EnsurePathRequest, RaiseCountersRequest
+from coord_protocol.extensions import (
+    AddRequest,
+    AddResponse,
+    CheckChildrenRequest,
+    EnsurePathRequest,
+    RaiseCountersRequest,
+)
 from coord_protocol.jute import Record
 from coord_protocol.queues import CreateDelayedRequest, SettleRequest
 from coord_protocol.requests import (
@@ -56,6 +62,7 @@ _WRITES: Final[dict[int, tuple[OpCode, type[Record]]]] = {
         (OpCode.ADD, AddRequest),
         (OpCode.SETTLE, SettleRequest),
         (OpCode.CREATE_DELAYED, CreateDelayedRequest),
+        (OpCode.CHECK_CHILDREN, CheckChildrenRequest),
     )
 }
 _READS: Final[dict[int, tuple[OpCode, type[Record]]]] = {
@@ -73,6 +80,7 @@ _RESULTS: Final[dict[int, type[Record] | None]] = {
     OpCode.ENSURE_PATH: None,
     OpCode.ADD: AddResponse,
     OpCode.SETTLE: None,
+    OpCode.CHECK_CHILDREN: None,
     OpCode.GET_DATA: GetDataResponse,
     OpCode.GET_CHILDREN: GetChildrenResponse,
 }

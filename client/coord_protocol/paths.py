@@ -100,7 +100,8 @@ def join(parent: str, name: str) -> str:
     >>> join("/", "a"), join("/a", "b")
     ('/a', '/a/b')
     """
-    return parent + name if parent == "/" else f"{parent}/{name}"
+    # Not an f-string: it would use the name of an enum's member, not its value.
+    return parent + name if parent == "/" else parent + "/" + name
 
 
 def with_sequence(path: str, creates: int) -> str | None:

@@ -76,6 +76,8 @@ class OpCode(IntEnum):
     CLAIM = 1035
     SETTLE = 1036
     CREATE_DELAYED = 1037
+    CHECK_CHILDREN = 1038
+    READ_CHILDREN = 1039
 
 
 class CreateMode(IntEnum):

@@ -1,7 +1,7 @@
 """The command line. The module of a command is imported only when the command is called, which keeps the start fast.
 
     servers      run a server; inspect and operate a running cluster
-    recovery     backups, data directories, and repairs of replicated state
+    recovery     backups and data directories
     znodes       read and change znodes, ACLs, policies, quotas, leases and sessions, and show their history
     subtrees     export and import a subtree as JSON
     locks        run another program while holding a lock
@@ -81,7 +81,6 @@ SECTIONS = {
     },
     "Recover": {
         "recovery": ("recovery.group:recovery", "Rebuild a cluster, repair a server, or skip a log entry."),
-        "replicated": ("recovery.replicated:replicated", "Show replicated state as JSON; skip a command."),
     },
     "Other": {
         "shell": ("shell:shell", "Run commands in one session, at a prompt or from a script."),

@@ -1,4 +1,4 @@
-"""Tests of `examples/replicated_bank.py`: it is deterministic, and faults neither lose nor repeat a deposit.
+"""Tests of `examples/replicated_bank.py`: a refused transfer changes nothing, and each transfer counts once.
 
 python -m pytest examples/testing/test_replicated_bank.py --coord-seeds 20
 """
@@ -8,35 +8,43 @@ import trio
 
 import coord
 from coord_client import Client
-from coord_client.testing import check_state_machine
-from examples.replicated_bank import Bank, Deposit, Withdraw
-
-
-def test_all_replicas_compute_the_same() -> None:
-    bank = check_state_machine(Bank, [Deposit("ann", 5), Withdraw("bob", 1000), Withdraw("ann", 2)])
-
-    assert bank.balances == {"ann": 3}
-
-
-async def deposit(client: Client, balances: list[int]) -> None:
-    async with client.replicated("/bank", Bank) as bank:
-        for _ in range(20):
-            balances.append(await bank.submit(Deposit("ann", 1)))
+from examples.replicated_bank import Account, Overdrawn, deposit, transfer
 
 
 @pytest.mark.trio
-async def test_each_deposit_counts_once(coord_world: coord.SimulatedWorld) -> None:
+async def test_refused_transfer_changes_nothing(coord_world: coord.SimulatedWorld) -> None:
+    async with (await coord_world.connect()).replicated("/bank", Account) as accounts:
+        await accounts.update(lambda draft: deposit(draft, "ann", 5))
+
+        with pytest.raises(Overdrawn):
+            await accounts.update(lambda draft: transfer(draft, "ann", "bob", 6))
+
+        await accounts.sync()
+        assert dict(accounts.items()) == {"ann": Account(5)}
+
+
+async def pay_bob(client: Client, balances: list[int]) -> None:
+    async with client.replicated("/bank", Account) as accounts:
+        for _ in range(20):
+            balances.append(await accounts.update(lambda draft: transfer(draft, "ann", "bob", 1)))
+            assert sum(account.balance for account in accounts.values()) == 60
+
+
+@pytest.mark.trio
+async def test_each_transfer_counts_once(coord_world: coord.SimulatedWorld) -> None:
     clients = [await coord_world.connect() for _ in range(3)]
     balances: list[int] = []
-    async with trio.open_nursery() as nursery:
-        for client in clients:
-            coord_world.delay(client, 0.05)  # so that a request is under way when the connection breaks
-            nursery.start_soon(deposit, client, balances)
-        for _ in range(8):
-            await trio.sleep(coord_world.random.uniform(0.3, 0.6))
-            coord_world.drop(coord_world.random.choice(clients))
-        coord_world.kill_leader()
+    async with (await coord_world.connect()).replicated("/bank", Account) as accounts:
+        await accounts.set("ann", Account(60))
+        async with trio.open_nursery() as nursery:
+            for client in clients:
+                coord_world.delay(client, 0.05)  # so that a request is under way when the connection breaks
+                nursery.start_soon(pay_bob, client, balances)
+            for _ in range(8):
+                await trio.sleep(coord_world.random.uniform(0.3, 0.6))
+                coord_world.drop(coord_world.random.choice(clients))
+            coord_world.kill_leader()
 
-    assert sorted(balances) == list(range(1, 61))
-    async with (await coord_world.connect()).replicated("/bank", Bank) as bank:
-        assert bank.state.balances == {"ann": 60}
+        await accounts.sync()
+        assert sorted(balances) == list(range(60))
+        assert dict(accounts.items()) == {"ann": Account(0), "bob": Account(60)}

@@ -58,12 +58,12 @@ class Results:
         return statistics.median(ratios) if ratios else None
 
     def rows(self, figures: Mapping[str, Figure], names: Sequence[str]) -> list[Row]:
-        """Return a row for each figure. The ratio is that of the first name to the second."""
+        """Return a row for each figure. The ratio is that of the first name to the second, if there is one."""
         return [
             Row(
                 figure,
                 {name: round(value, 3) for name in names if (value := self.median(key, name)) is not None},
-                self.ratio(key, *names[:2]),
+                self.ratio(key, *names[:2]) if len(names) > 1 else None,
             )
             for key, figure in figures.items()
         ]

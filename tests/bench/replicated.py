@@ -1,186 +1,200 @@
-"""`uv run --with pysyncobj==0.3.17 python -m tests.bench.replicated`: a replicated counter on coord and on PySyncObj.
+"""`python -m tests.bench.replicated`: measure the updates and the first load of a replicated state, in zones.
 
-Each system runs three replicas, each in a process of its own. One replica submits additions, and keeps a fixed number
-of them outstanding. The time of a measurement ends when all three replicas have applied all additions.
-
-coord's replicas use three servers, which sync each write; the submitting replica is connected to a follower. PySyncObj
-has its default settings and a journal on disk, and the submitting replica is a follower.
+Each caller transfers money between two random accounts, again and again. All clients run in this process, on asyncio.
+They are spread over the three servers, and each client has one replica.
 """
 
 import asyncio
-import multiprocessing
-import statistics
-import tempfile
-import threading
+import json
+import random
 import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
-from importlib import import_module
-from multiprocessing.connection import Connection
-from typing import Any, NamedTuple
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from dataclasses import asdict, dataclass
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
 
 import click
 
-from coord.testing.local.ports import free_ports
-from coord_client import connect
-from tests.bench.compare import machine
+from coord.cli.bench.load import LoadError
+from coord_client import Create, connect
+from coord_client.recipes import Draft, Replicated
+from coord_protocol.address import Address
+from tests.bench.callers import SESSION_TIMEOUT
+from tests.bench.compare import Results, machine, publish, tell
 from tests.bench.ensembles import Ensemble
 from tests.bench.kinds import Coord
-from tests.bench.versions import leader_first
+from tests.bench.places import PLACES
+from tests.bench.recorded.report import Figure, Report
 
-OUTSTANDING = (1, 64, 4096)
-TIMEOUT = 60.0  # seconds for a replica's answer; reached only by a replica that hangs
-POLL_INTERVAL = 0.002  # seconds between two looks at a replica of PySyncObj
-
-
-class Load(NamedTuple):
-    """Tells a replica to submit additions. It answers with the counter's last value, and with each latency."""
-
-    outstanding: int
-    seconds: float
+PLACE: Final = PLACES["zones"]
+NAME: Final = "coord"
+RECORDS: Final = 100_000
+RECORDS_PER_MULTI: Final = 1000
+TICK: Final = 0.001  # seconds that the other task sleeps while a replica loads
 
 
 @dataclass
-class Counter:
-    value: int = 0
-
-    def apply(self, amount: int) -> int:
-        self.value += amount
-        return self.value
+class Account:
+    balance: int = 0
+    sent: int = 0
+    """Number of transfers from this account."""
 
 
-def coord_replica(pipe: Connection, address: str) -> None:
-    """Serve the benchmark's messages: a `Load`, or a value that the counter must reach."""
+class Bank(NamedTuple):
+    """The size of one measurement of transfers."""
 
-    async def add_until(counter: Any, end: float, latencies: list[float]) -> None:
-        while (begin := time.monotonic()) < end:
-            await counter.submit(1)
-            latencies.append(time.monotonic() - begin)
+    accounts: int
+    clients: int
+    callers: int
+    """Number of concurrent callers of each client."""
 
-    async def serve() -> None:
-        async with connect(address) as client, client.replicated("/counter", Counter) as counter:
-            pipe.send(True)
-            while True:
-                message = await asyncio.to_thread(pipe.recv)
-                latencies: list[float] = []
-                if isinstance(message, Load):
-                    end = time.monotonic() + message.seconds
-                    await asyncio.gather(*(add_until(counter, end, latencies) for _ in range(message.outstanding)))
-                else:
-                    await counter.sync()
-                    assert counter.state.value == message
-                pipe.send((counter.state.value, latencies))
-
-    asyncio.run(serve())
+    @property
+    def figures(self) -> tuple[Figure, Figure]:
+        """The figures for the results of `measure_transfers`."""
+        size = f"{self.accounts:,} accounts, {self.clients} × {self.callers}"
+        return Figure(f"{size}: transfers/s"), Figure(f"{size}: slowest transfer", "ms")
 
 
-def pysyncobj_replica(pipe: Connection, own: str, others: list[str], journal: str) -> None:
-    """Serve the same messages as `coord_replica`. The first answer says whether this replica is a follower."""
-    pysyncobj = import_module("pysyncobj")
-    counter = import_module("pysyncobj.batteries").ReplCounter()
-    replica = pysyncobj.SyncObj(own, others, pysyncobj.SyncObjConf(journalFile=journal), consumers=[counter])
-    counter.add(0, sync=True, timeout=TIMEOUT)
-    pipe.send(replica.getStatus()["leader"].address != own)
-    while True:
-        message = pipe.recv()
-        latencies: list[float] = []
-        if isinstance(message, Load):
-            _add_with_callbacks(counter, message, latencies)
-        else:
-            while counter.get() < message:
-                time.sleep(POLL_INTERVAL)
-        pipe.send((counter.get(), latencies))
+BANKS: Final = (Bank(10_000, 3, 1), Bank(10_000, 3, 20), Bank(2, 3, 1), Bank(2, 3, 20), Bank(2, 10, 1))
 
 
-def _add_with_callbacks(counter: Any, load: Load, latencies: list[float]) -> None:
-    end, finished = time.monotonic() + load.seconds, threading.Semaphore(0)
-
-    def add() -> None:
-        def on_result(_: object, error: int) -> None:
-            if not error:
-                latencies.append(time.monotonic() - begin)
-            add()
-
-        if (begin := time.monotonic()) < end:
-            counter.add(1, callback=on_result)
-        else:
-            finished.release()
-
-    for _ in range(load.outstanding):
-        add()
-    for _ in range(load.outstanding):
-        assert finished.acquire(timeout=TIMEOUT), "an addition has no result"
+def _load_figures(records: int) -> tuple[Figure, Figure]:
+    """Return the figures for the results of `measure_load`."""
+    size = f"{records:,} records"
+    return Figure(f"{size}: time to load", "s"), Figure(f"{size}: longest delay of another task", "ms")
 
 
-def receive(pipe: Connection) -> Any:
-    if not pipe.poll(TIMEOUT):
-        raise click.ClickException(f"a replica has not answered in {TIMEOUT:g} s")
-    return pipe.recv()
+def figures(banks: Sequence[Bank], records: int) -> dict[str, Figure]:
+    """Return the figures of `measure` by their titles."""
+    in_order = [*(figure for bank in banks for figure in bank.figures), *_load_figures(records)]
+    return {figure.title: figure for figure in in_order}
 
 
-@contextmanager
-def replicas(serve: Callable[..., None], arguments: list[tuple[Any, ...]]) -> Iterator[list[Connection]]:
-    """Run one process for each tuple of arguments. Yield their pipes; the first pipe is a follower's."""
-    context, pipes = multiprocessing.get_context("spawn"), []
-    with ExitStack() as stack:
-        for each in arguments:
-            ours, theirs = context.Pipe()
-            process = context.Process(target=serve, args=(theirs, *each))
-            process.start()
-            theirs.close()  # so that the end of the process ends each wait for it
-            stack.callback(process.join)
-            stack.callback(process.kill)
-            pipes.append(ours)
-        yield sorted(pipes, key=lambda pipe: not receive(pipe))
+FIGURES: Final = figures(BANKS, RECORDS)
 
 
-@contextmanager
-def on_coord() -> Iterator[list[Connection]]:
-    with Ensemble(Coord()) as ensemble:
+@click.command(context_settings={"show_default": True})
+@click.option("--rounds", type=click.IntRange(1, 20), default=3, help="Number of rounds of each measurement.")
+@click.option("--duration", type=click.FloatRange(0.1, 10), default=3.0, help="Seconds per measurement of transfers.")
+@click.option(
+    "--data", type=click.Path(dir_okay=False, path_type=Path), help="Also write the results to this file, as JSON."
+)
+def main(*, rounds: int, duration: float, data: Path | None) -> None:
+    """Measure transfers between 10,000 accounts and between 2 accounts, and the load of 100,000 records.
+
+    Needs Debian's package `gcc`. Takes a little over a minute. The machine should have nothing else to do.
+    """
+    try:
+        results = measure(BANKS, RECORDS, rounds, duration)
+    except LoadError as error:
+        raise click.ClickException(str(error)) from None
+    command = f"python -m tests.bench.replicated --rounds {rounds} --duration {duration:g}"
+    publish(
+        Report(command, [f"Medians of {rounds} rounds.", f"{machine()}."], [NAME], results.rows(FIGURES, [NAME])), data
+    )
+
+
+def measure(banks: Sequence[Bank], records: int, rounds: int, duration: float) -> Results:
+    """Measure the transfers of each bank, and then the load of `records` records. Raises `LoadError`."""
+    results = Results()
+
+    def add(pair: Sequence[Figure], values: Sequence[float]) -> None:
+        for figure, value in zip(pair, values, strict=True):
+            results.add(figure.title, NAME, value)
+            tell(f"{figure.title}: {figure.shown(value)}")
+
+    with Ensemble(Coord(), place=PLACE) as ensemble:
         ensemble.start()
         ensemble.await_all()
-        with replicas(coord_replica, [(str(address),) for address in reversed(leader_first(ensemble))]) as pipes:
-            yield pipes
+        addresses = ensemble.addresses
+        for number, bank in enumerate(banks):
+            path = f"/bank-{number}"
+            asyncio.run(fill(addresses[0], path, bank.accounts))
+            for _ in range(rounds):
+                add(bank.figures, asyncio.run(measure_transfers(addresses, path, bank, duration)))
+        asyncio.run(fill(addresses[0], "/large", records))
+        for number in range(rounds):
+            add(
+                _load_figures(records), asyncio.run(measure_load(addresses[number % len(addresses)], "/large", records))
+            )
+    return results
 
 
-@contextmanager
-def on_pysyncobj() -> Iterator[list[Connection]]:
-    addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
-    with tempfile.TemporaryDirectory() as directory:
-        arguments = [(own, [one for one in addresses if one != own], f"{directory}/{own[-5:]}") for own in addresses]
-        with replicas(pysyncobj_replica, arguments) as pipes:
-            yield pipes
+async def fill(address: Address, path: str, accounts: int) -> None:
+    """Create empty accounts. Their keys are the numbers from 0."""
+    data = json.dumps(asdict(Account()), separators=(",", ":")).encode()
+    async with connect(str(address), session_timeout=SESSION_TIMEOUT) as client:
+        await client.create(path)
+        for first in range(0, accounts, RECORDS_PER_MULTI):
+            keys = range(first, min(first + RECORDS_PER_MULTI, accounts))
+            await client.multi([Create(f"{path}/{key}", data) for key in keys])
 
 
-def measure(pipes: list[Connection], load: Load) -> tuple[float, float]:
-    """Return the additions per second, and their median latency in seconds."""
-    begin = time.monotonic()
-    pipes[0].send(load)
-    value, latencies = receive(pipes[0])
-    for pipe in pipes[1:]:
-        pipe.send(value)
-        receive(pipe)
-    return len(latencies) / (time.monotonic() - begin), statistics.median(latencies)
+def transfer(source: str, target: str, draft: Draft[Account]) -> None:
+    draft[source].balance -= 1
+    draft[source].sent += 1
+    draft[target].balance += 1
 
 
-@click.command()
-@click.option("--rounds", type=click.IntRange(1, 100), default=3, show_default=True, help="Measurements of each load.")
-@click.option("--duration", type=click.FloatRange(1, 30), default=3.0, show_default=True, help="Seconds of each.")
-def main(*, rounds: int, duration: float) -> None:
-    """Compare coord's replicated state machine with PySyncObj."""
-    systems = {"coord": on_coord, "PySyncObj": on_pysyncobj}
-    measured: dict[tuple[int, str], list[tuple[float, float]]] = {}
-    for _ in range(rounds):
-        for name, start in systems.items():
-            with start() as pipes:
-                for outstanding in OUTSTANDING:
-                    measured.setdefault((outstanding, name), []).append(measure(pipes, Load(outstanding, duration)))
-    click.echo("| outstanding commands | system | commands per second | median latency in ms |\n|---|---|---|---|")
-    for (outstanding, name), figures in sorted(measured.items()):
-        rate, latency = map(statistics.median, zip(*figures, strict=True))
-        click.echo(f"| {outstanding} | {name} | {rate:,.0f} | {latency * 1000:.1f} |")
-    click.echo(f"\nMedians of {rounds} interleaved rounds; {machine()}.")
+async def measure_transfers(
+    addresses: Sequence[Address], path: str, bank: Bank, duration: float
+) -> tuple[float, float]:
+    """Return the transfers per second, and the milliseconds of the slowest transfer. Raises `LoadError`."""
+    latencies: list[float] = []
+
+    async def call(replica: Replicated[Account], end: float) -> None:
+        while (called := time.perf_counter()) < end:
+            source, target = random.sample(range(bank.accounts), 2)
+            await replica.update(partial(transfer, str(source), str(target)))
+            latencies.append(time.perf_counter() - called)
+
+    async with AsyncExitStack() as stack:
+        replicas = []
+        for number in range(bank.clients):
+            address = addresses[number % len(addresses)]
+            client = await stack.enter_async_context(connect(str(address), session_timeout=SESSION_TIMEOUT))
+            replicas.append(await stack.enter_async_context(client.replicated(path, Account)))
+        earlier, began = await count_transfers(replicas[0]), time.perf_counter()
+        await asyncio.gather(*(call(replica, began + duration) for replica in replicas for _ in range(bank.callers)))
+        seconds = time.perf_counter() - began
+        for replica in replicas:
+            if (count := await count_transfers(replica) - earlier) != len(latencies):
+                raise LoadError(f"{path}: a replica shows {count} transfers, but {len(latencies)} have returned")
+    return len(latencies) / seconds, 1000 * max(latencies)
+
+
+async def count_transfers(replica: Replicated[Account]) -> int:
+    """Return the number of all transfers so far. Raises `LoadError` unless the sum of the balances is 0."""
+    await replica.sync()
+    accounts = list(replica.values())
+    if total := sum(account.balance for account in accounts):
+        raise LoadError(f"the sum of the balances is {total}, not 0")
+    return sum(account.sent for account in accounts)
+
+
+async def measure_load(address: Address, path: str, records: int) -> tuple[float, float]:
+    """Return the seconds to open a replica, and the longest delay of another task in ms. Raises `LoadError`."""
+    delays: list[float] = []
+    is_loaded = False
+
+    async def tick() -> None:
+        while not is_loaded:
+            due = time.perf_counter() + TICK
+            await asyncio.sleep(TICK)
+            delays.append(time.perf_counter() - due)
+
+    async with connect(str(address), session_timeout=SESSION_TIMEOUT) as client:
+        ticking = asyncio.create_task(tick())
+        await client.sync()  # the other task starts meanwhile
+        began = time.perf_counter()
+        async with client.replicated(path, Account) as replica:
+            seconds, is_loaded = time.perf_counter() - began, True
+            await ticking
+            if len(replica) != records:
+                raise LoadError(f"{path}: the replica has {len(replica)} of {records} records")
+    return seconds, 1000 * max(delays)
 
 
 if __name__ == "__main__":

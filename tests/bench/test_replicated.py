@@ -1,24 +1,26 @@
-"""Short runs of the benchmarks of the replicated state machine."""
+"""The benchmark of replicated state."""
 
 import pytest
 
-from tests.bench import large_state
-from tests.bench.replicated import Load, measure, on_coord
-
-pytestmark = [pytest.mark.slow, pytest.mark.e2e]
+from tests.bench.recorded.__main__ import recorded
+from tests.bench.replicated import FIGURES, NAME, PLACE, Bank, figures, measure
 
 
-def test_counter_is_measured_on_coord() -> None:
-    with on_coord() as pipes:
-        rate, latency = measure(pipes, Load(outstanding=8, seconds=0.3))
+@pytest.mark.slow
+@pytest.mark.e2e
+@pytest.mark.needs("gcc")
+def test_each_transfer_waits_for_a_replicated_commit() -> None:
+    """Faster transfers mean that the delays are missing, or that an update returns before its commit."""
+    bank, records = Bank(accounts=2, clients=3, callers=1), 1500
 
-    assert rate > 0
-    assert latency > 0
+    results = measure([bank], records, rounds=1, duration=0.5)
+
+    rate, slowest, load, delay = (row.medians[NAME] for row in results.rows(figures([bank], records), [NAME]))
+    assert 0 < rate <= bank.clients * 1000 / PLACE.added.write_ms
+    assert slowest >= PLACE.added.write_ms
+    assert load > 0
+    assert delay > 0
 
 
-def test_each_phase_of_a_large_state_is_measured() -> None:
-    rows = list(large_state.measure(records=2200))
-
-    assert {row.phase for row in rows} == {"grow", "save", "load"}
-    assert all(row.longest.wait > 0 for row in rows)
-    assert {row.replica for row in rows if row.longest.submit} == {"writer"}
+def test_each_figure_is_recorded() -> None:
+    assert [row.figure for row in recorded("replicated").rows if row.medians] == list(FIGURES.values())

@@ -67,7 +67,6 @@ WITHOUT_LISTS: Final = {
     *("restore", "verify", "migrate", "recovery rebuild", "recovery repair", "recovery skip"),  # they read files
     *("member add", "member remove", "member replace", "member move", "member transfer"),  # they read the status
     *("shell", "watch", "lock", "elect", "once"),  # they use the paths of their user's application
-    *("replicated show", "replicated skip"),  # `recovery/test_replicated.py` has their hostile data
 }
 
 

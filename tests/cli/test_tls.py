@@ -29,7 +29,6 @@ WITHOUT_CLUSTER = {
 }
 ARGUMENTS = {
     "erase-history": "--yes",
-    "replicated skip": "/a 1 0 --dry-run",
     "top": "--once --interval 0.1",
     "member add": "1 127.0.0.1:1 --no-wait",
     "member remove": "9",

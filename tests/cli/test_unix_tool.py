@@ -21,9 +21,7 @@ import pytest
 
 from coord.cli import CONNECTION_OPTIONS, main
 from coord.testing.local.ports import free_ports
-from coord_client.recipes.replicated._batches import NO_CHECKPOINT, Batch
 from coord_client.sync import connect
-from coord_client.sync.recipes import Log
 from tests.backup.building import History
 from tests.backup.zookeeper_import.sample_files import snapshot, written
 from tests.cli.commands import TEST_TIMEOUT, Ended, Shell
@@ -99,8 +97,6 @@ ROWS: Final = [
     Row("quota set /a --max-znodes 5", ""),
     Row("quota list", LONG),
     Row("quota clear {long}", ""),
-    Row("replicated show /a", LONG),
-    Row("replicated skip /a 1 0 --yes", LONG),
     Row("watch {long} --initial", LONG, -signal.SIGTERM, stop_at=f"INITIAL {LONG}"),
     Row(f"watch /a --initial {LINGERS}", "", -signal.SIGTERM, stop_at="started"),
     Row("lease list", LONG),
@@ -171,8 +167,6 @@ def lab(row: Row, coord_address: str, tmp_path: Path) -> Iterator[Lab]:
             shell.ask("policy", "set", LONG, "reads=linearizable")
         if row.line.startswith("quota"):
             shell.ask("quota", "set", LONG, "--max-znodes", "5")
-        if row.line.startswith("replicated"):
-            Log(client, "/a/log").append(Batch(b"", NO_CHECKPOINT, [LONG.encode()]).encode())
         client.create(f"{LONG}/held", ephemeral=True)
         lease = stack.enter_context(client.lease(600, name=LONG))
         yield Lab(

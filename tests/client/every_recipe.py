@@ -8,7 +8,7 @@ import anyio
 
 import coord_client.recipes
 from coord_client import Client
-from examples.replicated_bank import Bank, Deposit
+from tests.client.records import Total, add
 
 Use = Callable[[Any, Client, str], AbstractAsyncContextManager[object]]
 
@@ -23,14 +23,6 @@ async def counted(recipes: Any, client: Client, path: str) -> AsyncIterator[None
 async def barred(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
     await recipes.Barrier(client, path).create()
     yield
-
-
-@asynccontextmanager
-async def mapped(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
-    async with recipes.KeyValueMap(client, path) as entries:
-        await entries.set("one", b"1")
-        await entries.update({"two": b"2"})
-        yield
 
 
 @asynccontextmanager
@@ -62,9 +54,17 @@ async def appended(recipes: Any, client: Client, path: str) -> AsyncIterator[Non
 
 
 @asynccontextmanager
-async def submitted(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
-    async with client.replicated(path, Bank) as bank:
-        await bank.submit(Deposit("ann", 1))
+async def mapped(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    async with client.replicated(path, Total) as totals:
+        await totals.set("one", Total(1))
+        await totals.update(add(2))
+        yield
+
+
+@asynccontextmanager
+async def updated(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
+    async with client.replicated_value(path, Total) as total:
+        await total.update(add(1))
         yield
 
 
@@ -74,29 +74,28 @@ USES: Final[dict[str, Use]] = {
     "Barrier": barred,
     "Counter": counted,
     "Election": lambda recipes, client, path: recipes.Election(client, path),
-    "KeyValueMap": mapped,
     "Lock": lambda recipes, client, path: recipes.Lock(client, path),
     "Log": appended,
     "Partitioner": partitioned,
     "Party": lambda recipes, client, path: recipes.Party(client, path).join(),
     "Queue": taken,
     "ReadWriteLock": lambda recipes, client, path: recipes.ReadWriteLock(client, path).write(),
-    "Replicated": submitted,
+    "Replicated": mapped,
+    "ReplicatedValue": updated,
     "Semaphore": lambda recipes, client, path: recipes.Semaphore(client, path, 1),
     "ServiceRegistry": lambda recipes, client, path: recipes.ServiceRegistry(client, path).register(
         recipes.Service("mail")
     ),
 }
-NEED_COORD: Final = {"Counter", "Log", "Queue", "Replicated"}
+NEED_COORD: Final = {"Counter", "Log", "Queue", "Replicated", "ReplicatedValue"}
 """The uses that raise `ExtensionUnavailable` on ZooKeeper."""
 
 READERS: Final = {"ConfigCache", "TreeCache"}
 VALUES: Final = {
     "Added",
-    "Applied",
     "Codec",
-    "CommandStream",
     "Contender",
+    "Draft",
     "Held",
     "Item",
     "Leadership",
@@ -105,4 +104,6 @@ VALUES: Final = {
     "Member",
     "Partition",
     "Service",
+    "Snapshot",
+    "ValueDraft",
 }

@@ -99,11 +99,12 @@ LOOKS: Final[dict[str, Callable[[Any, Client], Awaitable[object]]]] = {
     "ConfigCache": lambda recipes, client: entered(recipes.ConfigCache(client, PATH, default=b"")),
     "Counter.value": lambda recipes, client: recipes.Counter(client, PATH).value(),
     "Election.watch_leader": lambda recipes, client: first_of(recipes.Election(client, PATH).watch_leader()),
-    "KeyValueMap": lambda recipes, client: entered(recipes.KeyValueMap(client, PATH)),
     "Lock": lambda recipes, client: entered(recipes.Lock(client, PATH)),
     "Lock.holder": lambda recipes, client: recipes.Lock(client, PATH).holder(),
     "Party.members": lambda recipes, client: recipes.Party(client, PATH).members(),
     "Queue.size": lambda recipes, client: recipes.Queue(client, parent_of(PATH)).size(),
+    "Replicated": lambda recipes, client: entered(client.replicated(PATH)),
+    "ReplicatedValue": lambda recipes, client: entered(client.replicated_value(PATH, int)),
     "Semaphore.holders": lambda recipes, client: recipes.Semaphore(client, PATH, 1).holders(),
     "ServiceRegistry.instances": lambda recipes, client: recipes.ServiceRegistry(client, "/parent").instances("mine"),
     "ServiceRegistry.watch": lambda recipes, client: first_of(recipes.ServiceRegistry(client, "/parent").watch("mine")),
@@ -118,6 +119,8 @@ async def test_read_without_rights_raises_no_auth(world: ClientWorld) -> None:
         await owner.create(PATH, make_parents=True)
         await owner.create("/parent/items")
         for name, look in LOOKS.items():
+            if name in NEED_COORD and not world.is_coord:
+                continue
             with pytest.raises(NoAuth):
                 pytest.fail(f"{name} says {await look(world.recipes, stranger)!r}")
 

@@ -9,14 +9,14 @@ import pytest
 
 from coord.server.storage import errors as storage_errors
 from coord_client import OPEN_ACL_UNSAFE
-from coord_client.recipes import ConfigCache, KeyValueMap, ServiceRegistry, TreeCache
-from coord_client.recipes.codec import JSON
+from coord_client.recipes import ConfigCache, ServiceRegistry, TreeCache
 from coord_protocol import errors
-from coord_protocol.errors import MarshallingError, NoAuth
+from coord_protocol.errors import InvalidRecord, NoAuth
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import UNREADABLE, Action, InlineServer
 from tests.client.opening import client_of
+from tests.client.records import KEY, REPLICAS, Total, add, amount_in
 
 
 def test_each_error_survives_pickle_and_copy() -> None:
@@ -36,11 +36,7 @@ async def test_caches_report_a_missing_permission_until_it_returns() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         await client.create("/app/key", b"1", make_parents=True)
-        async with (
-            TreeCache(client, "/app") as tree,
-            ConfigCache(client, "/app/key", default=b"default") as config,
-            KeyValueMap(client, "/app") as entries,
-        ):
+        async with TreeCache(client, "/app") as tree, ConfigCache(client, "/app/key", default=b"default") as config:
 
             def hide_before_read(opcode: OpCode, _: object) -> Action:
                 """The server sends no events for an unreadable znode, so the ACL changes after the event."""
@@ -52,20 +48,38 @@ async def test_caches_report_a_missing_permission_until_it_returns() -> None:
             serve, server.on_request = server.on_request, hide_before_read
             await client.set("/app/key", b"2")
             await anyio.sleep(1)
-            assert (config.value, tree.unreadable, list(entries.refused)) == (b"1", ["/app/key"], ["key"])
+            assert (config.value, tree.unreadable) == (b"1", ["/app/key"])
             assert config.refused is not None
             assert isinstance(config.refused.error, NoAuth)
             with pytest.raises(NoAuth):
                 tree.get("/app/key/below")
-            with pytest.raises(NoAuth):
-                entries.get("key")
             async with ServiceRegistry(client, "/").watch("app") as lists:
                 with pytest.raises(NoAuth):
                     await anext(lists)
 
             server.set_acl("/app/key", OPEN_ACL_UNSAFE)
             await anyio.sleep(10)
-            assert (config.value, tree.unreadable, entries["key"]) == (b"2", [], b"2")
+            assert (config.value, tree.unreadable) == (b"2", [])
+
+
+@on_both_backends
+async def test_replicas_report_a_missing_permission_until_it_returns() -> None:
+    for replica in REPLICAS.values():
+        server = InlineServer()
+        async with client_of(server) as client:
+            await client.create(f"/app/{KEY}", b'{"amount":1}', make_parents=True)
+            async with replica(client, "/app") as total:
+                server.set_acl(f"/app/{KEY}", UNREADABLE)
+                await client.set(f"/app/{KEY}", b'{"amount":2}')
+                await anyio.sleep(1)
+                with pytest.raises(NoAuth):
+                    amount_in(total)
+                with pytest.raises(NoAuth):
+                    await total.update(add(1))
+
+                server.set_acl(f"/app/{KEY}", OPEN_ACL_UNSAFE)
+                await anyio.sleep(10)
+                assert amount_in(total) == 2
 
 
 @on_both_backends
@@ -73,7 +87,10 @@ async def test_invalid_data_is_reported() -> None:
     async with client_of(InlineServer()) as client:
         await client.create("/app/key", b"{", make_parents=True)
         assert await ServiceRegistry(client, "/").refused("app") == {"key": b"{"}
-        async with KeyValueMap(client, "/app", codec=JSON) as entries:
-            assert entries.get("other") is None
-            with pytest.raises(MarshallingError, match="/app/key"):
-                entries.get("key")
+        await client.create(f"/app/{KEY}", b"{")
+        async with client.replicated("/app", Total) as totals, client.replicated_value("/app", Total) as total:
+            assert totals.get("other") is None
+            with pytest.raises(InvalidRecord, match="/app/key"):
+                totals.get("key")
+            with pytest.raises(InvalidRecord, match=f"/app/{KEY}"):
+                amount_in(total)

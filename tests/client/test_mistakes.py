@@ -1,8 +1,9 @@
 """Mistakes in the use of the client raise an error that names the remedy."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 import anyio
@@ -12,7 +13,6 @@ from coord_client import BadArguments, LocalProtocolError, NoNode, connect, sync
 from coord_client._session.host_provider import parse_hosts
 from coord_client.recipes import (
     ConfigCache,
-    KeyValueMap,
     Party,
     Queue,
     Service,
@@ -21,6 +21,7 @@ from coord_client.recipes import (
 )
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
+from tests.client.records import KEY, REPLICAS, Total, add
 
 READS: dict[Callable[[Any], Any], list[Callable[[Any], object]]] = {
     lambda client: TreeCache(client, "/app"): [
@@ -30,10 +31,6 @@ READS: dict[Callable[[Any], Any], list[Callable[[Any], object]]] = {
     lambda client: ConfigCache(client, "/app/a", default=b""): [
         *(lambda config: config.value, lambda config: config.stat),
         *(lambda config: config.version, lambda config: config.refused),
-    ],
-    lambda client: KeyValueMap(client, "/app"): [
-        *(list, len, dict, KeyValueMap.values, KeyValueMap.items, lambda entries: entries.refused),
-        *(lambda entries: entries["a"], lambda entries: entries.get("a"), lambda entries: "a" in entries),
     ],
 }
 
@@ -54,6 +51,45 @@ async def test_cache_refuses_reads_before_and_after_its_scope() -> None:
                         read(cache)
 
 
+async def test_replicas_refuse_calls_after_their_scopes() -> None:
+    async with client_of(InlineServer()) as client:
+        async with client.replicated("/app", Total) as totals, client.replicated_value("/app", Total) as total:
+            reads: list[Callable[[], object]] = [
+                *(
+                    partial(list, totals),
+                    partial(len, totals),
+                    totals.snapshot,
+                    totals.keys,
+                    totals.values,
+                    totals.items,
+                ),
+                *(lambda: totals[KEY], lambda: totals.get(KEY), lambda: KEY in totals, lambda: total.value),
+            ]
+            calls: list[Callable[[], Awaitable[object]]] = [
+                *(partial(totals.update, add(1)), partial(totals.set, KEY, Total()), partial(totals.delete, "a")),
+                *(partial(total.update, add(1)), partial(total.set, Total())),
+                *(totals.sync, total.sync, partial(totals.wait, bool), partial(total.wait, bool)),
+            ]
+            for call in calls:
+                await call()
+            for read in reads:
+                read()
+
+        for call in *calls, lambda: totals.changes().__aenter__():
+            with pytest.raises(LocalProtocolError, match="open it again"):
+                await call()
+        for read in reads:
+            with pytest.raises(LocalProtocolError, match="open it again"):
+                read()
+
+
+async def test_replicas_refuse_a_relative_path() -> None:
+    async with client_of(InlineServer()) as client:
+        for replica in REPLICAS.values():
+            with pytest.raises(BadArguments):
+                await replica(client, "app").__aenter__()
+
+
 async def test_cache_refuses_a_relative_path() -> None:
     async with client_of(InlineServer()) as client, TreeCache(client, "/app") as cache:
         with pytest.raises(BadArguments):
@@ -65,7 +101,8 @@ SCOPES: dict[str, Callable[[Any], Any]] = {
     "watch": lambda client: client.watch("/a"),
     "lease": lambda client: client.lease(),
     "once_per": lambda client: client.once_per("/a", 60),
-    "replicated": lambda client: client.replicated("/a", dict),
+    "replicated": lambda client: client.replicated("/a"),
+    "replicated_value": lambda client: client.replicated_value("/a", int),
     "watch_leader": lambda client: client.election("/a").watch_leader(),
     "join": lambda client: Party(client, "/a").join(),
     "watch_members": lambda client: Party(client, "/a").watch_members(),
@@ -109,7 +146,11 @@ def test_threads_are_told_of_a_scope_or_transaction_without_effect() -> None:
 
 
 async def test_loop_over_a_stream_after_its_scope_is_refused() -> None:
-    async with client_of(InlineServer()) as client, TreeCache(client, "/a") as cache:
+    async with (
+        client_of(InlineServer()) as client,
+        TreeCache(client, "/a") as cache,
+        client.replicated("/a") as replica,
+    ):
         with client.states() as states:
             streams: list[Any] = [states]
         for scope in (
@@ -118,6 +159,7 @@ async def test_loop_over_a_stream_after_its_scope_is_refused() -> None:
                 client.watch("/a", after="now"),
                 client.election("/a").watch_leader(),
                 cache.changes(),
+                replica.changes(),
             ),
             *(Party(client, "/a").watch_members(), ServiceRegistry(client, "/a").watch("mail")),
         ):

@@ -7,7 +7,7 @@ round trip. The clients are connected to the leader, so the way of a write from 
 import re
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager
-from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +22,6 @@ from coord_client import Client
 from coord_client.recipes import (
     Barrier,
     Counter,
-    KeyValueMap,
     Log,
     Party,
     Queue,
@@ -35,6 +34,7 @@ from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.address import Address
 from coord_protocol.records import ACL, Permission
 from tests.client.inline_server import InlineServer, Link
+from tests.client.records import REPLICAS, Total, add
 
 ROUND_TRIP = 0.2
 """Seconds from the leader to a follower and back."""
@@ -309,18 +309,6 @@ async def test_membership_and_leases(world: SimulatedWorld) -> None:
     await enter_and_leave(client.lease(10), "Lease: grant", "Lease: revoke")
 
 
-async def test_key_value_map(world: SimulatedWorld) -> None:
-    client = await connect(world)
-    await client.create("/map")
-
-    async with KeyValueMap(client, "/map") as entries:
-        for value in (b"created", b"changed"):
-            with as_promised("Key-value map: `set`"):
-                await entries.set("key", value)
-        with as_promised("Key-value map: `compare_and_set`"):
-            assert await entries.compare_and_set("key", b"changed", b"swapped")
-
-
 async def test_log(world: SimulatedWorld) -> None:
     client = await connect(world)
     await Log(client, "/log").append(b"")
@@ -331,20 +319,29 @@ async def test_log(world: SimulatedWorld) -> None:
             await log.append(b"")
 
 
-@dataclass
-class Total:
-    value: int = 0
+async def test_each_kind_of_update(world: SimulatedWorld) -> None:
+    client = await connect(world)
+    jobs = Queue(client, "/jobs")
 
-    def apply(self, command: int) -> None:
-        self.value += command
+    async with client.replicated("/a/totals", Total) as totals, client.lock("/lock") as held:
+        for update in (
+            partial(totals.set, "key", Total(1)),
+            partial(totals.set, "key", Total(2), fence=held.fence()),
+            partial(totals.update, lambda draft: draft.put(jobs, b"job")),
+            partial(totals.update, len),
+            partial(totals.delete, "key"),
+        ):
+            with as_promised("Replicated state: `update`"):
+                await update()
 
 
-async def test_replicated_state(world: SimulatedWorld) -> None:
+@pytest.mark.parametrize("kind", REPLICAS)
+async def test_replicated_state(kind: str, world: SimulatedWorld) -> None:
     client = await connect(world)
 
-    async with client.replicated("/total", Total) as total:
-        await total.submit(1)
-        with as_promised("Replicated state: `submit`"):
-            await total.submit(1)
+    async with REPLICAS[kind](client, "/total") as total:
+        for _ in range(2):  # the first update also creates the znodes
+            with as_promised("Replicated state: `update`"):
+                await total.update(add(1))
         with as_promised("Replicated state: `sync`"):
             await total.sync()

@@ -55,7 +55,8 @@ async def other_scopes(world: ClientWorld, client: Client) -> list[Any]:
         recipes.ServiceRegistry(client, "/services").watch("mail"),
         recipes.TreeCache(client, "/tree"),
         recipes.ConfigCache(client, "/config", parse=bytes, default=b""),
-        recipes.KeyValueMap(client, "/map"),
+        client.replicated("/map"),
+        client.replicated_value("/value", int),
     ]
 
 

@@ -2,7 +2,7 @@
 
 from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
-from coord_protocol.extensions import AddRequest
+from coord_protocol.extensions import ANY_ZXID, AddRequest, CheckChildrenRequest
 from coord_protocol.jute import Record
 from coord_protocol.multi import decode_multi_response, find_failure
 from coord_protocol.queues import ClaimResponse, CreateDelayedRequest
@@ -61,6 +61,14 @@ def test_operations_need_their_permissions(kind: Kind) -> None:
     assert consume(stranger, stage.root) in (Code.NO_AUTH, unless_exempt(kind, Code.NO_AUTH))
     assert {commit(stranger, each) for each in growing(stage.root)} == {unless_exempt(kind, Code.NO_AUTH)}
     assert {commit(owner, each) for each in growing(stage.root)} == {unless_exempt(kind, Code.OK)}
+
+
+def test_check_of_children_needs_the_permission_to_read(kind: Kind) -> None:
+    stage, owner, stranger = without(Permission.READ, kind)
+    check = OpCode.CHECK_CHILDREN, CheckChildrenRequest(stage.root, ANY_ZXID, ["missing"], [0])
+
+    assert commit(stranger, check) == unless_exempt(kind, Code.NO_AUTH)
+    assert commit(owner, check) == unless_exempt(kind, Code.OK)
 
 
 def test_full_quota_refuses_growth_but_no_consumer(stage: Stage, kind: Kind) -> None:

@@ -7,6 +7,7 @@ repair. All stories of one event run at the same time, against the same real ser
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -28,7 +29,6 @@ from coord_protocol.errors import (
     SessionExpired,
     WaitTimeout,
 )
-from examples.replicated_bank import Bank, Deposit
 from tests.cli.commands import Shell
 from tests.client.every_recipe import VALUES
 from tests.waiting import POLL_PAUSE, WAIT_TIMEOUT, until
@@ -207,15 +207,6 @@ async def barriers(client: Client, path: str) -> AsyncIterator[Store]:
 
 
 @asynccontextmanager
-async def key_value_map(client: Client, path: str) -> AsyncIterator[Store]:
-    async def read() -> list[int]:
-        return sorted(map(int, entries))
-
-    async with recipes.KeyValueMap(client, path) as entries:
-        yield Store(lambda digit: entries.set(str(digit), b""), read)
-
-
-@asynccontextmanager
 async def tree_cache(client: Client, path: str) -> AsyncIterator[Store]:
     async def read() -> list[int]:
         return sorted(int(each[-1]) for each in cache if each != path)
@@ -254,16 +245,28 @@ async def log(client: Client, path: str) -> AsyncIterator[Store]:
 @asynccontextmanager
 async def replicated(client: Client, path: str) -> AsyncIterator[Store]:
     async def add(digit: int) -> None:
-        await bank.submit(Deposit(str(digit), 1))
-        if digit < 3:  # the second snapshot truncates the log
-            await bank.snapshot()
+        await places.update(lambda draft: draft.update({str(digit): len(draft)}))
 
     async def read() -> list[int]:
-        await bank.sync()
-        return [int(name) for name, balance in bank.state.balances.items() for _ in range(balance)]
+        await places.sync()
+        return [int(digit) for digit, _ in sorted(places.items(), key=lambda item: item[1])]
 
-    async with client.replicated(path, Bank) as bank:
+    async with client.replicated(path, int) as places:
         yield Store(add, read)
+
+
+@dataclass
+class Digits:
+    written: list[int] = field(default_factory=list)
+
+
+@asynccontextmanager
+async def replicated_value(client: Client, path: str) -> AsyncIterator[Store]:
+    async def read() -> list[int]:
+        return digits.value.written
+
+    async with client.replicated_value(path, Digits) as digits:
+        yield Store(lambda digit: digits.update(lambda draft: draft.value.written.append(digit)), read)
 
 
 async def queueing(life: Life) -> None:
@@ -416,7 +419,6 @@ STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
     "ConfigCache": partial(storing, config_cache),
     "Counter": partial(storing, counter),
     "Election": partial(holding, recipes.Election),
-    "KeyValueMap": partial(storing, key_value_map),
     "Lock": partial(holding, recipes.Lock),
     "Log": partial(storing, log),
     "Partitioner": partitioner,
@@ -424,6 +426,7 @@ STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
     "Queue": queueing,
     "ReadWriteLock": partial(holding, lambda client, path: recipes.ReadWriteLock(client, path).write()),
     "Replicated": partial(storing, replicated),
+    "ReplicatedValue": partial(storing, replicated_value),
     "Semaphore": partial(holding, lambda client, path: recipes.Semaphore(client, path, 1)),
     "ServiceRegistry": service_registry,
     "TreeCache": partial(storing, tree_cache),

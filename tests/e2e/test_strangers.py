@@ -40,7 +40,7 @@ HTTP_PATHS: Final = {
 
 FOR_OPERATORS: Final = (
     *(OpCode.GET_DATA, OpCode.GET_CHILDREN, OpCode.CHILDREN_PAGE, OpCode.CHILDREN_RANGE, OpCode.MULTI_READ),
-    *(OpCode.STATUS, OpCode.LEASE_INFO, OpCode.LEASE_LIST, OpCode.READ_HISTORY),
+    *(OpCode.STATUS, OpCode.LEASE_INFO, OpCode.LEASE_LIST, OpCode.READ_HISTORY, OpCode.READ_CHILDREN),
 )
 """Requests that show secrets to an operator. They prove that the test's requests and its search can find one."""
 

@@ -20,7 +20,7 @@ from coord.core.raft.types import EntryBatch, Index, MemberId, Term
 from coord.core.state import commands
 from coord.core.state.admission import InvalidCommand, admit
 from coord.core.state.chain import LeaseRequest
-from coord.core.state.command_bodies import Add, Claim, Settle
+from coord.core.state.command_bodies import Add, CheckChildren, Claim, Settle
 from coord.core.state.commands import BODIES, HEAD, LIKE_CREATE, ONLY_IN_MULTI, OPCODE, CommandKind
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.machine import Machine, Origin
@@ -173,6 +173,7 @@ def made(hostile: Hostile, session: int, lease: int) -> bytes:
                 lambda: commands.delete(*issuer, path(), version()),
                 lambda: commands.set_data(*issuer, path(), data(), version()),
                 lambda: commands.check(*issuer, path(), version()),
+                lambda: commands.check_children(*issuer, path(), CheckChildren(pick([-1, 0]), {word(): number()})),
                 lambda: commands.raise_counters(*issuer, path(), version(), number()),
                 lambda: commands.add(*issuer, path(), Add(word(), word(), pick([False, True]))),
                 lambda: commands.settle(*issuer, pick([CLAIM, path()]), Settle(pick([*Settlement]), delay(), word())),

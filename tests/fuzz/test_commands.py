@@ -11,7 +11,15 @@ from coord.core.state import commands
 from coord.core.state.acl import MAX_ID_LENGTH
 from coord.core.state.admission import InvalidCommand
 from coord.core.state.chain import MAX_DURATION_MS, LeaseRequest
-from coord.core.state.command_bodies import MAX_LEASE_TTL_MS, MAX_META_BYTES, MAX_NAME_LENGTH, Add, Claim, Settle
+from coord.core.state.command_bodies import (
+    MAX_LEASE_TTL_MS,
+    MAX_META_BYTES,
+    MAX_NAME_LENGTH,
+    Add,
+    CheckChildren,
+    Claim,
+    Settle,
+)
 from coord.core.state.commands import BODIES, HEAD, CommandKind
 from coord.core.state.members import Joining, MembersChange
 from coord.core.state.znode import MAX_ZNODE_TTL_MS
@@ -153,6 +161,7 @@ def example_of(kind: int) -> bytes:
         commands.erase_history(*issuer),
         commands.recall(*issuer, 1),
         commands.add(*issuer, CLAIM, Add("1", "0", is_float=False)),
+        commands.check_children(*issuer, "/a", CheckChildren(-1, {"missing": 0})),
         commands.claim(*issuer, "/a", Claim("holder", 1000)),
         commands.settle(*issuer, CLAIM, Settle(Settlement.RETRY, 1000, "error")),
         commands.change_members(*issuer, MembersChange((Joining(MemberId(2), "b:1"),), (MEMBER,))),

@@ -5,6 +5,7 @@ from typing import Final
 from coord_protocol.extensions import (
     AddRequest,
     ChangeMembersRequest,
+    CheckChildrenRequest,
     ChildrenPageRequest,
     ChildrenRangeRequest,
     CrdtRequest,
@@ -22,6 +23,7 @@ from coord_protocol.extensions import (
     ProveRequest,
     RaiseCountersRequest,
     ReadChangesRequest,
+    ReadChildrenRequest,
     ReadHistoryRequest,
     ReadLogRequest,
     ReadSnapshotRequest,
@@ -115,6 +117,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CRDT: CrdtRequest,
     OpCode.FRESHNESS: FreshnessRequest,
     OpCode.CHILDREN_PAGE: ChildrenPageRequest,
+    OpCode.READ_CHILDREN: ReadChildrenRequest,
     OpCode.CHILDREN_RANGE: ChildrenRangeRequest,
     OpCode.RAISE_COUNTERS: RaiseCountersRequest,
     OpCode.READ_CHANGES: ReadChangesRequest,
@@ -126,11 +129,12 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CLAIM: ClaimRequest,
     OpCode.SETTLE: SettleRequest,
     OpCode.CREATE_DELAYED: CreateDelayedRequest,
+    OpCode.CHECK_CHILDREN: CheckChildrenRequest,
 }
 
 ONLY_IN_MULTI: Final = (
     *(OpCode.CHECK, OpCode.RAISE_COUNTERS, OpCode.ENSURE_PATH),
-    *(OpCode.ADD, OpCode.SETTLE, OpCode.CREATE_DELAYED),
+    *(OpCode.ADD, OpCode.SETTLE, OpCode.CREATE_DELAYED, OpCode.CHECK_CHILDREN),
 )
 """Operations that are not requests of their own."""
 

@@ -58,8 +58,9 @@ from tests.sim.generator.swarm import (
     with_workloads,
 )
 from tests.sim.programs import following, locks, once
+from tests.sim.programs.log import carry_log_over, log
 from tests.sim.programs.program import Difference, Program
-from tests.sim.programs.replication import carry_logs_over, log, replicated
+from tests.sim.programs.replicated import replicated
 from tests.sim.programs.resuming import changes
 from tests.sim.programs.stale_reads import stale_reads
 from tests.sim.programs.tally import carry_over, judge, rounds, tally, texts
@@ -306,7 +307,7 @@ class Simulation:
         )
         carry_over(self.world, self.restored.world, beginning.machine.znodes)
         carry_registers_over(self.restored.world, beginning.machine.znodes)
-        carry_logs_over(self.world, self.restored.world)
+        carry_log_over(self.world, self.restored.world)
 
     def _begin(self, number: int, name: str, workload: Workload | None = None) -> None:
         """Start a client with one of `PROGRAMS`, or with this workload."""

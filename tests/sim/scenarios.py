@@ -180,15 +180,19 @@ CACHE_MISSES_CHANGES = scenario(
 _SHORT_HISTORY = {"core.state.history.change_history.MEMORY_BYTES": 5000, "core.config.MAX_HISTORY_BYTES": 2000}
 """With a long history, the reader of a log gets even the truncated entries from its watch."""
 
-_SMALL_LOG = {"recipes.log._layout.SEGMENT_ENTRIES": 4, "recipes.replicated._snapshots.CHUNK_BYTES": 50}
+_SMALL_LOG = {"recipes.log._layout.SEGMENT_ENTRIES": 4}
 
 LOG = recipe("log").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
 LOG_RECONNECTS = recipe("log", *breaks(3, times(0.5, 0.1, 25))).but(duration=3.0, think=0.03, **LONG_SESSIONS)
-REPLICAS = recipe("replicated").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
-REPLICAS_EXPIRE = recipe("replicated", *_EXPIRIES).but(think=0.03, limits=_SMALL_LOG)
-REPLICAS_LOSE_REPLIES = recipe("replicated").but(duration=8.0, limits=_SHORT_HISTORY)
-SLOW_SNAPSHOTS = REPLICAS.but(duration=5.0, limits={"recipes.replicated._snapshots.CHUNK_BYTES": 4})
-RESTORED_LOGS = scenario("log replicated", 1.5, members=1, is_lost=True)
+RESTORED_LOGS = scenario("log log", 1.5, members=1, is_lost=True)
+
+REPLICAS = recipe("replicated").but(duration=3.0, think=0.03)
+REPLICAS_IN_SMALL_PAGES = REPLICAS.but(
+    limits={"core.frontend.handlers.changes.MAX_PAGE_BYTES": 1, "core.frontend.pages.MAX_PAGE_ITEMS": 1}
+)
+REPLICAS_IN_SHORT_HISTORY = recipe("replicated", *_EXPIRIES).but(think=0.03, limits=_SHORT_HISTORY)
+CONTENDED_REPLICAS = REPLICAS.but(workloads=("replicated",) * 5, think=0.01)
+RESTORED_REPLICAS = scenario("replicated replicated", 1.5, members=1, is_lost=True)
 
 CHANGES = recipe("changes").but(duration=3.0, think=0.04)
 CHANGES_IN_SMALL_PAGES = CHANGES.but(limits={"core.frontend.handlers.changes.MAX_PAGE_WORK": 30})

@@ -27,7 +27,7 @@ from coord.testing.sim.timing.clock import Timeline
 from coord.testing.sim.timing.scheduler import virtual_time
 from coord.testing.sim.trace import Trace
 from coord_client import Client
-from coord_client.recipes import Replicated
+from coord_client.recipes import ReplicatedValue, ValueDraft
 from tests.sim.generator.limits import applied
 
 SMALL_LIMITS = {
@@ -38,8 +38,6 @@ SMALL_LIMITS = {
     "core.config.MAX_HISTORY_BYTES": 2000,
     "core.state.leases.SPARE_DEADLINES": 1,
     "core.state.sizes.MAX_PENDING_PARENTS": 1,
-    "recipes.replicated._checkpoints.ENTRIES_BETWEEN": 1,
-    "recipes.replicated._checkpoints.KEPT_VOTES": 1,
 }
 
 CYCLES_PER_ROUND = 10
@@ -102,22 +100,23 @@ def unreachable_objects() -> Iterator[list[object]]:
 
 @dataclass
 class Total:
-    value: int = 0
-
-    def apply(self, more: int) -> None:
-        self.value += more
+    count: int = 0
 
 
-async def use_and_release(host: Host, client: Client, total: Replicated[Total], number: int) -> None:
+def add_one(draft: ValueDraft[Total]) -> None:
+    draft.value.count += 1
+
+
+async def use_and_release(host: Host, client: Client, total: ReplicatedValue[Total], number: int) -> None:
     """Use a new session, locks, a lease and watches with new paths, and leave none of them behind."""
     async with host.connect([number % 3 + 1]) as visitor, visitor.lock(f"/locks/short-{number}"):
         await visitor.exists_and_watch(f"/never/{number}")
     async with client.lock(f"/locks/long-{number}"), client.lease(2), client.watch(f"/watched-{number}"):
-        await total.submit(1)
+        await total.update(add_one)
 
 
 async def run_round(
-    cluster: SimulatedCluster, host: Host, client: Client, total: Replicated[Total], first: int
+    cluster: SimulatedCluster, host: Host, client: Client, total: ReplicatedValue[Total], first: int
 ) -> None:
     """Run the cycles from number `first` on. Then change the leader, and wait until it has deleted empty containers."""
     async with trio.open_nursery() as nursery:
@@ -136,7 +135,7 @@ async def test_memory_stops_growing_while_sessions_locks_and_leaders_change() ->
     async with (
         running(3, log_bytes=5000) as (cluster, host),
         host.connect([1, 2, 3]) as client,
-        client.replicated("/total", Total, snapshot_bytes=5000) as total,
+        client.replicated_value("/total", Total) as total,
     ):
         for first in range(0, 25 * CYCLES_PER_ROUND, CYCLES_PER_ROUND):
             await run_round(cluster, host, client, total, first)
@@ -151,7 +150,7 @@ async def test_server_needs_no_garbage_collector_to_free_memory() -> None:
     async with (
         running(3, log_bytes=5000) as (cluster, host),
         host.connect([1, 2]) as client,
-        client.replicated("/total", Total) as total,
+        client.replicated_value("/total", Total) as total,
     ):
         lagging = cluster.servers[MemberId(3)].process
         assert lagging is not None
@@ -162,7 +161,7 @@ async def test_server_needs_no_garbage_collector_to_free_memory() -> None:
             for member in (1, 2):
                 cluster.environment.links.cut(MemberId(member), MemberId(3), holds=False)
             for _ in range(30):
-                await total.submit(1)
+                await total.update(add_one)
             cluster.heal()
             await trio.sleep(3)
 

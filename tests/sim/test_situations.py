@@ -79,10 +79,6 @@ REPLICATION_SITUATIONS = {
     "append across connections": scenarios.LOG_RECONNECTS,
     "append with an unknown outcome": scenarios.LOG,
     "reader behind the start": scenarios.LOG,
-    "replica opened from a snapshot": scenarios.REPLICAS,
-    "wrong replica stopped": scenarios.REPLICAS,
-    "command consumed again": scenarios.REPLICAS,
-    "running replica loaded a snapshot": scenarios.REPLICAS_LOSE_REPLIES,
     "cluster made of what was left": scenarios.RESTORED_LOGS,
     "change set across sessions": scenarios.CHANGES_DURING_EXPIRIES,
     "watch position too old": scenarios.CHANGES_IN_SHORT_HISTORY,
@@ -93,8 +89,23 @@ REPLICATION_SITUATIONS = {
 
 @pytest.mark.ci
 @pytest.mark.parametrize("situation", REPLICATION_SITUATIONS)
-def test_logs_state_machines_and_watches_break_no_rule(situation: str) -> None:
+def test_logs_and_watches_break_no_rule(situation: str) -> None:
     REPLICATION_SITUATIONS[situation].reach(situation)
+
+
+REPLICA_SITUATIONS = {
+    "commit shared": scenarios.REPLICAS,
+    "function run again": scenarios.REPLICAS_IN_SMALL_PAGES,
+    "update across connections": scenarios.REPLICAS,
+    "update with an unknown outcome": scenarios.REPLICAS_IN_SHORT_HISTORY,
+    "cluster made of what was left": scenarios.RESTORED_REPLICAS,
+}
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("situation", REPLICA_SITUATIONS)
+def test_replicas_break_no_rule(situation: str) -> None:
+    REPLICA_SITUATIONS[situation].reach(situation)
 
 
 def test_disk_continues_with_queued_writes_after_slow_phase() -> None:

@@ -84,12 +84,20 @@ class HistoryCursor:
         if zxid > self.after:
             self.after, self._skip = zxid, 0
 
-    async def read(self, watch: Change | None = None) -> ChangesPage:
-        """Return the next page. If it is the last page, `watch` fires at the next change or when the connection ends.
+    def new_request(self, watch: Change | None = None) -> Request:
+        """Return the request for the next page. After the last page, `watch` fires at the next change, or when the
+        connection ends."""
+        record = ReadChangesRequest(
+            self._full, self._is_recursive, self.after, self._skip, self._omits_data, watch=watch is not None
+        )
+        return Request(OpCode.READ_CHANGES, record.encode(), self._full, is_repeatable=True, watch=watch)
+
+    async def read(self, request: Request | None = None) -> ChangesPage:
+        """Return the next page. `request`: the latest result of `new_request`, which may have been sent ahead.
 
         Raises `HistoryCompacted`, `HistoryChanged`, `NoAuth` and `ExtensionUnavailable`.
         """
-        return self._advance(await self._ask(self._session, watch))
+        return self._advance(await self._ask(self._session, request))
 
     async def read_elsewhere(self, others: OtherMembers) -> ChangesPage | None:
         """Return the next page from another member, or None if no other member has it."""
@@ -101,17 +109,78 @@ class HistoryCursor:
             await self._session.call(Request(OpCode.SYNC, SyncRequest(self._full).encode(), is_repeatable=True))
         return self._advance(page)
 
-    async def _ask(self, session: Session, watch: Change | None = None) -> ChangesPage:
-        record = ReadChangesRequest(
-            self._full, self._is_recursive, self.after, self._skip, self._omits_data, watch=watch is not None
-        )
-        request = Request(OpCode.READ_CHANGES, record.encode(), self._full, is_repeatable=True, watch=watch)
+    async def _ask(self, session: Session, request: Request | None = None) -> ChangesPage:
+        request = request or self.new_request()
         with self.past.pinned(self._session.chroot.to_client(self._full)):
             return ChangesPage.decode((await session.call_extension(request)).frame, ANSWER_OFFSET)
 
     def _advance(self, page: ChangesPage) -> ChangesPage:
         self.after, self._skip = page.after, page.skip
         return page
+
+
+class TransactionReader:
+    """Reads whole transactions from the history, and watches for the next one. `full` is a path on the server."""
+
+    def __init__(self, session: Session, full: str, after: int, *, is_recursive: bool) -> None:
+        self._session = session
+        self.cursor = HistoryCursor(session, full, after, is_recursive=is_recursive, omits_data=False)
+        self.unread: deque[ChangeRecord] = deque()
+        """Changes that were fetched. The next page may continue the transaction of the last change."""
+        self.next_change: Change | None = None
+        """The server's watch; None until the last page is fetched. No later change has a lower zxid than its event."""
+
+    @property
+    def is_watching(self) -> bool:
+        """Whether all changes were fetched, and the server has reported no further change."""
+        return self.next_change is not None and not self.next_change.has_fired
+
+    @property
+    def zxid(self) -> int:
+        """Zxid up to which `take_transaction` has returned all changes."""
+        if self.unread:
+            return self.unread[0].zxid - 1
+        if self.is_watching:
+            # The server sends the event of its watch before any reply that shows the change.
+            return max(self.cursor.after, self._session.last_zxid)
+        return self.cursor.after
+
+    def stop_watching(self) -> None:
+        """Cancel the server's watch, and wake the task that waits for it."""
+        if self.next_change is not None and self.is_watching:
+            self.next_change.cancel()
+            self.next_change.fire(WatchEvent(EventType.NONE, "", self._session.last_zxid + 1))
+
+    def new_request(self) -> Request:
+        """Return the request for the next page, which replaces the server's watch."""
+        self.stop_watching()
+        return self.cursor.new_request(Change())
+
+    async def fetch(self, request: Request | None = None) -> ChangesPage:
+        """Fetch the next page. `request`: the latest result of `new_request`, which may have been sent ahead."""
+        request = request or self.new_request()
+        watch, self.next_change = request.watch, None
+        assert watch is not None, "each request of this reader has a watch"
+        try:
+            page = await self.cursor.read(request)
+        except BaseException:
+            watch.cancel()
+            raise
+        self.unread += page.changes
+        if page.has_more:
+            watch.cancel()
+        else:
+            self.next_change = watch
+            watch.add_callback(lambda event: self.cursor.skip_to(event.zxid - 1))
+        return page
+
+    def take_transaction(self) -> list[ChangeRecord]:
+        """Remove and return the changes of the oldest transaction; no changes if it is not completely fetched."""
+        changes: list[ChangeRecord] = []
+        zxid = self.unread[0].zxid if self.unread else 0
+        while self.unread and self.unread[0].zxid == zxid <= self.cursor.after:
+            changes.append(self.unread.popleft())
+        return changes
 
 
 class ChangeStream(Stream[ChangeSet]):
@@ -132,38 +201,25 @@ class ChangeStream(Stream[ChangeSet]):
         self._others = others
         self._search: anyio.CancelScope | None = None
         """Scope of the latest read at another member."""
-        full = session.chroot.to_server(path)
-        self._cursor = HistoryCursor(session, full, after, is_recursive=recursive, omits_data=False)
-        self._unread: deque[ChangeRecord] = deque()
-        """Changes that were fetched. The next page may continue the transaction of the last change."""
-        self._next_change: Change | None = None
-        """The server's watch, if the last page was fetched. Its event has the lowest zxid that can be a change: the
-        zxid of the next change, or the zxid after the last known state if the watch ends without a change."""
+        self._reader = TransactionReader(session, session.chroot.to_server(path), after, is_recursive=recursive)
         self._is_closed = False
 
     @property
     def position(self) -> int:
         """A 64-bit number for `zxid` in this cluster. A new watch with `after=position` continues the iteration."""
-        return self._cursor.past.position(self.zxid)
+        return self._reader.cursor.past.position(self.zxid)
 
     @property
     def zxid(self) -> int:
         """Zxid up to which the iteration has returned all changes. Store `position`, which names the cluster too."""
-        if self._unread:
-            return self._unread[0].zxid - 1
-        if self._next_change is not None and not self._next_change.has_fired:
-            # The server sends the event of its watch before any reply that shows the change.
-            return max(self._cursor.after, self._session.last_zxid)
-        return self._cursor.after
+        return self._reader.zxid
 
     def close(self) -> None:
         """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
         self._is_closed = True
         if self._search is not None:
             self._search.cancel()
-        if self._next_change is not None and not self._next_change.has_fired:
-            self._next_change.cancel()
-            self._next_change.fire(WatchEvent(EventType.NONE, self.path, self._session.last_zxid + 1))
+        self._reader.stop_watching()
 
     def __aiter__(self) -> Self:
         if self._is_closed:
@@ -173,14 +229,13 @@ class ChangeStream(Stream[ChangeSet]):
     async def __anext__(self) -> ChangeSet:
         await anyio.lowlevel.checkpoint()
         while not self._is_closed:
-            self._cursor.past.require(self.path)
-            if self._unread and self._unread[0].zxid <= self._cursor.after:
-                return self._take_change_set()
-            if self._next_change is None:
-                await retry_forever(self._fetch_unless_closed)
+            self._reader.cursor.past.require(self.path)
+            if changes := self._reader.take_transaction():
+                return ChangeSet(changes[0].zxid, tuple(map(self._event_of, changes)), changes[0].time_ms)
+            if self._reader.next_change is not None and self._reader.is_watching:
+                await self._reader.next_change.wait()
             else:
-                await self._next_change.wait()
-                self._next_change = None
+                await retry_forever(self._fetch_unless_closed)
         raise StopAsyncIteration
 
     async def _fetch_unless_closed(self) -> None:
@@ -190,42 +245,26 @@ class ChangeStream(Stream[ChangeSet]):
     async def fetch(self) -> None:
         """Fetch the next page, without retries. The iteration does this by itself."""
         try:
-            await self._fetch_here()
+            await self._reader.fetch()
         except HistoryCompacted:
             if self._others is None or not await self._fetch_elsewhere(self._others):
                 raise
         else:
+            if self._is_closed:
+                self._reader.stop_watching()
             if self._others is not None:
                 await self._others.close()
 
     async def _fetch_elsewhere(self, others: OtherMembers) -> bool:
         """Fetch the next page from another member. Return False if no member has it."""
         with anyio.CancelScope() as self._search:
-            page = None if self._is_closed else await self._cursor.read_elsewhere(others)
+            page = None if self._is_closed else await self._reader.cursor.read_elsewhere(others)
             if page is not None:
-                self._unread += page.changes
+                self._reader.unread += page.changes
                 return True
             await others.close()
         return self._is_closed
 
-    async def _fetch_here(self) -> None:
-        watch = Change()
-        try:
-            page = await self._cursor.read(watch)
-        except BaseException:
-            watch.cancel()
-            raise
-        self._unread += page.changes
-        if page.has_more or self._is_closed:
-            watch.cancel()
-        else:
-            self._next_change = watch
-            watch.add_callback(lambda event: self._cursor.skip_to(event.zxid - 1))
-
-    def _take_change_set(self) -> ChangeSet:
-        first, events = self._unread[0], []
-        while self._unread and self._unread[0].zxid == first.zxid:
-            change = self._unread.popleft()
-            state = (None, None) if change.type == EventType.DELETED else (change.data or b"", change.stat)
-            events.append(ZnodeEvent(EventType(change.type), self._session.chroot.to_client(change.path), *state))
-        return ChangeSet(first.zxid, tuple(events), first.time_ms)
+    def _event_of(self, change: ChangeRecord) -> ZnodeEvent:
+        state = (None, None) if change.type == EventType.DELETED else (change.data or b"", change.stat)
+        return ZnodeEvent(EventType(change.type), self._session.chroot.to_client(change.path), *state)

@@ -38,8 +38,7 @@ async def commit_below(
     if not session.has_extensions:
         await session.wait_connected()
     if session.has_extensions:
-        needed = [Parent("/", mode=CreateMode.PERSISTENT), parent] if session.chroot.path else [parent]
-        return await commit(session, acl, operations, first=[_ensure(client, each) for each in needed], then=then)
+        return await commit(session, acl, operations, first=ensuring(client, parent), then=then)
     try:
         return await commit(session, acl, operations)
     except NoNode:
@@ -48,6 +47,12 @@ async def commit_below(
             with suppress(NodeExists):
                 await client.create(parent.path, parent.data)
     return await commit(session, acl, operations)
+
+
+def ensuring(client: BaseClient, parent: Parent) -> list[Extension]:
+    """Return the operations with which coord's servers create `parent` and the client's chroot, if they are missing."""
+    needed = [Parent("/", mode=CreateMode.PERSISTENT), parent] if client.session.chroot.path else [parent]
+    return [_ensure(client, each) for each in needed]
 
 
 def _ensure(client: BaseClient, parent: Parent) -> Extension:

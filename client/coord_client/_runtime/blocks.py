@@ -27,7 +27,7 @@ import anyio.lowlevel
 from coord_client._runtime.event_loop import current_task, is_cancelled_by_asyncio
 from coord_client._runtime.platform import call_in_forked_children
 from coord_client._runtime.validity import ValidityScope
-from coord_protocol.errors import LocalProtocolError
+from coord_protocol.errors import CoordError, LocalProtocolError
 
 LONGEST_CLEAN_UP: Final = 1.0  # seconds that a caller waits for a clean-up; then it continues in the background
 SHORTEST_CLEAN_UP: Final = 0.1  # the same for a caller that is cancelled, or whose timeout has passed
@@ -144,10 +144,15 @@ def ended_block() -> Block | None:
 async def refuse_write(block: Block) -> NoReturn:
     """Raise a pending cancellation, or else the error of the block's grant."""
     await anyio.lowlevel.checkpoint()
+    raise lost_grant(block)
+
+
+def lost_grant(block: Block) -> CoordError:
+    """Return the error for a write from a block whose grant has ended."""
     validity = block.validity
     error = validity.error_class(f"{validity.subject}: {block.ended}; writes from its `with` block are refused")
     error.definite = False  # the caller's operation may have sent other requests
-    raise error
+    return error
 
 
 @contextmanager

@@ -10,6 +10,12 @@ A = TypeVar("A")
 R = TypeVar("R")
 
 
+class CallbackArgument:
+    """An object that only a callback uses. Callbacks run in the event loop, so the API for threads needs no facade."""
+
+    __slots__ = ()
+
+
 def call_application(function: Callable[[A], R], argument: A) -> R:
     """Return `function(argument)`. An exception such as `SystemExit` or `CancelledError` becomes a `RuntimeError`.
 

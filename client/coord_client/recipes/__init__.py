@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from coord_client.recipes.discovery import Service, ServiceRegistry
     from coord_client.recipes.election import Election, Leadership
     from coord_client.recipes.holding import Held
-    from coord_client.recipes.key_value_map import KeyValueMap
     from coord_client.recipes.lock import Lock
     from coord_client.recipes.log._log import Log
     from coord_client.recipes.log._reader import LogEntry, LogReader
@@ -24,24 +23,24 @@ if TYPE_CHECKING:
     from coord_client.recipes.queue._item import Item
     from coord_client.recipes.queue._queue import Queue
     from coord_client.recipes.read_write_lock import ReadWriteLock
-    from coord_client.recipes.replicated._replica import Replicated
-    from coord_client.recipes.replicated._stream import Applied, CommandStream
+    from coord_client.recipes.replicated._draft import Draft
+    from coord_client.recipes.replicated._mapping import Replicated
+    from coord_client.recipes.replicated._moment import Snapshot
+    from coord_client.recipes.replicated._value import ReplicatedValue, ValueDraft
     from coord_client.recipes.semaphore import Semaphore
     from coord_client.recipes.tree_cache import TreeCache
 
 __all__ = [
     "Added",
-    "Applied",
     "Barrier",
     "Codec",
-    "CommandStream",
     "ConfigCache",
     "Contender",
     "Counter",
+    "Draft",
     "Election",
     "Held",
     "Item",
-    "KeyValueMap",
     "Leadership",
     "Lock",
     "Log",
@@ -54,10 +53,13 @@ __all__ = [
     "Queue",
     "ReadWriteLock",
     "Replicated",
+    "ReplicatedValue",
     "Semaphore",
     "Service",
     "ServiceRegistry",
+    "Snapshot",
     "TreeCache",
+    "ValueDraft",
 ]
 
 # Loaded on first use, so that a program that needs only a lock does not import the other recipes.
@@ -68,10 +70,10 @@ _MODULES: Final = {
     "ConfigCache": "config_cache",
     "Contender": "_common.queueing",
     "Counter": "counter",
+    "Draft": "replicated._draft",
     "Election": "election",
     "Held": "holding",
     "Item": "queue._item",
-    "KeyValueMap": "key_value_map",
     "Leadership": "election",
     "Lock": "lock",
     "Log": "log._log",
@@ -83,13 +85,14 @@ _MODULES: Final = {
     "Party": "party",
     "Queue": "queue._queue",
     "ReadWriteLock": "read_write_lock",
-    "Replicated": "replicated._replica",
-    "Applied": "replicated._stream",
-    "CommandStream": "replicated._stream",
+    "Replicated": "replicated._mapping",
+    "ReplicatedValue": "replicated._value",
     "Semaphore": "semaphore",
     "Service": "discovery",
     "ServiceRegistry": "discovery",
+    "Snapshot": "replicated._moment",
     "TreeCache": "tree_cache",
+    "ValueDraft": "replicated._value",
 }
 
 if not TYPE_CHECKING:  # hidden from type checkers: with `__getattr__`, they would accept any name

@@ -19,7 +19,6 @@ from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.transaction import Check, Create, Delete, fencing
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.timeouts import waiting
-from coord_client.recipes._common import fenced
 from coord_protocol.errors import NoAuth, NodeExists, NoNode, WaitTimeout
 from coord_protocol.paths import parent_of
 
@@ -48,7 +47,7 @@ class Barrier:
     async def remove(self, *, fence: Check | None = None) -> bool:
         """Remove the barrier. Return False if the barrier did not exist. `fence`: see `Held.fence`."""
         try:
-            await fenced.write(self._client, Delete(self.path), fence)
+            await self._client.multi([Delete(self.path), *fencing(fence)])
         except NoNode:
             return False
         return True

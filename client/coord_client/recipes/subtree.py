@@ -24,8 +24,8 @@ class ChangeKind(Enum):
     REMOVED = "removed"
     """The znode was deleted."""
     UNREADABLE = "unreadable"
-    """The znode is left out, but not deleted: the client may not read it, or a map cannot decode it. ADDED follows
-    when the znode becomes readable, or REMOVED without an old value when it is deleted."""
+    """The znode is left out, but not deleted: the client may not read it. ADDED follows when the znode becomes
+    readable, or REMOVED without an old value when it is deleted."""
     LIVE = "live"
     """The cache is up to date from now on."""
     STALE = "stale"

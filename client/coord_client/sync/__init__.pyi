@@ -9,6 +9,8 @@ from ssl import SSLContext
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, overload
 
+from cattrs import Converter
+
 from coord_client import (
     ACL,
     CREATOR_ALL_ACL,
@@ -25,7 +27,6 @@ from coord_client import (
     ChangeSet,
     Check,
     ClientClosed,
-    CommandAborted,
     ConnectionLost,
     ConnectTimeout,
     CoordError,
@@ -45,6 +46,7 @@ from coord_client import (
     HoldingKind,
     InvalidAcl,
     InvalidCallback,
+    InvalidRecord,
     LeaseInfo,
     LeaseKey,
     LeaseLost,
@@ -79,10 +81,8 @@ from coord_client import (
     ReconfigDisabled,
     ReconfigInProgress,
     RemoteProtocolError,
-    ReplicaStopped,
     RequestTimeout,
     RequestTooLarge,
-    ResultLost,
     RuntimeInconsistency,
     SessionExpired,
     SessionMoved,
@@ -92,23 +92,19 @@ from coord_client import (
     StaleState,
     StaleToken,
     Stat,
-    StateDiverged,
     SystemFault,
     Tenure,
     ThrottledOp,
     TooManyItems,
     Unimplemented,
-    UnknownCommand,
     UnknownSession,
-    UnknownState,
-    UnsupportedState,
     WaitTimeout,
     WatchEvent,
     WatchOverflow,
     Znode,
     ZnodeEvent,
 )
-from coord_client._client import S
+from coord_client._client import V
 from coord_client._operations.transaction import OpResult
 from coord_client._runtime.streams import T
 from coord_client._session.dialing import Dial
@@ -116,10 +112,9 @@ from coord_client._session.host_provider import HostProvider
 from coord_client.crdt import Texts
 from coord_client.reads import Answer, ReadConsistency
 from coord_client.recipes._common.queueing import Layout
-from coord_client.recipes.codec import Codec
 from coord_client.renewal import Renewable
 from coord_client.sync._portal import ScopeEnded
-from coord_client.sync.recipes import Election, Held, Lock, Replicated
+from coord_client.sync.recipes import Election, Held, Lock, Replicated, ReplicatedValue
 from coord_protocol.extensions import JoiningMember, SnapshotResponse
 from coord_protocol.history import HistoryHead
 from coord_protocol.requests import AddWatchMode
@@ -146,7 +141,6 @@ __all__ = [
     "Client",
     "ClientClosed",
     "ClusterHistory",
-    "CommandAborted",
     "ConnectTimeout",
     "ConnectionLost",
     "CoordError",
@@ -167,6 +161,7 @@ __all__ = [
     "HoldingKind",
     "InvalidAcl",
     "InvalidCallback",
+    "InvalidRecord",
     "Lease",
     "LeaseInfo",
     "LeaseKey",
@@ -203,10 +198,8 @@ __all__ = [
     "ReconfigDisabled",
     "ReconfigInProgress",
     "RemoteProtocolError",
-    "ReplicaStopped",
     "RequestTimeout",
     "RequestTooLarge",
-    "ResultLost",
     "RuntimeInconsistency",
     "ScopeEnded",
     "SessionExpired",
@@ -217,7 +210,6 @@ __all__ = [
     "StaleState",
     "StaleToken",
     "Stat",
-    "StateDiverged",
     "Stream",
     "SystemFault",
     "Tenure",
@@ -225,10 +217,7 @@ __all__ = [
     "TooManyItems",
     "Transaction",
     "Unimplemented",
-    "UnknownCommand",
     "UnknownSession",
-    "UnknownState",
-    "UnsupportedState",
     "WaitTimeout",
     "WatchEvent",
     "WatchOverflow",
@@ -475,35 +464,22 @@ class Client(_BaseClient):
         Raises `WaitTimeout` if the scope has not begun after `timeout` seconds. A period is skipped if this worker was
         just claiming it."""
 
+    @overload
     def replicated(
-        self,
-        path: str,
-        initial: Callable[[], S],
-        *,
-        commands: Codec[Any] | None = None,
-        snapshots: Codec[S] | None = None,
-        snapshot_bytes: int = ...,
-        version: int = 0,
-    ) -> AbstractContextManager[Replicated[S]]:
-        """Open a replicated state machine: `with client.replicated("/bank", Bank) as bank: …`.
-
-        The log and the snapshots are stored below `path`. `initial` is a class with a method `apply(command)`, or a
-        function that returns such an object. It creates the state before the first command.
-        `coord_client.recipes.replicated` has the rules for `apply`. The scope begins when the state has all commands
-        that were submitted before.
-
-        `commands` and `snapshots` convert commands and states to bytes. By default, the annotations of `apply` and of
-        the state's fields describe them. `snapshots` must give equal states the same bytes, in all running releases.
-
-        `snapshot_bytes`: growth of the log after which a snapshot is due. Each entry counts as at least 1 KiB.
-
-        `version`: raise it only to change the effect of commands that are already in the log. A process that starts
-        does not compare its state with the state that processes of a lower version have agreed on.
-
-        Raises `TypeError` for an unsupported type, `ConnectionLost` if no server is reached, and `ReplicaStopped`. The
-        end of the scope waits for a snapshot that this replica is saving. It raises the error that has stopped the
-        replica, unless a method has raised that error already."""
-
+        self, path: str, kind: type[V], *, converter: Converter | None = ...
+    ) -> AbstractContextManager[Replicated[V]]: ...
+    @overload
+    def replicated(
+        self, path: str, kind: object = ..., *, converter: Converter | None = ...
+    ) -> AbstractContextManager[Replicated[Any]]: ...
+    @overload
+    def replicated_value(
+        self, path: str, kind: type[V], *, default: V = ..., converter: Converter | None = ...
+    ) -> AbstractContextManager[ReplicatedValue[V]]: ...
+    @overload
+    def replicated_value(
+        self, path: str, kind: object, *, default: object = ..., converter: Converter | None = ...
+    ) -> AbstractContextManager[ReplicatedValue[Any]]: ...
     def close(self) -> None:
         """End the session; its ephemeral znodes and locks are deleted at once. Further calls do nothing.
 

@@ -25,6 +25,7 @@ from typing import Any, Final, Self
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.blocks import entry_to_leave
+from coord_client._runtime.callbacks import CallbackArgument
 from coord_client._runtime.misuse import mark_used
 from coord_client._runtime.supervision import has_work
 from coord_client.sync._portal import Portal, current_caller, the_portal
@@ -122,7 +123,7 @@ def facade_of(kind: type) -> type[Facade] | None:
 
 def is_of_api(kind: type) -> bool:
     """Return whether objects of this class run in the event loop, so that threads need facades."""
-    if issubclass(kind, (BaseException, Enum, tuple)):
+    if issubclass(kind, (BaseException, Enum, tuple, CallbackArgument)):
         return False
     if kind.__module__.partition(".")[0] == "coord_client":
         parameters = getattr(kind, "__dataclass_params__", None)

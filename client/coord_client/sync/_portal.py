@@ -47,8 +47,8 @@ _STOPPED: Final = (
     "import coord_client.sync, and then register this work with atexit.register"
 )
 _INSIDE: Final = (
-    "coord_client.sync was called from its own event loop's thread, by a callback or by `__del__`, where the call "
-    "would never return; call it in another thread"
+    "coord_client.sync was called from its own event loop's thread, where the call would never return; make the call "
+    "outside of the update's function, callback or `__del__`"
 )
 
 

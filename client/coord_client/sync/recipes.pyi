@@ -2,39 +2,36 @@
 
 Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not edit."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, ValuesView
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Any, Generic, Literal, NoReturn, overload
+from typing import Any, Generic, NoReturn, overload
 
 from coord_client._operations.transaction import Check, Op
 from coord_client._znode import Znode
-from coord_client.recipes import Added, Applied, Codec, Contender, LogEntry, Member, Service
+from coord_client.recipes import Added, Codec, Contender, Draft, LogEntry, Member, Service, Snapshot, ValueDraft
 from coord_client.recipes._common.queueing import Layout
 from coord_client.recipes.config_cache import ConfigState, RejectedData, T
 from coord_client.recipes.counter import Number
-from coord_client.recipes.key_value_map import Absent, MapChange, RejectedEntry
 from coord_client.recipes.partitioner import Id
 from coord_client.recipes.queue._item import V
-from coord_client.recipes.replicated._replica import S_co, StateMachine
-from coord_client.recipes.replicated._stream import C, R
+from coord_client.recipes.queue._producer import Producer
+from coord_client.recipes.replicated._mapping import Keys, R
 from coord_client.recipes.subtree import TreeChange
 from coord_client.sync import Stream, _BaseClient
 from coord_protocol.records import Stat
 
 __all__ = [
     "Added",
-    "Applied",
     "Barrier",
     "Codec",
-    "CommandStream",
     "ConfigCache",
     "Contender",
     "Counter",
+    "Draft",
     "Election",
     "Held",
     "Item",
-    "KeyValueMap",
     "Leadership",
     "Lock",
     "Log",
@@ -47,10 +44,13 @@ __all__ = [
     "Queue",
     "ReadWriteLock",
     "Replicated",
+    "ReplicatedValue",
     "Semaphore",
     "Service",
     "ServiceRegistry",
+    "Snapshot",
     "TreeCache",
+    "ValueDraft",
 ]
 
 class Barrier:
@@ -70,13 +70,6 @@ class Barrier:
 
     def wait(self, timeout: float | None = None) -> None:
         """Wait until the barrier is removed. Raises `WaitTimeout` after `timeout` seconds; with 0, after one read."""
-
-class CommandStream(Stream[Applied[C, R]]):
-    """An endless iterator over the applied commands, for one task. `Replicated.follow` returns it.
-
-    A cancelled step loses no command."""
-
-    def __next__(self) -> Applied[C, R]: ...
 
 class ConfigCache(Generic[T]):
     """The parsed data of one znode, kept up to date; see the module docstring.
@@ -281,92 +274,6 @@ class Item(Generic[V]):
 
         The take counts like a failed attempt. After the end of the body, the call does nothing."""
 
-class KeyValueMap(Generic[V]):
-    """A mapping that is stored in the children of a znode; see the module docstring.
-
-    `client` is an open client, and `path` is the parent of the entries. `codec` converts the values to bytes. The map
-    supports `map[key]`, `in`, `len` and iteration.
-
-    Outside of the scope (`with`), reads and writes raise `LocalProtocolError`. Do not modify values that were
-    read from the map."""
-
-    path: str
-
-    @overload
-    def __init__(self: KeyValueMap[bytes], client: _BaseClient, path: str) -> None: ...
-    @overload
-    def __init__(self, client: _BaseClient, path: str, *, codec: Codec[V]) -> None: ...
-    def __getitem__(self, key: str) -> V:
-        """Return the value of `key`. Raises `KeyError`."""
-
-    def get(self, key: str) -> V | None:
-        """Return the value of `key`, or None if there is no such entry."""
-
-    def __contains__(self, key: str) -> bool: ...
-    def __len__(self) -> int: ...
-    def __iter__(self) -> Iterator[str]:
-        """Iterate over a copy of the current keys, sorted."""
-
-    def keys(self) -> list[str]:
-        """Current keys, sorted."""
-
-    def values(self) -> list[V]:
-        """Current values, sorted by key."""
-
-    def items(self) -> list[tuple[str, V]]:
-        """Current entries, sorted by key. `dict(map.items())` is a consistent copy of the map at one time."""
-
-    @property
-    def refused(self) -> dict[str, RejectedEntry]:
-        """Children of the map's znode that are not valid entries, by znode name."""
-
-    @property
-    def is_live(self) -> bool:
-        """Whether the watch is active and all changes missed before have been read."""
-
-    @property
-    def since(self) -> float:
-        """Time at which `is_live` last changed, on the clock of `anyio.current_time()`."""
-
-    def changes(self, *, size: int = ...) -> AbstractContextManager[Stream[MapChange[V]]]:
-        """`with map.changes() as changes: for change in changes: …`
-
-        Yields one ADDED for each key, in order, then LIVE or STALE, then the changes. A reader that is more than `size`
-        changes behind gets `WatchOverflow`; it can then call `changes` again."""
-
-    def set(self, key: str, value: V, *, fence: Check | None = None) -> None:
-        """Write `value` to the entry `key`, and create the entry if it does not exist. `fence`: see `Held.fence`."""
-
-    def delete(self, key: str, *, fence: Check | None = None) -> bool:
-        """Delete the entry `key`. Return False if it did not exist. `fence`: see `Held.fence`."""
-
-    def update(self, entries: Mapping[str, V], *, fence: Check | None = None) -> None:
-        """Create or overwrite all `entries` in one transaction. Their total size must be below 1 MiB.
-
-        `fence`: see `Held.fence`."""
-
-    def compare_and_set(
-        self,
-        key: str,
-        expected: V | Literal[Absent.ABSENT],
-        value: V | Literal[Absent.ABSENT],
-        *,
-        fence: Check | None = None,
-    ) -> bool:
-        """Write `value` to `key` if the current value equals `expected` (by `==`). Return False if it differs.
-
-        `ABSENT` means no entry, for both arguments. The comparison uses the value on the servers, not the value in the
-        map: False means that the value differed from `expected` at some time during this call.
-
-        `fence`: see `Held.fence`."""
-
-    def __enter__(self) -> KeyValueMap[V]:
-        """Return when all entries are read. Raises `ConnectionLost`."""
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None: ...
-
 class Leadership(Held):
     """The leadership of an election: a `Held` that the leader can end with `resign` or `hand_over`.
 
@@ -462,9 +369,6 @@ class LogReader(Stream[LogEntry]):
     def position(self) -> int:
         """Position of the entry that the iteration returns next."""
 
-    def skip_to(self, position: int) -> None:
-        """Leave out the entries before `position`. Another task may call this method while the reader waits."""
-
     def __next__(self) -> LogEntry: ...
 
 class Partition(Held, Generic[Id]):
@@ -542,6 +446,7 @@ class Queue(Generic[V]):
     path: str
     max_attempts: int | None
     retry_delay: float
+    producer: Producer[V]
 
     @overload
     def __init__(
@@ -636,82 +541,116 @@ class ReadWriteLock:
     def holders(self) -> list[Contender]:
         """Current holders: several readers, one writer, or none."""
 
-class Replicated(Generic[S_co]):
-    """This process's replica of a state machine. `Client.replicated` opens it, and any number of tasks may use it."""
+class Replicated(Generic[V]):
+    """This process's replica of a mapping from strings to records; see `coord_client.recipes.replicated`.
 
-    path: Any
+    `Client.replicated` opens it, and any number of tasks may use it. It supports `replica[key]`, `in`, `len` and
+    iteration. These reads come from memory. Each read of a value returns a new object, so changing that object has no
+    effect. It raises `InvalidRecord` if the record cannot be decoded, and `NoAuth` if the client may not read it.
+
+    Two reads may show different moments, if there is an `await` between them or if a thread makes them. `snapshot`,
+    `keys`, `values` and `items` show one moment."""
+
+    path: str
+
+    def __getitem__(self, key: str) -> V:
+        """Return the record of `key`. Raises `KeyError`."""
+
+    @overload
+    def get(self, key: str) -> V | None: ...
+    @overload
+    def get(self, key: str, default: R) -> V | R: ...
+    def __contains__(self, key: str) -> bool: ...
+    def __len__(self) -> int: ...
+    def __iter__(self) -> Iterator[str]:
+        """Iterate over a copy of the keys."""
+
+    def snapshot(self) -> Snapshot[V]:
+        """Return all records at this moment. The call copies one reference for each record."""
+
+    def keys(self) -> KeysView[str]:
+        """Return the keys of a new `snapshot`."""
+
+    def values(self) -> ValuesView[V]:
+        """Return the records of a new `snapshot`."""
+
+    def items(self) -> ItemsView[str, V]:
+        """Return the keys and records of a new `snapshot`."""
 
     @property
-    def state(self) -> S_co:
-        """The state after the entries up to `position`. Do not change it.
-
-        The state changes whenever the event loop runs other tasks, and a snapshot may replace the whole object. In a
-        thread, the state may change at any time, so use `query` there."""
-
-    @property
-    def position(self) -> int:
-        """Position of the last log entry that this replica has applied. An entry has one or more commands."""
-
-    def query(self, read: Callable[[S_co], R]) -> R:
-        """Return `read(state)`. No command is applied meanwhile, so `read` should return a copy of what it needs."""
-
-    def submit(
-        self: Replicated[StateMachine[C, R]], command: C, *, fence: Check | None = None, timeout: float | None = None
-    ) -> R:
-        """Let all replicas apply `command` exactly once. Return the result of `apply`, or raise its exception.
-
-        The call returns when this replica has applied the command. It continues through lost connections. After
-        `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may still be
-        applied, once. The same holds after a cancellation, `SessionExpired` and `ConnectTimeout`.
-
-        A command from the block of a lock is not sent after the loss of that lock. With a `fence` from
-        `held.fence()`, the servers also refuse a command that is already on its way. The call then raises `LockLost`.
-
-        Raises `TypeError` if the command does not fit the annotations of `apply`, and `RequestTooLarge` if the command
-        does not fit into a request. Raises `ResultLost` if the command was applied, but this replica was so far behind
-        that it has loaded a snapshot instead.
-
-        Raises `HistoryChanged` if the cluster's past changes during the call. Unless the error is `definite`, the
-        restored state may contain the command."""
+    def is_live(self) -> bool:
+        """Whether the replica follows the changes. Without a connection, and during a reload, it keeps its moment."""
 
     def sync(self, *, timeout: float | None = None) -> None:
-        """Wait until `state` has every command whose `submit` has returned, in any process.
+        """Wait until the replica shows all writes that were committed before this call, by any client.
 
-        The call continues through lost connections. After `timeout` seconds it raises `OperationTimeout`."""
+        Raises `OperationTimeout` after `timeout` seconds."""
 
-    def wait(self, position: int, *, timeout: float | None = None) -> None:
-        """Wait until this replica has applied the entry at `position`.
+    def wait(self, condition: Callable[[Snapshot[V]], object], *, timeout: float | None = None) -> Snapshot[V]:
+        """Wait until `condition` is true for a snapshot, and return that snapshot. Moments may be skipped.
 
-        `bank.wait(bank.position + 1)` waits for the next commands of any process. After `timeout` seconds the
-        call raises `WaitTimeout`.
+        Raises `WaitTimeout` after `timeout` seconds."""
 
-        Raises `HistoryChanged` if the cluster's past changes, because positions are then used again. The replica has
-        reloaded its state by then."""
+    def changes(self) -> AbstractContextManager[Stream[Keys]]:
+        """`with replica.changes() as changes: for keys in changes: …`
 
-    def follow(
-        self: Replicated[StateMachine[C, R]],
-        name: str | None = None,
-        *,
-        after: int | None = None,
-        fence: Check | None = None,
-    ) -> CommandStream[C, R]:
-        """Iterate over the applied commands with their results: `for applied in bank.follow("mailer"): …`.
+        The first step yields all keys. Each further step waits for changes, and yields the keys that were written or
+        deleted since the previous step. So a slow reader skips moments, and misses no key."""
 
-        With a `name`, the stream continues where the last stream of that name has ended, in any process. A command
-        counts as handled when the loop asks for the next command. So a crash repeats at most one command. The log keeps
-        all commands that are not handled. `fence` protects the stored progress; see `Held.fence`.
+    def update(
+        self, function: Callable[[Draft[V]], R], *, fence: Check | None = None, timeout: float | None = None
+    ) -> R:
+        """Call `function` with a `Draft`, commit its changes atomically, and return its result.
 
-        A stream without stored progress begins after the position `after`, by default after `self.position`. The
-        iteration raises `LogTruncated` if the log no longer has the next command, and `HistoryChanged` if the cluster's
-        past has changed.
+        The function runs again after a conflict. If it raises an exception, nothing changes, and this call raises that
+        exception. The replica shows the update when the call returns. `fence`: see `Held.fence`.
 
-        The stream keeps a second copy of the state in memory."""
+        Raises `InvalidRecord` for a value that would not be read again as an equal value. Raises `RequestTooLarge` if
+        the changed records and all keys that were read exceed one request, which is 1 MiB by default.
 
-    def snapshot(self, *, fence: Check | None = None, timeout: float | None = None) -> None:
-        """Save a snapshot now. A process that starts later then needs none of the earlier commands.
+        The call continues through lost connections. It raises `ConnectTimeout` after the client's `retry_timeout`
+        without a server, and `OperationTimeout` after `timeout` seconds. An update takes effect once or not at all
+        after a cancellation, and after an error that is not `definite`."""
 
-        Raises `UnsupportedState`, and the errors of writes, such as `QuotaExceeded`. After `timeout` seconds it raises
-        `OperationTimeout`. With a `fence` whose grant has ended (see `Held.fence`), it raises `LockLost`."""
+    def set(self, key: str, value: V, *, fence: Check | None = None, timeout: float | None = None) -> None:
+        """Create or replace the record of `key` by `value`. `update` explains `fence`, `timeout` and the errors."""
+
+    def delete(self, key: str, *, fence: Check | None = None, timeout: float | None = None) -> bool:
+        """Delete the record of `key`. Return False if it did not exist. `update` explains `fence` and `timeout`."""
+
+class ReplicatedValue(Generic[V]):
+    """This process's replica of one object. `Client.replicated_value` opens it, and any number of tasks may use it.
+
+    The methods have the guarantees and the errors of the methods of `Replicated`."""
+
+    path: str
+
+    def __init__(self, mapping: Replicated[V], default: Callable[[], V]) -> None: ...
+    @property
+    def value(self) -> V:
+        """A new copy of the value, from memory; the default before the first update."""
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the replica follows the changes. Without a connection, it keeps its value."""
+
+    def sync(self, *, timeout: float | None = None) -> None:
+        """Wait until `value` includes all writes that were committed before this call, or for `timeout` seconds."""
+
+    def wait(self, condition: Callable[[V], object], *, timeout: float | None = None) -> V:
+        """Wait until `condition` is true for the value, and return that value. Values may be skipped.
+
+        Raises `WaitTimeout` after `timeout` seconds."""
+
+    def update(
+        self, function: Callable[[ValueDraft[V]], R], *, fence: Check | None = None, timeout: float | None = None
+    ) -> R:
+        """Call `function` with a `ValueDraft`, commit its changes atomically, and return its result.
+
+        `Replicated.update` explains `fence`, `timeout` and the errors."""
+
+    def set(self, value: V, *, fence: Check | None = None, timeout: float | None = None) -> None:
+        """Replace the value by `value`. `Replicated.update` explains `fence`, `timeout` and the errors."""
 
 class Semaphore(_Lockable[Held]):
     """A limited number of permits; see the module docstring.

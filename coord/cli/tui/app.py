@@ -14,7 +14,7 @@ from coord.cli.common.survey import StatusAnswer
 from coord.cli.tui.frame import Frame
 from coord.cli.tui.history import SampleHistory
 from coord.cli.tui.holdings import LEASE_ID_PREFIX, Holding
-from coord.cli.tui.inspection import REPLICATED, read_entries, read_names, read_timeline, read_versions
+from coord.cli.tui.inspection import read_entries, read_names, read_timeline, read_versions
 from coord.cli.tui.model import ClusterView, Directory, Timeline, Versions
 from coord.cli.tui.past import HistoryFollower
 from coord.cli.tui.poll import ClusterPoller, following
@@ -24,7 +24,7 @@ from coord.cli.tui.terminal import Terminal
 from coord.cli.tui.view import ScreenSize, view
 from coord_client import Client, HoldingKind
 from coord_protocol.errors import CoordError, NoAuth
-from coord_protocol.paths import join, split
+from coord_protocol.paths import join
 
 SIGNALS: Final = (signal.SIGWINCH, signal.SIGTSTP, signal.SIGCONT, signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -161,9 +161,7 @@ class App:
 
     async def _read_versions(self, client: Client, path: str) -> None:
         known = self._shown.versions if self._shown.versions.path == path else Versions(path)
-        entry = self._shown.directory.entries.get(split(path)[1])
-        with_state = self.screen.page.view is View.VALUE and entry is not None and entry.summary.startswith(REPLICATED)
-        self._show(versions=await read_versions(client, known, with_state=with_state))
+        self._show(versions=await read_versions(client, known))
 
     def _show(self, **fields: Any) -> None:
         """Replace fields of the model on the screen."""

@@ -82,9 +82,6 @@ def gap_event(at_ms: int, why: str) -> ClusterEvent:
 def tenure_events(tenure: Tenure) -> Iterator[ClusterEvent]:
     """Yield the events for the beginning and the end of a tenure, as far as they are known."""
     name, path, since, until = name_of(tenure.name, tenure.owner), tenure.path, tenure.since, tenure.until
-    if tenure.kind is HoldingKind.GROUP:
-        # The znode is only named like a permit, and its data may be no name, such as a replica's vote.
-        name = tenure.owner.name or (name_of("", tenure.owner) if name.startswith("{") else name)
     if since is not None:
         verb = {HoldingKind.ELECTION: "leads", HoldingKind.GROUP: "joined"}.get(tenure.kind, "acquired")
         yield ClusterEvent(ms_of(since), 2 * tenure.token, Topic.HAND_OVER, f"{name} {verb} {path}", "", path)

@@ -170,10 +170,6 @@ def _holdings_below(path: str, children: list[QueuedZnode]) -> list[Holding]:
     if len(children) == 1 and is_claim(children[0].znode):
         return [Holding(path, HoldingKind.ITEM, children)]
     queue = _take(children, is_queued)
-    # Other recipes name their znodes like permits, and may store other data than a name.
-    children = [
-        each._replace(identifier="") if is_permit(each.basename) and each.lease.name else each for each in children
-    ]
     if not queue and _is_group(path, children):
         return [Holding(path, HoldingKind.GROUP, [_group_member(child) for child in children])]
     znodes = [single_znode(child) for child in children]

@@ -3,10 +3,8 @@
 A result is kept while its page is shown, and later reads fetch only what has changed. Each read has a limit.
 """
 
-import json
 import re
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 from typing import Final
@@ -28,7 +26,6 @@ from coord_client import Client, EventType, History, PastChange, Stat
 from coord_client._operations.pages import ChildPages
 from coord_client._runtime.concurrency import for_each
 from coord_client.recipes.log._layout import Layout, last_in
-from coord_client.recipes.replicated._repairs import RepairRefused, describe_machine
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join
 from coord_protocol.queues import DEAD, ITEMS, is_item_name
@@ -41,12 +38,6 @@ MAX_SHOWN_BYTES: Final = 16 * 1024  # of each version
 MAX_LINES: Final = 200  # of a value or of one change
 
 _is_kazoo_entry: Final = re.compile(r"entry-\d{3}-.+").fullmatch
-
-MAX_STATE_ZNODES: Final = 2500
-MAX_SNAPSHOT_ZNODES: Final = 4
-"""Limits for a replicated object whose state is shown. They allow two snapshots of one chunk each, and their log."""
-
-REPLICATED: Final = "replicated"
 
 
 async def read_timeline(client: Client, known: Timeline, *, is_group: bool) -> Timeline:
@@ -124,16 +115,12 @@ async def _read_entry(client: Client, path: str, known: Entry | None) -> Entry:
 
 
 async def _summary(client: Client, path: str, stat: Stat, names: Sequence[str]) -> str:
-    """Describe the queue, log or replicated object whose children include `names`; return "" for other znodes."""
+    """Describe the queue or log whose children include `names`; return "" for other znodes."""
     if names and all(_is_kazoo_entry(name) or is_item_name(name) for name in names[:10]):
         return f"queue of {count(stat.num_children)}"
     if ITEMS in names and {ITEMS, DEAD}.issuperset(names):
         items, dead = [await client.exists(join(path, name)) for name in (ITEMS, DEAD)]
         return f"queue of {count(items.num_children if items else 0)}, {count(dead.num_children if dead else 0)} dead"
-    if "log" in names and {"log", "checkpoint", "snapshots", "snapshot-lock", "consumers"}.issuperset(names):
-        votes = await client.exists(join(path, "checkpoint"))
-        if (position := await _last_position(client, join(path, "log"))) or votes:
-            return f"{REPLICATED} at {count(position)}, replicas {count(votes.num_children if votes else 0)}"
     return f"log at {count(await _last_position(client, path))}" if "segment-0" in names else ""
 
 
@@ -145,13 +132,9 @@ async def _last_position(client: Client, log: str) -> int:
     return position
 
 
-async def read_versions(client: Client, known: Versions, *, with_state: bool) -> Versions:
-    """Return the value and the newest changes of a znode; `known` if the znode has not changed.
-
-    `with_state`: the znode is a replicated object, whose state is read once.
-    """
+async def read_versions(client: Client, known: Versions) -> Versions:
+    """Return the value and the newest changes of a znode; `known` if the znode has not changed."""
     path = known.path
-    known = replace(known, state=(known.state or await _read_state(client, path)) if with_state else ())
     stat = await client.exists(path)
     version = (stat.mzxid, stat.aversion) if stat else (0, 0)
     if version == known.version:
@@ -164,33 +147,6 @@ async def read_versions(client: Client, known: Versions, *, with_state: bool) ->
     if found.is_filtered:
         changes.insert(0, ZnodeLine("ACLs hide some changes"))
     return replace(known, version=version, value=_lines_of_value(data) if stat else ["(deleted)"], changes=changes)
-
-
-async def _read_state(client: Client, path: str) -> list[str]:
-    """Return the lines that show the snapshot of a replicated object, and its later commands, the newest first."""
-    chunks = 0
-    with suppress(NoNode):
-        chunks = await client.count_descendants(join(path, "snapshots"))
-    if chunks > MAX_SNAPSHOT_ZNODES or await client.count_descendants(path) > MAX_STATE_ZNODES:
-        return ["too large for this screen; see `coord replicated show`"]
-    try:
-        found = await describe_machine(client, path)
-    except RepairRefused as error:
-        return [str(error)]
-    snapshot = found["snapshot"] or {"position": 0}
-    lines = [f"problem: {problem}" for problem in found["problems"]]
-    later = [each for each in reversed(found["commands"]) if each["position"] > snapshot["position"]]
-    lines += _limited(
-        f"{'skipped' if each['skipped'] else 'command'} {each['position']}: {_json(each['command'])}" for each in later
-    )
-    if "state" in snapshot:
-        lines.append(f"snapshot at {snapshot['position']}: {_json(snapshot['state'])}")
-    return lines or ["no commands yet"]
-
-
-def _json(value: object) -> str:
-    text = json.dumps(value, ensure_ascii=False)
-    return text if len(text) <= MAX_SHOWN_BYTES else f"{text[:MAX_SHOWN_BYTES]}…"
 
 
 def _lines_of_value(data: bytes) -> list[str]:

@@ -143,7 +143,7 @@ class Entry(NamedTuple):
 
     newest_children: Sequence[str] = ()
     summary: str = ""
-    """Description of a queue, a log or a replicated object; "" for other znodes."""
+    """Description of a queue or a log; "" for other znodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,14 +177,7 @@ class Versions:
     """The znode's mzxid and aversion; None before the first read."""
 
     value: Sequence[str] = ()
-    state: Sequence[str] = ()
-    """Snapshot and commands of a replicated object; empty for other znodes."""
-
     changes: Sequence[ZnodeLine] = ()
-
-    @property
-    def value_lines(self) -> Sequence[str]:
-        return self.state or self.value
 
 
 Series = Sequence[float | None]

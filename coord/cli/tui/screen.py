@@ -189,7 +189,7 @@ def row_ids(model: ClusterView, screen: Screen) -> list[str]:
             tenures = model.timeline.tenures if model.timeline.path == page.subject else ()
             return [*(each.znode for each in (holding.contenders if holding else ())), *map(tenure_id, tenures)]
         case View.VALUE:
-            return list(map(str, range(len(model.versions.value_lines) + len(model.versions.changes))))
+            return list(map(str, range(len(model.versions.value) + len(model.versions.changes))))
 
 
 def position_in(ids: Sequence[str], page: Page) -> int:

@@ -46,7 +46,7 @@ def directory(model: ClusterView, screen: Screen, width: int, room: int) -> list
     lines += [[]] * (for_list - len(lines))
     selected, for_preview = join(listed.path, names[position]), room - for_list
     if for_preview and model.versions.path == selected:
-        value = model.versions.value_lines[: max(for_preview // 3, 1)]
+        value = model.versions.value[: max(for_preview // 3, 1)]
         lines += _znode_lines(model, screen, selected, value, 0, width, for_preview)
     return lines[:room]
 
@@ -107,7 +107,7 @@ def znode(model: ClusterView, screen: Screen, width: int, room: int) -> list[Lin
     path = screen.page.subject
     if model.versions.path != path or model.versions.version is None:
         return [ruled(f"VALUE {path}", TITLE, f" {model.page_problem or 'reading'}", width)][:room]
-    return _znode_lines(model, screen, path, model.versions.value_lines, int(screen.page.selected or 0), width, room)
+    return _znode_lines(model, screen, path, model.versions.value, int(screen.page.selected or 0), width, room)
 
 
 def _znode_lines(
@@ -125,7 +125,7 @@ def _znode_lines(
             yield [(f" {time}  ", LABEL), (change.text, TROUBLE if change.text.startswith("GAP") else "")]
 
     versions = model.versions
-    what = f"{'STATE' if versions.state else 'VALUE'} {shortened(path, max(width - 20, 1), is_path=True)}"
+    what = f"VALUE {shortened(path, max(width - 20, 1), is_path=True)}"
     lines = chain(
         [ruled(what, TITLE, f" {model.page_problem}".rstrip() or ("" if value else " is empty"), width)],
         chain.from_iterable(wrapped(text, "") for text in value[first:]),

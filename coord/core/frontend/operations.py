@@ -179,6 +179,7 @@ _ROWS: Final = (
     Operation(OpCode.SET_WATCHES2, Kind.CONTROL, requests.SetWatches2, runs_alone=True, works_without_quorum=True),
     # Without a quorum, a server cannot know which changes it may show (`coord.core.frontend.gates`).
     Operation(OpCode.READ_CHANGES, Kind.READ, extensions.ReadChangesRequest, _first_path, shows_other_subtrees=True),
+    Operation(OpCode.READ_CHILDREN, Kind.READ, extensions.ReadChildrenRequest, _first_path, shows_other_subtrees=True),
     Operation(OpCode.READ_HISTORY, Kind.READ, extensions.ReadHistoryRequest, _first_path, shows_other_subtrees=True),
     Operation(OpCode.ERASE_HISTORY, Kind.WRITE, extensions.EraseHistoryRequest, is_audited=True, needs_operator=True),
     # The connection and its session.
@@ -233,6 +234,7 @@ _ROWS: Final = (
     Operation(OpCode.ADD, Kind.UNSERVED),
     Operation(OpCode.SETTLE, Kind.UNSERVED),
     Operation(OpCode.CREATE_DELAYED, Kind.UNSERVED),
+    Operation(OpCode.CHECK_CHILDREN, Kind.UNSERVED),
     Operation(OpCode.ERROR, Kind.UNSERVED),
     Operation(OpCode.NOTIFICATION, Kind.UNSERVED),
     Operation(OpCode.CREATE_SESSION, Kind.UNSERVED),

@@ -6,18 +6,29 @@ path. New paths come last and deletions only lower positions, so a path that exi
 skipped. A path may be listed twice. A delete in a multi that fails counts as a deletion and a new path.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Annotated, Any, Final
 
 from coord.core.frontend.request import Caller
 from coord.core.frontend.visibility import Viewer
 from coord.core.limits import Limit
+from coord.core.state.acl import READ, permits
 from coord.core.state.leases import Lease
 from coord.core.state.machine import Machine
 from coord.core.state.sorted_children import SortedChildren
 from coord.core.state.tree import ROOT
-from coord_protocol.extensions import ChildrenPage, ChildrenRange, ChildrenRangeRequest, LeaseInfo, LeaseListResponse
+from coord.core.state.znode import Znode
+from coord_protocol.extensions import (
+    HIDDEN_MZXID,
+    ChildrenData,
+    ChildrenPage,
+    ChildrenRange,
+    ChildrenRangeRequest,
+    LeaseInfo,
+    LeaseListResponse,
+    ReadChildrenRequest,
+)
 from coord_protocol.paths import join
 
 MAX_PAGE_ITEMS: Final[Annotated[int, Limit(smallest=1)]] = 1000
@@ -124,6 +135,28 @@ def range_of(children: SortedChildren, request: ChildrenRangeRequest) -> Childre
                 return ChildrenRange(names, is_cut=True)
             names.append(name)
     return ChildrenRange(names, is_cut=False)
+
+
+def children_with_data(
+    children: SortedChildren, request: ReadChildrenRequest, znodes: Mapping[str, Znode], caller: Caller
+) -> ChildrenData:
+    """Return a page of sorted children with their data. The page has at least one child, if there is one."""
+    below, page = join(request.path or ROOT, ""), ChildrenData([], [], [], has_more=False)
+    before, size, work = below + request.before, 0, 0
+    for path in children.paths_from(before if request.before else None, is_descending=True):
+        if path == before:
+            continue
+        name, znode = path[len(below) :], znodes[path]
+        is_readable = permits(znode.acl, READ, caller.identities)
+        data = znode.data if is_readable else None
+        size, work = size + len(name) + len(data or b""), work + len(znode.acl)
+        if page.names and (size > MAX_PAGE_CHARACTERS or work > MAX_PAGE_ITEMS):
+            page.has_more = True
+            break
+        page.names.append(name)
+        page.data.append(data)
+        page.mzxids.append(znode.mzxid if is_readable else HIDDEN_MZXID)
+    return page
 
 
 def _position(paths: dict[str, Any], before: int) -> int:

@@ -14,7 +14,7 @@ from msgspec import Meta
 
 from coord.core.state.acl import MAX_ID_LENGTH
 from coord.core.state.znode import MAX_ZNODE_TTL_MS
-from coord_protocol.extensions import MAX_NUMBER_LENGTH
+from coord_protocol.extensions import MAX_CHECKED_CHILDREN, MAX_NUMBER_LENGTH
 from coord_protocol.queues import MAX_TEXT_LENGTH, Settlement
 
 # Limits of what clients may store besides znodes: every member holds these values in memory, and the lists of leases
@@ -102,6 +102,13 @@ class Add(Body, frozen=True, array_like=True):
     amount: _Number
     default: _Number
     is_float: bool
+
+
+class CheckChildren(Body, frozen=True, array_like=True):
+    """A check of children: see `CheckChildrenRequest`."""
+
+    pzxid: Int64
+    mzxids: Annotated[dict[str, Int64], Meta(max_length=MAX_CHECKED_CHILDREN)]
 
 
 class Claim(Body, frozen=True, array_like=True):

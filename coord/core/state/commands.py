@@ -35,8 +35,8 @@ znode. An empty list is therefore encoded as one byte, NO_ENTRIES. A text is a u
 UTF-8.
 
 The other commands have bodies in msgpack. The body of MERGE is a `Delta` (`coord.core.crdt`), and `BODIES` has the
-remaining types. In ADD, CLAIM and SETTLE, a path precedes the body. In a command without a session, session and epoch
-are 0.
+remaining types. In ADD, CLAIM, SETTLE and CHECK_CHILDREN, a path precedes the body. In a command without a session,
+session and epoch are 0.
 
 `coord.core.state.feature_levels` defines the feature level that each kind of command needs.
 """
@@ -87,6 +87,7 @@ class CommandKind(IntEnum):
     CLAIM = 20
     SETTLE = 21
     CREATE_DELAYED = 22
+    CHECK_CHILDREN = 23
 
     CREATE_SESSION = 32
     ATTACH_SESSION = 33
@@ -113,6 +114,7 @@ BODIES: Final[dict[int, type[bodies.Body]]] = {
     CommandKind.ADD: bodies.Add,
     CommandKind.CLAIM: bodies.Claim,
     CommandKind.SETTLE: bodies.Settle,
+    CommandKind.CHECK_CHILDREN: bodies.CheckChildren,
     CommandKind.CREATE_SESSION: bodies.CreateSession,
     CommandKind.ATTACH_SESSION: bodies.AttachSession,
     CommandKind.INIT_CLUSTER: bodies.InitCluster,
@@ -126,13 +128,15 @@ BODIES: Final[dict[int, type[bodies.Body]]] = {
 }
 """Type of the body of each rare command."""
 
-KINDS_WITH_PATH_AND_BODY: Final = frozenset({CommandKind.ADD, CommandKind.CLAIM, CommandKind.SETTLE})
+KINDS_WITH_PATH_AND_BODY: Final = frozenset(
+    {CommandKind.ADD, CommandKind.CLAIM, CommandKind.SETTLE, CommandKind.CHECK_CHILDREN}
+)
 
 LIKE_CREATE: Final = frozenset({CommandKind.CREATE, CommandKind.ENSURE_PATH, CommandKind.CREATE_DELAYED})
 
 ONLY_IN_MULTI: Final = frozenset(
     {
-        *(CommandKind.CHECK, CommandKind.RAISE_COUNTERS, CommandKind.ENSURE_PATH),
+        *(CommandKind.CHECK, CommandKind.CHECK_CHILDREN, CommandKind.RAISE_COUNTERS, CommandKind.ENSURE_PATH),
         *(CommandKind.ADD, CommandKind.SETTLE, CommandKind.CREATE_DELAYED),
     }
 )
@@ -416,6 +420,11 @@ def delete(session: int, epoch: int, path: str, version: int) -> bytes:
 def check(session: int, epoch: int, path: str, version: int) -> bytes:
     """Return a version check. Allowed only as part of a multi."""
     return _on_path(CommandKind.CHECK, session, epoch, version, path, b"")
+
+
+def check_children(session: int, epoch: int, path: str, body: bodies.CheckChildren) -> bytes:
+    """Return a check of a znode's children. Allowed only as part of a multi."""
+    return _with_body(CommandKind.CHECK_CHILDREN, body, session, epoch, path)
 
 
 def raise_counters(session: int, epoch: int, path: str, version: int, creates: int) -> bytes:

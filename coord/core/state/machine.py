@@ -88,6 +88,7 @@ from coord.core.state.znode_operations import create, delete, set_acl, set_data
 from coord_protocol.errors import Code, CoordError
 from coord_protocol.extensions import LEASE_ENDED
 from coord_protocol.paths import parent_of
+from coord_protocol.records import EventType
 
 __all__ = [
     "ClusterIdentity",
@@ -461,6 +462,7 @@ class Machine:
             self.acl_index = zxid
         if old is not None and isinstance(outcome, Znode):
             self.history.record(self._recorder.acl_replaced(path, zxid, old, session))
+            self.watches.wake_resuming(EventType.DATA_CHANGED, path, zxid)  # their next page says `is_partial`
         return outcome
 
     def _multi(self, data: bytes, body: int, end: int, session: Session, zxid: int, *_: int) -> Steps:

@@ -67,6 +67,13 @@ def _check(transaction: Transaction, data: bytes, body: int, end: int, version: 
     return znode_operations.check(transaction.tree, transaction.session, decode_path(data, body, path_length), version)
 
 
+def _check_children(
+    transaction: Transaction, data: bytes, body: int, end: int, number: int, path_length: int
+) -> Outcome:
+    expected = bodies.CheckChildren.decode(data[body + path_length : end])
+    return transaction.check_children(decode_path(data, body, path_length), expected.pzxid, expected.mzxids)
+
+
 def _raise_counters(
     transaction: Transaction, data: bytes, body: int, end: int, version: int, path_length: int
 ) -> Outcome:
@@ -131,6 +138,7 @@ _OPERATIONS: Final[dict[int, Callable[[Transaction, bytes, int, int, int, int], 
     CommandKind.DELETE: _delete,
     CommandKind.SET_DATA: _set_data,
     CommandKind.CHECK: _check,
+    CommandKind.CHECK_CHILDREN: _check_children,
     CommandKind.RAISE_COUNTERS: _raise_counters,
     CommandKind.ENSURE_PATH: _ensure_path,
     CommandKind.ADD: _add,

@@ -6,7 +6,7 @@ back. No client can read the state in between, and watch events are sent at the 
 effect: no counter changes, and no watch fires.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -55,6 +55,7 @@ class Transaction:
         self._wall_ms = recorder.time_ms
 
         self._added_bytes = 0
+        self._checked_children = 0
 
         self._undo: list[Call] = []
         """Calls that revert the changes."""
@@ -64,8 +65,8 @@ class Transaction:
 
     @property
     def size(self) -> int:
-        """A measure for the work that was done: about the number of changes, plus a share for long data."""
-        return len(self._undo) + self._added_bytes // _BYTES_LIKE_A_CHANGE
+        """A measure for the work that was done: about the number of changes and checks, plus a share for long data."""
+        return len(self._undo) + self._checked_children + self._added_bytes // _BYTES_LIKE_A_CHANGE
 
     # The end
 
@@ -145,6 +146,10 @@ class Transaction:
         if self._watches.connections:
             self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return None
+
+    def check_children(self, path: str, pzxid: int, mzxids: Mapping[str, int]) -> Code | None:
+        self._checked_children += len(mzxids)
+        return znode_operations.check_children(self.tree, self.session, path, pzxid, mzxids)
 
     # Changes without checks. The caller has checked the path, the permissions and the limits.
 

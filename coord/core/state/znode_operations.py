@@ -14,6 +14,7 @@ Create, delete and set_data make a cheap test before they call `note_access`, `p
 calls would add 0.24 µs, 2.4 % of a pipelined write (measured).
 """
 
+from collections.abc import Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -39,7 +40,8 @@ from coord.core.state.znode import (
     wrap32,
 )
 from coord_protocol.errors import Code
-from coord_protocol.paths import MAX_DEPTH, MAX_SEQUENCE, is_valid_path, with_sequence
+from coord_protocol.extensions import ANY_ZXID
+from coord_protocol.paths import MAX_DEPTH, MAX_SEQUENCE, is_valid_path, join, with_sequence
 from coord_protocol.requests import ANY_VERSION
 
 _LAST_PLAIN_MODE: Final = SEQUENTIAL | EPHEMERAL
@@ -220,7 +222,7 @@ def set_data(
 
 
 def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, version: int) -> Znode | Code:
-    """Apply setACL. It changes only ACL and aversion, and no watch fires."""
+    """Apply setACL. It changes only ACL and aversion, and none of ZooKeeper's watches fires."""
     tree.note_access(path)
     znodes = tree.znodes
     old = znodes.get(path)
@@ -279,4 +281,21 @@ def check(tree: Tree, session: Session, path: str, version: int) -> Code | None:
         return Code.NO_AUTH
     if ANY_VERSION != version != znode.version:
         return Code.BAD_VERSION
+    return None
+
+
+def check_children(tree: Tree, session: Session, path: str, pzxid: int, mzxids: Mapping[str, int]) -> Code | None:
+    """Apply checkChildren, inside a multi: see `CheckChildrenRequest`."""
+    if (refusal := check(tree, session, path, ANY_VERSION)) not in (None, Code.NO_NODE):
+        return refusal
+    if pzxid not in (ANY_ZXID, tree.znodes[path].pzxid if refusal is None else 0):
+        return Code.BAD_VERSION
+    for name, mzxid in mzxids.items():
+        if "/" in name:
+            return Code.BAD_ARGUMENTS
+        child = join(path, name)
+        if (refusal := check(tree, session, child, ANY_VERSION)) not in (None, Code.NO_NODE):
+            return refusal
+        if mzxid != (tree.znodes[child].mzxid if refusal is None else 0):
+            return Code.BAD_VERSION
     return None

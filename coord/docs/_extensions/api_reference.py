@@ -67,7 +67,8 @@ INTERNAL: Final = {
 CREATED_BY_COORD: Final = {
     *("Client", "Change", "ChangeStream", "Lease", "Leases", "Reads", "Stream", "Transaction", "WatchStream"),
     *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
-    *("CommandStream", "Held", "Item", "Leadership", "Lockable", "LogReader", "Registration", "Replicated"),
+    *("Held", "Item", "Leadership", "Lockable", "LogReader", "Registration"),
+    *("Draft", "Replicated", "ReplicatedValue", "Snapshot", "ValueDraft"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
     *("Admin", "ClusterHistory", "Partition", "ServerStatus"),
 }
@@ -276,6 +277,13 @@ def correct_signature(
     return None
 
 
+def qualify_builtin_type(_: Sphinx, tree: nodes.document) -> None:
+    """Keep Sphinx from linking the annotation `type[V]` to an attribute with the name `type`."""
+    for reference in tree.findall(addnodes.pending_xref):
+        if reference["reftarget"] == "type":
+            reference["reftarget"] = "builtins.type"
+
+
 def link_names(app: Sphinx, tree: nodes.document, page: str) -> None:
     """On the pages of the API, link each name in backticks that is a class, a function or a module."""
     objects = app.env.domains.python_domain.objects
@@ -299,6 +307,7 @@ def setup(app: Sphinx) -> dict[str, bool]:
     app.add_directive("api", Api)
     app.connect("autodoc-process-docstring", convert_docstring)
     app.connect("autodoc-process-signature", correct_signature)
+    app.connect("doctree-read", qualify_builtin_type)
     app.connect("env-check-consistency", warn_of_missing_names)
     app.connect("doctree-resolved", link_names)
     return {"parallel_read_safe": True}

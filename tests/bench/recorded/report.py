@@ -53,7 +53,7 @@ class Report:
     conditions: list[str]
     """Sentences about the method, the machine and the date."""
     names: list[str]
-    """The candidates. The first is ours, and is compared with the second."""
+    """The candidates. The first is ours, and is compared with the second if there is one."""
     rows: list[Row]
 
 
@@ -70,13 +70,16 @@ def markdown(report: Report) -> Iterator[str]:
     """Yield the lines of the table, and of the conditions below it."""
     has_floor = any(row.floor is not None for row in report.rows)
     columns = [*report.names, *([FLOOR] if has_floor else [])]
-    yield f"| what | {' | '.join(columns)} | ratio to {report.names[1]} |"
-    yield "|---|" + "--:|" * (1 + len(columns))
+    has_ratio = len(report.names) > 1
+    titles = [*columns, *([f"ratio to {report.names[1]}"] if has_ratio else [])]
+    yield f"| what | {' | '.join(titles)} |"
+    yield "|---|" + "--:|" * len(titles)
     for row in report.rows:
         figure = row.figure
         values = [figure.shown(row.values[name]) if name in row.values else "–" for name in columns]
-        ratio = "–" if row.ratio is None else f"{row.ratio:.2f}"
-        yield f"| {' | '.join([figure.title, *values, ratio])} |"
+        if has_ratio:
+            values.append("–" if row.ratio is None else f"{row.ratio:.2f}")
+        yield f"| {' | '.join([figure.title, *values])} |"
     yield ""
     yield f"Printed by `{report.command}`."
     yield from report.conditions

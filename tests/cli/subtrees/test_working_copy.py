@@ -21,8 +21,8 @@ from coord_protocol.errors import DataInconsistency, NoAuth
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.policies import DataType
 from coord_protocol.records import MAX_ACL_ENTRIES
-from examples.replicated_bank import Bank, Deposit
-from tests.cli.commands import Ended, Shell
+from examples.replicated_bank import Account, transfer
+from tests.cli.commands import TEST_TIMEOUT, Ended, Shell
 
 pytestmark = pytest.mark.e2e
 
@@ -289,25 +289,44 @@ def test_load_gives_new_crdt_znodes_the_default_acl_or_changes_nothing(
 
 
 @on_coord
-def test_busy_state_machine_is_copied_to_a_path_that_a_replica_has_opened(shell: Shell, client: Client) -> None:
+def test_busy_replicated_state_is_copied_to_a_path_that_a_replica_has_opened(shell: Shell, client: Client) -> None:
     stop = Event()
 
-    def deposit() -> None:
+    def pay() -> None:
         while not stop.is_set():
-            old.submit(Deposit("ann", 1))
+            old.update(lambda draft: transfer(draft, "ann", f"payee {len(draft) % 100}", 1))
 
     with (
-        client.replicated("/old", Bank, snapshot_bytes=5000) as old,
-        client.replicated("/new", Bank) as new,
+        client.replicated("/old", Account) as old,
+        client.replicated("/new", Account) as new,
         ThreadPoolExecutor() as pool,
     ):
-        writer = pool.submit(deposit)
+        old.set("ann", Account(1_000_000))
+        writer = pool.submit(pay)
         try:
-            old.wait(50)
+            old.wait(lambda accounts: len(accounts) > 50, timeout=TEST_TIMEOUT)
             loaded = copy(shell)
         finally:
             stop.set()
         writer.result()
 
         assert loaded.code == 0, loaded.stderr
-        assert new.submit(Deposit("ann", 1)) == new.position > 50
+        new.update(lambda draft: transfer(draft, "ann", "bob", 1))
+        assert len(new) > 50
+        assert sum(account.balance for account in new.values()) == 1_000_000
+
+
+@on_coord
+def test_replicated_records_are_read_and_restored_by_ordinary_commands(shell: Shell, client: Client) -> None:
+    with client.replicated("/bank", Account) as accounts:
+        accounts.set("ann", Account(5))
+        before = client.get("/bank/ann").stat.mzxid
+        accounts.update(lambda draft: transfer(draft, "ann", "bob", 2))
+
+        assert json.loads(shell.ask("get", "/bank/ann").stdout) == {"balance": 3}
+        assert '+{"balance":2}' in shell.ask("history", "/bank/bob").text
+        exported = shell.ask("export", "/bank", "--at", str(before))
+        assert shell.ask("import", "-", "--prune", stdin=exported.stdout).code == 0
+
+        accounts.sync()
+        assert dict(accounts.items()) == {"ann": Account(5)}

@@ -164,7 +164,7 @@ def entry(data: bytes = b"", children: int = 0, summary: str = "") -> Entry:
 
 
 ENTRIES: Final = {
-    "bank": entry(children=3, summary="replicated at 812, replicas 3"),
+    "bank": entry(children=3, summary="log at 812"),
     "catalogue": entry(children=3),
     "config": entry(b"pool: 20\nhost: db2"),
     "jobs": entry(children=2, summary="queue of 1,200, 3 dead"),
@@ -230,7 +230,7 @@ def model(*, leases: Sequence[LeaseInfo] | None = None, lost: Mapping[int, str] 
         held_since={each.znode: ms_of(each.since) for each in TENURES if each.since},
         timeline=Timeline("/pool/leader", TENURES, GAP, 48_213),
         directory=Directory("/", entry(children=len(ENTRIES)).stat, list(ENTRIES), ENTRIES),
-        versions=Versions("/config", (9, 0), ["pool: 20", "host: db2"], (), CHANGES),
+        versions=Versions("/config", (9, 0), ["pool: 20", "host: db2"], CHANGES),
     )
 
 

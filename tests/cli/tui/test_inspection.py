@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from dataclasses import dataclass
 
 import pytest
 
@@ -10,22 +9,15 @@ from coord.cli.tui import inspection
 from coord.cli.tui.inspection import read_entries, read_names, read_timeline, read_versions
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Timeline, Versions
 from coord_client import ACL, Client, Create, DeletionReason, connect
-from coord_client.recipes import Queue
+from coord_client.recipes import Log, Queue
 from coord_protocol.records import Permission
+from examples.replicated_bank import Account
 
 
 @pytest.fixture
 async def client(coord_address: str) -> AsyncIterator[Client]:
     async with connect(coord_address, name="deploy") as connected:
         yield connected
-
-
-@dataclass
-class Visits:
-    count: int = 0
-
-    def apply(self, more: int) -> None:
-        self.count += more
 
 
 async def hold_in_turn(client: Client, names: str) -> None:
@@ -77,18 +69,17 @@ async def test_timeline_has_a_holder_from_before_the_history(client: Client) -> 
     assert timeline.gap[1] == NO_HISTORY
 
 
-async def test_directory_has_values_queues_and_replicated_objects(client: Client) -> None:
+async def test_directory_has_values_queues_and_logs(client: Client) -> None:
     await client.create("/config", b"on")
     await client.create("/closed", b"secret", acl=[ACL(Permission.WRITE, "world", "anyone")])
-    await client.ensure_path("/app/log")
+    await Log(client, "/orders").append(b"2 apples")
     for _ in range(3):
         await client.create("/mails/entry-100-", b"a job of kazoo", sequence=True, make_parents=True)
         await Queue(client, "/jobs").put(b"resize")
     with suppress(ValueError):
         async with Queue(client, "/jobs", max_attempts=1).take():
             raise ValueError
-    async with client.replicated("/visits", Visits) as visits, Queue(client, "/jobs").take():
-        await visits.submit(5)
+    async with Queue(client, "/jobs").take():
         first = await listed(client, Directory("/"))
     await client.set("/config", b"off")
 
@@ -96,10 +87,10 @@ async def test_directory_has_values_queues_and_replicated_objects(client: Client
 
     assert (first.entries["config"].data, second.entries["config"].data) == (b"on", b"off")
     assert first.entries["closed"].stat is None
-    assert first.entries["app"].summary == ""
+    assert first.entries["config"].summary == ""
     assert first.entries["mails"].summary == "queue of 3"
     assert [each.entries["jobs"].summary for each in (first, second)] == ["queue of 2, 1 dead", "queue of 1, 1 dead"]
-    assert first.entries["visits"].summary.startswith(f"{inspection.REPLICATED} at 1")
+    assert first.entries["orders"].summary == "log at 1"
 
 
 async def test_wide_directory_is_read_in_part(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -112,10 +103,10 @@ async def test_wide_directory_is_read_in_part(client: Client, monkeypatch: pytes
 async def test_versions_have_authors_diffs_and_a_gap(client: Client) -> None:
     await client.create("/config", b"host: db1\npool: 10")
     await client.admin.erase_history()
-    first = await read_versions(client, Versions("/config"), with_state=False)
+    first = await read_versions(client, Versions("/config"))
     await client.set("/config", b"host: db1\npool: 20")
 
-    versions = await read_versions(client, first, with_state=False)
+    versions = await read_versions(client, first)
 
     change, *diff, gap = [line.text for line in versions.changes]
     assert versions.value == ["host: db1", "pool: 20"]
@@ -124,13 +115,13 @@ async def test_versions_have_authors_diffs_and_a_gap(client: Client) -> None:
     assert NO_HISTORY in gap
 
 
-async def test_replicated_object_shows_its_snapshot_and_later_commands(client: Client) -> None:
-    async with client.replicated("/visits", Visits) as visits:
-        await visits.submit(4711)
-        await visits.snapshot()
-        await visits.submit(42)
+async def test_replicated_records_are_shown_with_their_changes(client: Client) -> None:
+    async with client.replicated("/bank", Account) as accounts:
+        await accounts.set("ann", Account(5))
+        await accounts.set("ann", Account(3))
 
-    command, snapshot = (await read_versions(client, Versions("/visits"), with_state=True)).value_lines
+    directory = await listed(client, Directory("/bank"))
+    versions = await read_versions(client, Versions("/bank/ann"))
 
-    assert "42" in command
-    assert "4711" in snapshot
+    assert {name: entry.data for name, entry in directory.entries.items()} == {"ann": b'{"balance":3}'}
+    assert [line.text for line in versions.changes[1:3]] == ['-{"balance":5}', '+{"balance":3}']

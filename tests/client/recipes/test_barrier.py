@@ -131,7 +131,7 @@ async def test_unknown_outcome_is_not_definite() -> None:
         await Barrier(client, PATH).create()
 
         def cut_for_good(opcode: OpCode, _: object) -> Action:
-            if opcode != OpCode.DELETE:
+            if opcode != OpCode.MULTI:
                 return Action.SERVE
             server.is_reachable = False
             return Action.CUT_AFTER

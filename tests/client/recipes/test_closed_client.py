@@ -7,10 +7,12 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client.recipes import ConfigCache, KeyValueMap, ServiceRegistry, TreeCache
+from coord_client import Client, ClientClosed
+from coord_client.recipes import ConfigCache, ServiceRegistry, TreeCache
 from tests.client.backends import on_asyncio
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
+from tests.client.records import REPLICAS, add
 
 
 async def read_to_end(stream: Any) -> None:
@@ -19,7 +21,7 @@ async def read_to_end(stream: Any) -> None:
             pass
 
 
-@pytest.mark.parametrize("recipe", [TreeCache, KeyValueMap, partial(ConfigCache, parse=int, default=7)])
+@pytest.mark.parametrize("recipe", [TreeCache, Client.replicated, partial(ConfigCache, parse=int, default=7)])
 @on_asyncio
 async def test_changes_end_when_client_closes(recipe: Any) -> None:
     async with AsyncExitStack() as stack:
@@ -29,6 +31,27 @@ async def test_changes_end_when_client_closes(recipe: Any) -> None:
 
         await read_to_end(changes)
         await read_to_end(await stack.enter_async_context(cache.changes()))
+
+
+@pytest.mark.parametrize("kind", REPLICAS)
+@on_asyncio
+async def test_calls_of_a_replica_end_when_client_closes(kind: str) -> None:
+    async def wait() -> None:
+        with anyio.fail_after(5), pytest.raises(ClientClosed):
+            await replica.wait(lambda _: False)
+
+    async with AsyncExitStack() as stack, anyio.create_task_group() as tasks:
+        async with client_of(InlineServer()) as client:
+            replica = await stack.enter_async_context(REPLICAS[kind](client, "/app"))
+            tasks.start_soon(wait)
+            await anyio.sleep(1)
+
+        await wait()
+        for call in replica.sync, partial(replica.update, add(1)):
+            with anyio.fail_after(5), pytest.raises(ClientClosed) as raised:
+                await call()
+            assert raised.value.definite
+        assert not replica.is_live
 
 
 @on_asyncio

@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
-from dataclasses import dataclass
 from functools import partial
 
 import anyio
@@ -12,26 +11,17 @@ from coord_client import Check, Client, LockLost, NoNode, OperationTimeout
 from coord_client.recipes import (
     Barrier,
     Counter,
-    KeyValueMap,
     Log,
     Party,
     Queue,
     Service,
     ServiceRegistry,
 )
-from coord_client.recipes.key_value_map import ABSENT
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
 from tests.client.inline_server import Action, InlineServer
 from tests.client.opening import client_of
-
-
-@dataclass
-class Total:
-    value: int = 0
-
-    def apply(self, command: int) -> None:
-        self.value += command
+from tests.client.records import REPLICAS, Total, add, amount_in
 
 
 async def disconnect(server: InlineServer) -> None:
@@ -51,41 +41,43 @@ async def replace_session(server: InlineServer, client: Client) -> None:
 
 
 @on_both_backends
-async def test_only_the_commands_of_a_lost_block_are_dropped() -> None:
-    """The tasks are not cancelled with the block. One batch is being sent, and the later commands wait behind it."""
+async def test_only_the_updates_of_a_lost_block_are_dropped() -> None:
+    """The tasks are not cancelled with the block. They call their updates before and after the loss of the lock."""
 
-    async def submit(number: int, delay: float) -> None:
+    async def update(amount: int, delay: float) -> None:
         await anyio.sleep(delay)
         with suppress(LockLost):
-            await total.submit(number)
+            await total.update(add(amount))
 
-    server = InlineServer()
-    async with client_of(server) as client, client.replicated("/total", Total) as total:
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(submit, 1, 2.0)
-            with suppress(LockLost):
-                async with client.lock("/lock"):
-                    await disconnect(server)
-                    for delay in (0.0, 1.0, 3.0):
-                        tasks.start_soon(submit, 10, delay)
-                    await anyio.sleep_forever()
-            await replace_session(server, client)
+    for replica in REPLICAS.values():
+        server = InlineServer()
+        async with client_of(server) as client, replica(client, "/total") as total:
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(update, 1, 2.0)
+                with suppress(LockLost):
+                    async with client.lock("/lock"):
+                        await disconnect(server)
+                        for delay in (0.0, 1.0, 3.0, 9.0):
+                            tasks.start_soon(update, 10, delay)
+                        await anyio.sleep_forever()
+                await replace_session(server, client)
 
-        assert total.state.value == 1
+            assert amount_in(total) == 1
 
 
 @on_both_backends
-async def test_command_that_has_timed_out_is_not_sent_after_the_release() -> None:
-    server = InlineServer()
-    async with client_of(server) as client, client.replicated("/total", Total) as total:
-        async with client.lock("/lock"):
-            await disconnect(server)
-            with pytest.raises(OperationTimeout):
-                await total.submit(10, timeout=1.0)
-        await replace_session(server, client)
-        await total.submit(1)
+async def test_update_that_has_timed_out_is_not_sent_after_the_release() -> None:
+    for replica in REPLICAS.values():
+        server = InlineServer()
+        async with client_of(server) as client, replica(client, "/total") as total:
+            async with client.lock("/lock"):
+                await disconnect(server)
+                with pytest.raises(OperationTimeout):
+                    await total.update(add(10), timeout=1.0)
+            await replace_session(server, client)
+            await total.update(add(1))
 
-        assert total.state.value == 1
+            assert amount_in(total) == 1
 
 
 @on_asyncio
@@ -165,8 +157,8 @@ async def test_each_write_of_a_recipe_accepts_a_fence() -> None:
     server = InlineServer()
     async with (
         client_of(server) as client,
-        client.replicated("/total", Total) as total,
-        KeyValueMap(client, "/map") as entries,
+        client.replicated_value("/total", Total) as total,
+        client.replicated("/map", Total) as totals,
         ServiceRegistry(client, "/services").register(Service("db")) as registration,
     ):
         registry, scopes = ServiceRegistry(client, "/services"), AsyncExitStack()
@@ -174,8 +166,9 @@ async def test_each_write_of_a_recipe_accepts_a_fence() -> None:
             await Queue(client, "/jobs").put(b"x")
         async with client.lock("/lock") as held, Queue(client, "/jobs").take() as item, scopes:
             writes: list[Callable[..., Awaitable[object]]] = [
-                partial(total.submit, 1),
-                total.snapshot,
+                partial(total.update, add(1)),
+                partial(total.set, Total(5)),
+                partial(total.update, lambda draft: draft.put(Queue(client, "/mails"), b"x")),
                 partial(enter, Party(client, "/party", name="ann").join),
                 partial(enter, partial(registry.register, Service("mail"))),
                 partial(Counter(client, "/counter").add, 1),
@@ -186,18 +179,16 @@ async def test_each_write_of_a_recipe_accepts_a_fence() -> None:
                 partial(Queue(client, "/queue").put, b"x", delay=60),
                 Barrier(client, "/barriers/a").create,
                 Barrier(client, "/barriers/a").remove,
-                partial(entries.set, "a", b"1"),
-                partial(entries.set, "a", b"2"),
-                partial(entries.update, {"a": b"3", "b": b"3"}),
-                partial(entries.delete, "a"),
-                partial(entries.compare_and_set, "a", ABSENT, b"4"),
-                partial(entries.compare_and_set, "a", b"4", b"5"),
-                partial(entries.compare_and_set, "a", b"5", ABSENT),
+                partial(totals.set, "a", Total(1)),
+                partial(totals.set, "a", Total(2)),
+                partial(totals.set, "a", Total(2)),  # changes nothing
+                partial(totals.update, add(1)),
+                partial(totals.delete, "a"),
+                partial(totals.delete, "a"),  # changes nothing
                 partial(registration.update, "primary"),
                 item.consume,
             ]
             for write in writes:
-                await anyio.sleep(0.1)  # the replica votes in the background
                 before = data()
                 with pytest.raises(LockLost) as refusal:
                     await write(fence=former.fence())

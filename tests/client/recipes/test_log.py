@@ -311,6 +311,22 @@ async def test_deleted_entry_is_never_skipped() -> None:
 
 
 @on_both_backends
+async def test_append_that_finds_damage_after_its_commit_is_not_definite() -> None:
+    """A `Log` checks each segment only before its first append there."""
+    server = InlineServer()
+    async with client_of(server) as client:
+        log = Log(client, PATH)
+        await log.append(b"first")
+        await client.set(f"{PATH}/segment-0", b"")
+
+        with pytest.raises(DataInconsistency, match="damaged") as raised:
+            await log.append(b"second")
+
+        assert not raised.value.definite
+        assert server.znodes[f"{PATH}/segment-0/entries.gapless/entry-0000000001"].data == b"second"
+
+
+@on_both_backends
 async def test_reader_never_continues_in_another_log() -> None:
     async with client_of(InlineServer()) as client:
         for old, new in (1, 0), (1, 3), (2, 3):

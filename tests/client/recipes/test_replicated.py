@@ -1,379 +1,473 @@
-"""Tests of the replicated state machine. `tests.sim.programs.replication` runs it under faults."""
+"""Updates of replicated state are serializable, and take effect once. The simulator also runs them under faults."""
 
-import itertools
-import sqlite3
-import subprocess
-import sys
-from dataclasses import dataclass, field
-from pathlib import Path
+import decimal
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
 from typing import Any, assert_type
 
 import anyio
 import pytest
 
-from coord_client import ClientClosed, ResultLost, SessionExpired, UnknownCommand
-from coord_client.recipes import Codec, Log
-from coord_client.recipes.replicated import _snapshots
-from coord_protocol.errors import DataInconsistency, MarshallingError, OperationTimeout, RequestTooLarge
-from coord_protocol.jute import Record
+from coord_client import (
+    Check,
+    ConnectTimeout,
+    ExtensionUnavailable,
+    InvalidRecord,
+    LocalProtocolError,
+    LockLost,
+    NoAuth,
+    OperationTimeout,
+    RequestTooLarge,
+    SessionExpired,
+)
+from coord_client.recipes import Draft, Queue, ValueDraft
+from coord_client.recipes.codec import JSON
+from coord_protocol.records import READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
-from examples.replicated_bank import Bank, Deposit, Overdrawn, Withdraw
-from examples.replicated_sqlite import Database, Statement, Transaction
-from tests.client.backends import on_both_backends
+from tests.client.backends import backend_of, on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
-from tests.client.lost_answers import WRITES, at_every_write, cut_off_at_next_append
-from tests.client.opening import client_of
+from tests.client.lost_answers import at_every_write, cut_off_at_next_append
+from tests.client.opening import client_of, cut
+from tests.client.recipes.bank import PATH, Account, balances, open_bank, outcomes_of, transfer, write
 from tests.client.ways import ClientWorld, in_every_way
 
-PATH = "/app/bank"
-OFTEN = 3000
-"""A value of `snapshot_bytes` with which every third entry causes a snapshot."""
-
-
-@dataclass
-class Journal:
-    """Remembers the order of all commands."""
-
-    lines: list[str] = field(default_factory=list)
-
-    def apply(self, line: str) -> int:
-        self.lines.append(line)
-        return len(self.lines)
+# The API.
 
 
 @in_every_way(extensions=True)
-async def test_submit_returns_the_result_or_raises_the_exception(world: ClientWorld) -> None:
+async def test_update_stores_json_and_returns_the_result(world: ClientWorld) -> None:
     async with (
         world.connect() as one,
         world.connect() as two,
-        one.replicated(PATH, Bank) as ours,
-        two.replicated(PATH, Bank) as theirs,
+        one.replicated(PATH, Account) as ours,
+        two.replicated(PATH, Account) as theirs,
     ):
-        assert assert_type(await ours.submit(Deposit("ann", 5)), int) == 5
-        assert await theirs.submit(Withdraw("ann", 2)) == 3
-        with pytest.raises(Overdrawn, match="only 3"):
-            await ours.submit(Withdraw("ann", 4))
-        with pytest.raises(TypeError, match="str, not Deposit or Withdraw"):
-            await ours.submit("ann")  # type: ignore[arg-type]  # mypy reports this comment if it accepts the command
+        assert assert_type(await ours.update(transfer("ann", "bob", 5)), int) == 5
+        assert assert_type(ours["ann"], Account) == Account(-5)
+        assert await theirs.update(transfer("ann", "bob", 2)) == 7
+        await ours.set("a/b", Account(1))
 
-        await theirs.sync()
-        assert assert_type(theirs.state, Bank) == ours.query(lambda bank: Bank(dict(bank.balances))) == Bank({"ann": 3})
-        assert theirs.position == 3
-        with pytest.raises(TimeoutError):
-            await theirs.wait(4, timeout=0.01)
+        assert (await two.get(f"{PATH}/bob")).data == b'{"balance":7}'
+        assert balances(await theirs.wait(lambda snapshot: "a/b" in snapshot)) == {"ann": -7, "bob": 7, "a/b": 1}
+        assert [await ours.delete("ann"), await ours.delete("ann")] == [True, False]
+        assert (sorted(ours), len(ours), ours.get("ann"), ours.get("ann", 0)) == (["a/b", "bob"], 2, None, 0)
 
 
 @in_every_way(extensions=True)
-async def test_late_process_loads_a_snapshot_when_no_other_process_is_left(world: ClientWorld) -> None:
-    for number in range(1, 9):
-        async with world.connect() as client, client.replicated(PATH, Bank, snapshot_bytes=OFTEN) as bank:
-            assert await bank.submit(Deposit("ann", 1)) == number
+async def test_value_begins_with_its_default(world: ClientWorld) -> None:
+    def deposit(draft: ValueDraft[Account]) -> None:
+        draft.value.balance += 5
 
-    async with world.connect() as client:
-        assert await world.recipes.Log(client, f"{PATH}/log").first() == 4
-        assert len(await client.get_children(f"{PATH}/snapshots")) == 2
+    def count(draft: ValueDraft[int]) -> None:
+        draft.value += 1
 
+    async with (
+        world.connect() as client,
+        client.replicated_value("/account", Account) as account,
+        client.replicated_value("/count", int, default=10) as counter,
+    ):
+        account.value.balance = 99
+        assert (assert_type(account.value, Account), counter.value) == (Account(0), 10)
 
-@on_both_backends
-async def test_concurrent_submissions_share_an_entry() -> None:
-    results: list[int] = []
-    async with client_of(InlineServer()) as client, client.replicated(PATH, Bank) as bank:
+        await account.update(deposit)
+        await counter.update(count)
 
-        async def deposit() -> None:
-            results.append(await bank.submit(Deposit("ann", 1)))
-
-        async with anyio.create_task_group() as tasks:
-            for _ in range(200):
-                tasks.start_soon(deposit)
-
-        assert sorted(results) == list(range(1, 201))
-        assert bank.position <= 2
+        assert (account.value, await counter.wait(lambda value: value > 10)) == (Account(5), 11)
+        assert (await client.get("/count/value")).data == b"11"
 
 
 @on_both_backends
-async def test_only_writer_does_not_read_its_entries_but_notices_another_writer() -> None:
-    async def burst() -> None:
-        for _ in range(40):
-            await ours.submit(Deposit("ann", 1))
+async def test_draft_is_a_mapping_that_shows_its_own_writes() -> None:
+    def change(draft: Draft[Account]) -> list[object]:
+        del draft["ann"]
+        draft["eve"], draft["new"] = Account(3), Account(4)
+        del draft["new"]
+        seen = [sorted(draft), len(draft), "ann" in draft, draft.get("new")]
+        draft["ann"] = Account(9)
+        return [*seen, len(draft), balances(draft)]
 
-    async def other_writes() -> None:
-        await Log(client, f"{PATH}/log").append(b"foreign")
+    async with open_bank(ann=1, bob=2) as (_, _, accounts):
+        assert await accounts.update(change) == [["bob", "eve"], 2, False, None, 3, {"ann": 9, "bob": 2, "eve": 3}]
+        assert balances(accounts) == {"ann": 9, "bob": 2, "eve": 3}
+        await accounts.update(lambda draft: draft.clear())
+        assert not len(accounts)
+
+
+@on_both_backends
+async def test_function_has_the_context_variables_of_its_caller() -> None:
+    async with open_bank() as (_, _, accounts):
+        with decimal.localcontext(prec=3):
+            assert await accounts.update(lambda _: str(decimal.Decimal(1) / 3)) == "0.333"
+
+
+@on_both_backends
+async def test_mistakes_in_a_function_are_refused_with_their_remedy() -> None:
+    async def asynchronous(draft: Draft[Account]) -> None:
+        draft["ann"].balance = 7
+
+    async with open_bank(ann=1) as (server, client, accounts), client_of(server) as other:
+        with pytest.raises(TypeError, match="a plain function"):
+            await accounts.update(asynchronous)  # type: ignore[unused-coroutine]
+        with pytest.raises(LocalProtocolError, match="must use its draft"):
+            await accounts.update(lambda draft: draft.update(bob=accounts["ann"]))
+        with pytest.raises(LocalProtocolError, match="another client"):
+            await accounts.update(lambda draft: draft.put(Queue(other, "/jobs"), b""))
+        with pytest.raises(LocalProtocolError, match="keep queues outside"):
+            await accounts.update(lambda draft: draft.put(Queue(client, f"{PATH}/jobs"), b""))
+        kept = await accounts.update(lambda draft: draft)
+        with pytest.raises(LocalProtocolError, match="only while"):
+            kept["ann"] = Account(2)
+
+        assert balances(accounts) == {"ann": 1}
+
+
+@on_both_backends
+async def test_zookeeper_is_refused() -> None:
+    async with client_of(InlineServer(extensions=False)) as client:
+        with pytest.raises(ExtensionUnavailable, match="needs coord's servers"):
+            async with client.replicated(PATH):
+                pass
+
+
+@on_both_backends
+async def test_update_that_waits_for_a_connection_ends_if_its_scope_is_left() -> None:
+    async def leave_and_reconnect() -> None:
+        await anyio.sleep(0.1)
+        await scope.aclose()
+        server.is_reachable = True
 
     server = InlineServer()
-    async with client_of(server) as client, client.replicated(PATH, Bank) as ours:
-        await burst()
-        assert server.count(OpCode.READ_CHANGES) <= 20
+    async with client_of(server) as client, AsyncExitStack() as scope:
+        accounts = await scope.enter_async_context(client.replicated(PATH, Account))
+        server.is_reachable = False
+        cut(server, client)
+        await anyio.sleep(0.1)
 
-        await other_writes()
-        assert await ours.submit(Deposit("ann", 1), timeout=0.01) == 41
+        error, _ = await outcomes_of(partial(accounts.set, "ann", Account(), timeout=20), leave_and_reconnect)
 
-        await burst()
-        await other_writes()
-        await ours.sync(timeout=0.01)
+        assert isinstance(error, LocalProtocolError)
 
-        await burst()
-        await other_writes()
-        await anyio.sleep(0.2)
-        assert ours.position == 124
+
+# Conflicts.
+
+
+@dataclass
+class Race:
+    """`interfere` changes what `read` sees, between the first run of a function and its commit."""
+
+    read: Callable[[Draft[Account]], object]
+    interfere: Callable[[InlineServer], object]
+    final: object
+
+
+def create_again(server: InlineServer) -> None:
+    server.remove(f"{PATH}/ann")
+    server.create(f"{PATH}/ann", b'{"balance":7}')
+
+
+def replace_the_mapping(server: InlineServer) -> None:
+    for path in f"{PATH}/ann", PATH:
+        server.remove(path)
+    server.create(PATH)
+    server.create(f"{PATH}/eve", b"{}")
+
+
+RACES = {
+    "write": Race(lambda draft: draft["ann"].balance, lambda server: write(server, "ann", 7), 7),
+    "deletion": Race(lambda draft: "ann" in draft, lambda server: server.remove(f"{PATH}/ann"), False),
+    "created again": Race(lambda draft: draft["ann"].balance, create_again, 7),
+    "absent key": Race(lambda draft: "eve" in draft, lambda server: server.create(f"{PATH}/eve", b"{}"), True),
+    "count": Race(len, lambda server: server.create(f"{PATH}/eve", b"{}"), 2),
+    "iteration": Race(sorted, lambda server: server.remove(f"{PATH}/ann"), []),
+    "iteration over values": Race(balances, lambda server: write(server, "ann", 7), {"ann": 7}),
+    "mapping created again": Race(sorted, replace_the_mapping, ["eve"]),
+}
+
+
+@pytest.mark.parametrize("ending", ["writes", "returns", "raises"])
+@pytest.mark.parametrize("name", RACES)
+def test_function_runs_again_if_what_it_has_read_changes(name: str, ending: str) -> None:
+    race, seen = RACES[name], list[object]()
+
+    async def story() -> None:
+        def function(draft: Draft[Account]) -> object:
+            seen.append(race.read(draft))
+            if len(seen) == 1:
+                race.interfere(server)
+            if ending == "raises":
+                raise LookupError(seen[-1])
+            if ending == "writes":
+                draft["runs"] = Account(len(seen))
+            return seen[-1]
+
+        async with open_bank(ann=1) as (server, _, accounts):
+            [outcome] = await outcomes_of(partial(accounts.update, function))
+
+            assert (outcome.args[0] if ending == "raises" else outcome) == race.final != seen[0]
+            assert accounts.get("runs") == (Account(2) if ending == "writes" else None)
+
+    on_both_backends(story)(backend_of(len(name) + len(ending)))
+
+
+@on_both_backends
+async def test_change_of_another_key_is_no_conflict() -> None:
+    runs = []
+
+    def function(draft: Draft[Account]) -> None:
+        runs.append(draft["ann"].balance)
+        write(server, "bob", 7)
+        server.create(f"{PATH}/eve", b"{}")
+        draft["ann"].balance += 1
+
+    async with open_bank(ann=1, bob=2) as (server, _, accounts):
+        await accounts.update(function)
+
+        assert (runs, balances(accounts)) == ([1], {"ann": 2, "bob": 7, "eve": 0})
+
+
+@on_both_backends
+async def test_key_that_exists_only_during_a_commit_causes_no_load() -> None:
+    def create_around_the_commit(opcode: OpCode, _: object) -> Action:
+        if server.count(OpCode.MULTI) == commits + 1 and opcode == OpCode.MULTI:
+            server.create(f"{PATH}/bob", b"{}")
+        elif server.count(OpCode.MULTI) == commits + 1 and f"{PATH}/bob" in server.znodes:
+            server.remove(f"{PATH}/bob")
+        return Action.SERVE
+
+    async with open_bank(ann=1) as (server, _, accounts):
+        server.on_request, commits = create_around_the_commit, server.count(OpCode.MULTI)
+
+        assert await accounts.update(transfer("ann", "bob")) == 1
+        assert (server.count(OpCode.MULTI) - commits, server.count(OpCode.READ_CHILDREN)) == (2, 1)
+
+
+@on_both_backends
+async def test_update_checks_each_of_many_keys() -> None:
+    keys, totals = [f"customer-{number}" for number in range(300)], []
+
+    def add_up(draft: Draft[Account]) -> None:
+        totals.append(sum(draft[key].balance for key in keys))
+        if len(totals) == 1:
+            write(server, keys[-1], 2)
+        draft["total"] = Account(totals[-1])
+
+    async with open_bank(**dict.fromkeys(keys, 1)) as (server, _, accounts):
+        await accounts.update(add_up)
+
+        assert (totals, accounts["total"]) == ([300, 301], Account(301))
+
+
+@on_both_backends
+async def test_function_that_only_reads_sends_no_write() -> None:
+    async with open_bank(**{f"customer-{number}": 1 for number in range(300)}) as (server, _, accounts):
+        commits = server.count(OpCode.MULTI)
+
+        assert await accounts.update(lambda draft: sum(balances(draft).values())) == 300
+        assert server.count(OpCode.MULTI) == commits
+
+
+# Jobs, fences and lost replies.
+
+
+@on_both_backends
+async def test_exception_changes_nothing_and_puts_no_job() -> None:
+    def refuse(draft: Draft[Account]) -> None:
+        transfer("ann", "bob")(draft)
+        draft.put(mails, {"to": "bob"})
+        raise PermissionError("closed")
+
+    async with open_bank(ann=1) as (_, client, accounts):
+        mails = Queue(client, "/mails", codec=JSON)
+        with pytest.raises(PermissionError, match="closed"):
+            await accounts.update(refuse)
+
+        assert (balances(accounts), await mails.size()) == ({"ann": 1}, 0)
+
+
+@in_every_way(extensions=True)
+async def test_job_is_put_in_the_transaction_of_its_update(world: ClientWorld) -> None:
+    def pay(draft: Draft[Account]) -> None:
+        draft.put(mails, {"balance": transfer("ann", "bob")(draft)})
+
+    async with world.connect() as client, client.replicated(PATH, Account) as accounts:
+        mails = world.recipes.Queue(client, "/mails", codec=JSON)
+        await accounts.update(pay)
+
+        async with mails.take(timeout=5) as item:
+            assert item.value == {"balance": 1}
+            assert (await client.get(item.path)).stat.czxid == (await client.get(f"{PATH}/bob")).stat.mzxid
 
 
 @at_every_write
-async def test_command_is_applied_once_when_any_reply_is_lost(server: InlineServer) -> None:
-    async with client_of(server) as client:
-        async with client.replicated(PATH, Bank, snapshot_bytes=2000) as bank:
-            for number in range(1, 6):
-                assert await bank.submit(Deposit("ann", 1)) == number
-                await anyio.sleep(5)
-        async with client.replicated(PATH, Bank) as late:
-            assert late.state == Bank({"ann": 5})
+async def test_update_and_its_job_take_effect_once_if_a_request_or_reply_is_lost(server: InlineServer) -> None:
+    def pay(draft: Draft[Account]) -> int:
+        draft.put(mails, b"paid")
+        return transfer("ann", "bob")(draft)
 
+    async with client_of(server) as client, client.replicated(PATH, Account) as accounts:
+        mails = Queue(client, "/mails")
 
-@pytest.mark.parametrize(("action", "kept"), [(Action.CUT_AFTER, ["unknown"]), (Action.CUT_BEFORE, [])])
-async def test_replica_stays_correct_after_an_expiry_with_an_unknown_outcome(
-    action: Action, kept: list[str], autojump_clock: object
-) -> None:
-    server = InlineServer()
-    async with client_of(server) as client, client.replicated(PATH, Journal) as journal:
-        await journal.submit("first")
-        server.unresumable.add(client.session_id)
-        server.on_request = Once(action, OpCode.MULTI)
-
-        with pytest.raises(SessionExpired) as caught:
-            await journal.submit("unknown")
-
-        assert not caught.value.definite
-        assert await journal.submit("next") == 2 + len(kept)
-        await journal.snapshot(timeout=60)
-        async with client.replicated(PATH, Journal) as late:
-            assert late.state.lines == journal.state.lines == ["first", *kept, "next"]
-
-
-@pytest.mark.parametrize("action", [pytest.param(Action.CUT_BEFORE, marks=pytest.mark.ci), Action.CUT_AFTER])
-def test_crash_at_any_write_loses_nothing(action: Action, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_snapshots, "CHUNK_BYTES", 80)
-    has_crashed = True
-
-    async def story() -> None:
-        nonlocal has_crashed
-        server, writes, acknowledged = InlineServer(), itertools.count(), 0
-
-        def on_request(opcode: OpCode, _: Record | None) -> Action:
-            if opcode not in WRITES or next(writes) != crash_at:
-                return Action.SERVE
-            server.cut_off.add("doomed")
-            process.cancel()
-            return action
-
-        server.on_request = on_request
-        with anyio.CancelScope() as process:
-            async with (
-                client_of(server, name="doomed") as client,
-                client.replicated(PATH, Bank, snapshot_bytes=0) as bank,
-            ):
-                for _ in range(3):
-                    acknowledged = await bank.submit(Deposit("ann", 1))
-                    await anyio.sleep(1)
-        has_crashed = process.cancel_called
-        server.on_request = lambda *_: Action.SERVE
-        for session in server.sessions:
-            server.expire(session)
-
-        async with client_of(server) as client, client.replicated(PATH, Bank, snapshot_bytes=0) as bank:
-            assert await bank.submit(Deposit("ann", 0)) in (acknowledged, acknowledged + 1)
-        assert len(server.children(f"{PATH}/snapshots")) <= 2, "the next snapshot deletes unused chunks"
-
-    for crash_at in range(100):  # noqa: B007  (`story` uses it)
-        on_both_backends(story)("trio")
-        if not has_crashed:
-            break
-    assert 20 < crash_at < 99
+        assert [await accounts.update(pay) for _ in range(2)] == [1, 2]
+        assert (balances(accounts), await mails.size()) == ({"ann": -2, "bob": 2}, 2)
 
 
 @on_both_backends
-async def test_replica_that_was_away_loads_a_snapshot_and_reports_a_lost_result() -> None:
-    server = InlineServer(history_bytes=0)  # otherwise the replica would find the deleted entries in the history
-    async with (
-        client_of(server, name="away", retry_timeout=600) as away,
-        client_of(server) as other,
-        away.replicated(PATH, Bank) as ours,
-        other.replicated(PATH, Bank) as theirs,
-    ):
-        await ours.submit(Deposit("ann", 100))
-
-        async def meanwhile() -> None:
-            await happened.wait()
-            for _ in range(2):
-                await theirs.submit(Deposit("ann", 5))
-                await theirs.snapshot()
-            server.heal()
-
-        await theirs.submit(Deposit("bob", 1))
-        await ours.sync()
-        server.cut_off.add("away")
-        await theirs.submit(Deposit("bob", 1))  # so that the next entry of `ours` is not the next that it needs
-        server.cut_all()
-        server.cut_off.clear()
-        happened = cut_off_at_next_append(server, Action.CUT_AFTER)
-        server_script, waits = server.on_request, (OpCode.EXISTS, OpCode.READ_CHANGES)
-        server.on_request = lambda opcode, record: (
-            Action.HOLD if opcode in waits and not happened.is_set() else server_script(opcode, record)
-        )
-        async with anyio.create_task_group() as tasks:
-            tasks.start_soon(meanwhile)
-            with pytest.raises(ResultLost, match="applied at position 4"):
-                await ours.submit(Deposit("ann", 100))
-
-        assert await ours.submit(Deposit("ann", 0)) == 210
-
-
-@on_both_backends
-async def test_timeout_says_whether_the_command_may_be_applied() -> None:
-    server = InlineServer()
-    async with client_of(server) as client, client.replicated(PATH, Journal) as journal:
-        await journal.submit("first")
-        server.is_silent = True
-        for line, is_definite in (("sent", False), ("withdrawn", True)):
-            with pytest.raises(OperationTimeout) as caught:
-                await journal.submit(line, timeout=1)
-            assert caught.value.definite is is_definite
+async def test_update_is_not_repeated_if_its_session_expires_before_the_reply() -> None:
+    async def expire() -> None:
+        await is_sent.wait()
+        server.expire(client.session_id)
         server.heal()
 
-        await journal.submit("last")
-        assert journal.state.lines == ["first", "sent", "last"]
-
-
-@dataclass
-class Close:
-    account: str
-
-
-@dataclass
-class NewerBank:
-    balances: dict[str, int] = field(default_factory=dict)
-
-    def apply(self, command: Deposit | Close) -> None:
-        if isinstance(command, Deposit):
-            self.balances[command.account] = command.amount
-
-
-@on_both_backends
-async def test_replica_stops_at_an_unknown_command() -> None:
-    async with client_of(InlineServer()) as client, client.replicated(PATH, NewerBank) as newer:
-        with pytest.raises(UnknownCommand, match=r"position 2 .*Close"):  # noqa: PT012
-            async with client.replicated(PATH, Bank) as older:
-                for command in (Deposit("ann", 1), Close("ann"), Deposit("bob", 1)):
-                    await newer.submit(command)
-                await anyio.sleep(1)  # no method reports the error, so the end of the scope does
-
-        assert older.position == 1
-        with pytest.raises(UnknownCommand):
-            async with client.replicated(PATH, Bank):
-                pytest.fail("a replica that has skipped a command")
-
-
-@on_both_backends
-async def test_invalid_commands_never_reach_the_log() -> None:
-    async with client_of(InlineServer()) as client, client.replicated(PATH, Bank) as bank:
-        with pytest.raises(TypeError, match=r"Deposit\.amount has the type float"):
-            await bank.submit(Deposit("ann", 1.5))  # type: ignore[arg-type]
-        with pytest.raises(RequestTooLarge):
-            await bank.submit(Deposit("x" * 2_000_000, 1))
-
-        assert await bank.submit(Deposit("ann", 1)) == 1
-        assert bank.position == 1
-
-
-class Untyped:
-    def apply(self, command: Any) -> None: ...
-
-
-class NoDataclass:
-    def apply(self, command: int) -> None: ...
-
-
-@on_both_backends
-async def test_class_that_cannot_be_replicated_is_refused_with_the_remedy() -> None:
-    async with client_of(InlineServer()) as client:
-        initial: Any
-        for initial, remedy in (
-            (Bank(), "pass the class Bank"),
-            (dict, "needs a method"),
-            (Untyped, "commands=Codec"),
-            (NoDataclass, "snapshots=Codec"),
-        ):
-            with pytest.raises(TypeError, match=remedy):
-                await client.replicated(PATH, initial).__aenter__()
-
-
-@on_both_backends
-async def test_damaged_snapshot_is_never_loaded() -> None:
     server = InlineServer()
-    async with client_of(server) as client:
-        async with client.replicated(PATH, Bank, snapshot_bytes=0) as bank:
-            for _ in range(2):
-                await bank.submit(Deposit("ann", 1))
-                await anyio.sleep(1)
-        older, newer = (f"{PATH}/snapshots/{name}/0" for name in sorted(server.children(f"{PATH}/snapshots")))
+    async with client_of(server, name="away") as client, client.replicated(PATH, Account) as accounts:
+        is_sent = cut_off_at_next_append(server, Action.CUT_AFTER)
+        error, _ = await outcomes_of(partial(accounts.update, transfer("ann", "bob")), expire)
+        await accounts.sync()
 
-        await client.set(newer, (await client.get(older)).data)
-        async with client.replicated(PATH, Bank) as bank:
-            assert bank.state == Bank({"ann": 2})
-        await client.set(older, b"other data")
-        with pytest.raises(MarshallingError, match="snapshot is damaged"):
-            await client.replicated(PATH, Bank).__aenter__()
+        assert isinstance(error, SessionExpired)
+        assert not error.definite
+        assert balances(accounts) == {"ann": -1, "bob": 1}
 
 
 @on_both_backends
-async def test_replica_cannot_be_used_after_its_scope() -> None:
-    async with client_of(InlineServer()) as client:
-        async with client.replicated(PATH, Bank) as bank:
-            pass
+async def test_committed_update_returns_although_its_session_expires_before_the_replica_shows_it() -> None:
+    def expire_at_the_read(opcode: OpCode, _: object) -> Action:
+        if opcode != OpCode.READ_CHANGES or client.session_id != session_id:
+            return Action.SERVE
+        server.expire(session_id)
+        return Action.CUT_BEFORE
 
-        with pytest.raises(ClientClosed, match="scope of this replica has ended"):
-            await bank.submit(Deposit("ann", 1))
+    async with open_bank(ann=0) as (server, client, accounts):
+        server.on_request, session_id = expire_at_the_read, client.session_id
+
+        assert await accounts.update(transfer("ann", "bob")) == 1
+        assert (balances(accounts), client.session_id == session_id) == ({"ann": -1, "bob": 1}, False)
 
 
 @on_both_backends
-async def test_sqlite_replica_from_a_snapshot_agrees_with_the_others() -> None:
-    codec = Codec(Database.dump, Database)
-    insert = Statement("INSERT INTO notes (text) VALUES (?)", ["it's\n2.0"])
-    async with (
-        client_of(InlineServer()) as client,
-        client.replicated(PATH, Database, snapshots=codec, snapshot_bytes=0) as first,
-    ):
-        await first.submit(Transaction([Statement("CREATE TABLE notes (id INTEGER PRIMARY KEY, text)"), insert]))
-        await anyio.sleep(1)
-        async with client.replicated(PATH, Database, snapshots=codec) as late:
-            for refused in ("nonsense", "CREATE VIRTUAL TABLE f USING fts5(x)", "UPDATE notes SET text = random()"):
-                with pytest.raises(sqlite3.DatabaseError):
-                    await late.submit(Transaction([insert, Statement(refused)]))
-            for replica in (first, late, first, late):
-                assert await replica.submit(Transaction([insert])) == 1
+async def test_error_says_that_an_update_was_committed_if_no_server_is_left_to_show_it() -> None:
+    def fail_at_the_read(opcode: OpCode, _: object) -> Action:
+        server.is_reachable = False
+        return Action.CUT_BEFORE if opcode == OpCode.READ_CHANGES else Action.SERVE
 
-            assert late.state.select(Statement("SELECT count(*) FROM notes")) == [(5,)]
+    async with open_bank(ann=0) as (server, _, accounts):
+        server.on_request = fail_at_the_read
+
+        with pytest.raises(ConnectTimeout, match="the update was committed") as raised:
+            await accounts.update(transfer("ann", "bob"))
+        assert not raised.value.definite
 
 
-@pytest.mark.ci
-def test_example_of_a_test_passes() -> None:
-    command = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "-q",
-        "-p",
-        "no:cacheprovider",
-        "examples/testing/test_replicated_bank.py",
-    ]
-
-    subprocess.run(command, cwd=Path(__file__).parents[3], timeout=100, check=True)
+# Shared commits.
 
 
-async def test_replica_stops_if_its_log_is_deleted(autojump_clock: object) -> None:
-    """Otherwise the replica would report new commands as applied, because their positions are in its past."""
-    async with client_of(InlineServer()) as client, client.replicated(PATH, Bank) as bank:
-        await bank.submit(Deposit("ann", 1))
-        await anyio.sleep(1)
-        await client.delete(PATH, recursive=True)
+@on_both_backends
+async def test_concurrent_updates_share_a_commit_and_see_each_other() -> None:
+    async with open_bank(ann=50) as (server, _, accounts):
+        commits = server.count(OpCode.MULTI)
 
-        with pytest.raises(DataInconsistency, match=r"the log was deleted.*restart all processes"):
-            await bank.submit(Deposit("ann", 10))
+        results = await outcomes_of(*[partial(accounts.update, transfer("ann", "bob"))] * 50)
+
+        assert sorted(results) == list(range(1, 51))
+        assert server.count(OpCode.MULTI) - commits <= 2
+
+
+@on_both_backends
+async def test_refusal_that_depends_on_a_refused_update_is_withdrawn() -> None:
+    """The second function first sees the uncommitted write of the first, which the servers then refuse."""
+
+    def spend(draft: Draft[Account]) -> None:
+        draft["ann"].balance = 0
+        draft["locked"].balance += 1
+
+    def require_money(draft: Draft[Account]) -> int:
+        if not draft["ann"].balance:
+            raise ValueError("no money")
+        return draft["ann"].balance
+
+    async def later() -> int:
+        await anyio.lowlevel.checkpoint()
+        return await accounts.update(require_money)
+
+    async with open_bank(ann=5, locked=0) as (server, _, accounts):
+        server.set_acl(f"{PATH}/locked", READ_ACL_UNSAFE)
+        server.on_request = Once(Action.HOLD, OpCode.SYNC)
+
+        async def release() -> None:
+            await anyio.sleep(0.01)
+            server.links[0].release()
+
+        *_, refused, balance = await outcomes_of(accounts.sync, release, partial(accounts.update, spend), later)
+
+        assert (type(refused), balance) == (NoAuth, 5)
+
+
+@pytest.mark.parametrize("problem", ["exception", "invalid value", "ACL", "fence", "invalid fence", "size"])
+def test_error_of_one_update_does_not_affect_the_others(problem: str) -> None:
+    async def story() -> None:
+        async with open_bank(locked=0) as (server, client, accounts):
+            server.set_acl(f"{PATH}/locked", READ_ACL_UNSAFE)
+            async with client.lock("/lock") as held:
+                fence = held.fence()
+            wrong: Any = Account(0.5)  # type: ignore[arg-type]
+            cases: dict[str, tuple[Callable[[], Awaitable[object]], type[Exception]]] = {
+                "exception": (partial(accounts.update, lambda draft: draft["missing"]), KeyError),
+                "invalid value": (partial(accounts.set, "bob", wrong), InvalidRecord),
+                "ACL": (partial(accounts.update, transfer("bob", "locked")), NoAuth),
+                "fence": (partial(accounts.update, transfer("bob", "eve"), fence=fence), LockLost),
+                "invalid fence": (partial(accounts.set, "eve", Account(), fence=Check("/lock", wrong)), TypeError),
+                "size": (
+                    partial(accounts.update, lambda draft: draft.put(Queue(client, "/jobs"), bytes(2**20))),
+                    RequestTooLarge,
+                ),
+            }
+            failing, error = cases[problem]
+            good = [partial(accounts.update, transfer("ann", "bob"))] * 5
+
+            outcomes = await outcomes_of(*good, failing, *good)
+
+            assert isinstance(outcomes.pop(5), error)
+            assert sorted(outcomes) == list(range(1, 11))
+            assert balances(accounts) == {"ann": -10, "bob": 10, "locked": 0}
+
+    on_both_backends(story)(backend_of(len(problem)))
+
+
+@on_both_backends
+async def test_cancelled_update_does_not_affect_the_others() -> None:
+    async def release() -> None:
+        await anyio.sleep(0.5)
+        server.links[0].release()
+
+    async def after_the_commit_has_begun() -> None:
+        await anyio.sleep(0.1)
+        await accounts.update(transfer("ann", "never"), timeout=0.1)
+
+    async with open_bank(ann=0) as (server, _, accounts):
+        server.on_request = Once(Action.HOLD, OpCode.MULTI)
+
+        sent, patient, unsent, _ = await outcomes_of(
+            partial(accounts.update, transfer("ann", "sent"), timeout=0.2),
+            partial(accounts.update, transfer("ann", "patient")),
+            after_the_commit_has_begun,
+            release,
+        )
+        await accounts.sync()
+
+        assert [(type(error), error.definite) for error in (sent, unsent)] == [
+            (OperationTimeout, False),
+            (OperationTimeout, True),
+        ]
+        assert (patient, balances(accounts)) == (1, {"ann": -2, "sent": 1, "patient": 1})
+
+
+@on_both_backends
+async def test_many_large_updates_are_split_into_commits_that_fit() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, client.replicated(PATH, str) as texts:
+        outcomes = await outcomes_of(*[partial(texts.set, f"page-{number}", "x" * 50_000) for number in range(40)])
+
+        assert (outcomes, len(texts)) == ([None] * 40, 40)
+        assert server.count(OpCode.MULTI) < 20

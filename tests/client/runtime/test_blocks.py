@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any
 
 import anyio
@@ -17,14 +16,7 @@ from tests.client.backends import block, on_asyncio, on_both_backends
 from tests.client.grants import GRANTS, LOST
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of
-
-
-@dataclass
-class Total:
-    value: int = 0
-
-    def apply(self, command: int) -> None:
-        self.value += command
+from tests.client.records import Total, add
 
 
 @on_both_backends
@@ -50,10 +42,19 @@ async def test_no_client_writes_from_the_block_of_any_lost_grant() -> None:
 @on_both_backends
 async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
     server = InlineServer()
-    async with client_of(server) as client, client.replicated("/total", Total) as total:
+    async with (
+        client_of(server) as client,
+        client.replicated("/totals", Total) as totals,
+        client.replicated_value("/total", Total) as total,
+    ):
+        await totals.set("a", Total(1))
         await Queue(client, "/queue").put(b"")
         writes: list[Callable[[], Awaitable[object]]] = [
-            lambda: total.submit(1),
+            lambda: totals.update(add(1)),
+            lambda: totals.set("a", Total(2)),
+            lambda: totals.delete("a"),
+            lambda: total.update(add(1)),
+            lambda: total.set(Total(2)),
             lambda: Log(client, "/log").append(b""),
             lambda: Counter(client, "/counter").add(1),
             lambda: client.crdt.counter("/crdt").add(1),
@@ -70,6 +71,8 @@ async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
                     with pytest.raises(LockLost, match="writes from its `with` block are refused"):
                         await write()
                 assert await client.exists(held.znode)
+                assert await totals.update(lambda draft: draft["a"]) == Total(1)
+                await total.sync()
                 assert server.zxid == zxid
 
 

@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass
 from itertools import count
 from typing import Any, NamedTuple
 
@@ -14,26 +13,18 @@ import trio.testing
 import coord
 from coord_client import Client, ConnectionLost, LocalProtocolError, OperationTimeout, Stream, WaitTimeout, connect
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
-from coord_client.recipes import Barrier, Log, Queue
+from coord_client.recipes import Barrier, Log, Queue, Replicated, ReplicatedValue
 from coord_protocol.errors import NoAuth
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_both_backends
 from tests.client.inline_server import Action, InlineServer, Once
 from tests.client.opening import client_of, cut
+from tests.client.records import Total, add
 from tests.client.ways import ClientWorld, in_every_way
 
 SHORT = 0.05  # seconds
 CLEAN_UP = 1.0  # seconds by which a call may exceed its timeout, to finish or undo its writes
-
-
-@dataclass
-class Total:
-    value: int = 0
-
-    def apply(self, command: int) -> int:
-        self.value += command
-        return self.value
 
 
 async def enter(scope: AbstractAsyncContextManager[object], server: InlineServer) -> bool:
@@ -44,33 +35,51 @@ async def enter(scope: AbstractAsyncContextManager[object], server: InlineServer
 
 
 class Given(NamedTuple):
-    """A client with a queue that has an item, a policy, and a replica."""
+    """A client with a queue that has an item, a policy, and a replica of each kind."""
 
     server: InlineServer
     client: Client
-    replica: Any
+    totals: Replicated[Total]
+    total: ReplicatedValue[Total]
 
 
 CALLS: dict[str, Callable[[Given, float], Awaitable[object]]] = {
     "Barrier.wait": lambda it, timeout: Barrier(it.client, "/open").wait(timeout),
     "Queue.take": lambda it, timeout: enter(Queue(it.client, "/jobs").take(timeout=timeout), it.server),
     "Log.append": lambda it, timeout: Log(it.client, "/log").append(b"", timeout=timeout),
-    "Replicated.submit": lambda it, timeout: it.replica.submit(1, timeout=timeout),
-    "Replicated.sync": lambda it, timeout: it.replica.sync(timeout=timeout),
+    "Replicated.update": lambda it, timeout: it.totals.update(add(1), timeout=timeout),
+    "Replicated.set": lambda it, timeout: it.totals.set("new", Total(1), timeout=timeout),
+    "Replicated.delete": lambda it, timeout: it.totals.delete("old", timeout=timeout),
+    "Replicated.sync": lambda it, timeout: it.totals.sync(timeout=timeout),
+    "ReplicatedValue.update": lambda it, timeout: it.total.update(add(1), timeout=timeout),
+    "ReplicatedValue.set": lambda it, timeout: it.total.set(Total(7), timeout=timeout),
+    "ReplicatedValue.sync": lambda it, timeout: it.total.sync(timeout=timeout),
     "set_policy": lambda it, timeout: it.client.admin.set_policy("/new", "reads=linearizable", timeout=timeout),
     "clear_policy": lambda it, timeout: it.client.admin.clear_policy("/old", timeout=timeout),
 }
-WITHOUT_RESULT = ("Barrier.wait", "Replicated.sync", "set_policy")
+WITHOUT_RESULT = (
+    "Barrier.wait",
+    "Replicated.set",
+    "Replicated.sync",
+    "ReplicatedValue.set",
+    "ReplicatedValue.sync",
+    "set_policy",
+)
 
 
 @asynccontextmanager
 async def given() -> AsyncIterator[Given]:
     server = InlineServer()
-    async with client_of(server, timeout=30) as client, client.replicated("/total", Total) as replica:
+    async with (
+        client_of(server, timeout=30) as client,
+        client.replicated("/totals", Total) as totals,
+        client.replicated_value("/total", Total) as total,
+    ):
+        await totals.set("old", Total())
         await Queue(client, "/jobs").put(b"item")
         await client.create("/old")
         await client.admin.set_policy("/old", "reads=linearizable")
-        yield Given(server, client, replica)
+        yield Given(server, client, totals, total)
 
 
 @on_both_backends
@@ -84,16 +93,36 @@ async def test_timeout_of_zero_makes_one_attempt_and_a_negative_timeout_is_refus
 
 
 @on_both_backends
+async def test_wait_for_a_true_condition_returns_at_once_and_refuses_a_negative_timeout() -> None:
+    async with given() as it:
+        for replica in it.totals, it.total:
+            assert await replica.wait(lambda _: True, timeout=0)
+            for invalid in -1, float("nan"):
+                with pytest.raises(LocalProtocolError, match="timeout is"):
+                    await replica.wait(lambda _: True, timeout=invalid)
+
+
+@on_both_backends
 async def test_timeout_of_zero_does_not_wait_for_other_clients() -> None:
     async with client_of(InlineServer()) as client:
         await client.create("/closed")
-        async with client.watch("/closed") as events, client.lock("/lock") as held:
+        async with (
+            client.watch("/closed") as events,
+            client.lock("/lock") as held,
+            client.replicated("/totals", Total) as totals,
+            client.replicated_value("/total", Total) as total,
+            totals.changes() as changes,
+        ):
+            await changes.next(0)
             for call in (
                 Barrier(client, "/closed").wait(0),
                 Queue(client, "/jobs").take(timeout=0).__aenter__(),
                 (await client.get_and_watch("/closed"))[1].wait(0),
                 events.next(0),
                 held.wait_lost(0),
+                changes.next(0),
+                totals.wait(lambda _: False, timeout=0),
+                total.wait(lambda _: False, timeout=0),
             ):
                 with pytest.raises(WaitTimeout):
                     await call
@@ -114,7 +143,12 @@ async def test_timeout_of_zero_returns_what_has_happened_already() -> None:
 @in_every_way
 async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
     recipes = world.recipes
-    async with world.connect() as client, world.connect() as other, other.lock("/lock") as held:
+    async with (
+        world.connect() as client,
+        world.connect() as other,
+        other.lock("/lock") as held,
+        AsyncExitStack() as stack,
+    ):
         await client.create("/closed")
         _, change = await client.get_and_watch("/closed")
         async with client.once_per("/job", 60):
@@ -128,6 +162,10 @@ async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
         ]
         if world.is_coord:
             waits.append(lambda: recipes.Queue(client, "/jobs").take(timeout=SHORT).__aenter__())
+            totals = await stack.enter_async_context(client.replicated("/totals", Total))
+            total = await stack.enter_async_context(client.replicated_value("/total", Total))
+            waits.append(lambda: totals.wait(lambda _: False, timeout=SHORT))
+            waits.append(lambda: total.wait(lambda _: False, timeout=SHORT))
         for wait in waits:
             with pytest.raises(TimeoutError, match=f" {SHORT} s"):
                 await wait()
@@ -147,7 +185,10 @@ async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None
         assert [await stream.next(10) for stream in with_state] == [None, frozenset(), []]
         streams: list[Stream[Any]] = [*with_state, await enter(client.watch("/a"))]
         if world.is_coord:
-            streams += [await enter(client.watch("/a", after="now")), log.follow()]
+            totals = await enter(client.replicated("/totals", Total))
+            changes = await enter(totals.changes())
+            assert await changes.next(10) == set()
+            streams += [await enter(client.watch("/a", after="now")), log.follow(), changes]
 
         for stream in streams:
             with pytest.raises(TimeoutError):
@@ -157,6 +198,7 @@ async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None
         await client.create("/a")
         if world.is_coord:
             await log.append(b"entry")
+            await totals.set("a", Total())
 
         async with client.election("/election"):
             for stream in streams:

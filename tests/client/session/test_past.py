@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from shutil import copytree
@@ -14,25 +13,17 @@ from trio.testing import MockClock
 from coord_client import Client, HistoryChanged, SessionExpired, connect
 from coord_client._runtime.retry import retry_forever
 from coord_client._session.dialing import ByteStream, dial_tcp
-from coord_client.recipes import ConfigCache, Counter, KeyValueMap, Log, TreeCache
+from coord_client.recipes import ConfigCache, Counter, Log, TreeCache
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError
 from coord_protocol.requests import OpCode
 from tests.backup.zookeeper_import.keeper import zookeeper
 from tests.client.inline_server import Action, InlineServer, Link, Once
 from tests.client.opening import calm, client_of
+from tests.client.records import KEY, REPLICAS, Total, add, amount_in
 
 at_coord = pytest.mark.parametrize("change", ["new cluster", "rollback"])
 everywhere = pytest.mark.parametrize("change", ["new cluster", "rollback", "zookeeper"])
-
-
-@dataclass
-class Bank:
-    total: int = 0
-
-    def apply(self, amount: int) -> int:
-        self.total += amount
-        return self.total
 
 
 class Site:
@@ -78,8 +69,8 @@ async def scene(change: str) -> AsyncIterator[tuple[Site, Client]]:
             await writer.create("/app/key", b"saved", make_parents=True)
             if change != "zookeeper":
                 await Log(writer, "/log").append(b"saved")
-                async with writer.replicated("/bank", Bank) as bank:
-                    await bank.submit(1)
+                async with writer.replicated_value("/total", Total) as total:
+                    await total.update(add(1))
             if server is (site.new if change == "new cluster" else site.old):
                 for _ in range(100):
                     await writer.set("/", b"")
@@ -94,15 +85,11 @@ async def test_caches_return_to_the_saved_values(change: str, autojump_clock: Mo
     async with scene(change) as (site, client):
         await client.set("/app/key", b"lost")
         await client.create("/app/later")
-        async with (
-            TreeCache(client, "/app") as tree,
-            ConfigCache(client, "/app/key") as config,
-            KeyValueMap(client, "/app") as values,
-        ):
+        async with TreeCache(client, "/app") as tree, ConfigCache(client, "/app/key") as config:
             site.replace()
             await anyio.sleep(10)
 
-            assert (config.value, values.items()) == (b"saved", [("key", b"saved")])
+            assert config.value == b"saved"
             assert (tree.is_live, list(tree)) == (True, ["/app", "/app/key"])
 
 
@@ -177,48 +164,65 @@ async def test_write_of_a_crdt_is_not_repeated(change: str, autojump_clock: Mock
 
 
 @at_coord
-async def test_replica_reloads_and_ends_the_calls_that_rely_on_lost_commands(
-    change: str, autojump_clock: MockClock
-) -> None:
-    async with scene(change) as (site, client), client.replicated("/bank", Bank) as bank:
-        stream = bank.follow("mailer")
-        await bank.submit(100)
-        await anext(stream)
-        await anyio.sleep(1)
+async def test_idle_replicas_return_to_the_saved_records(change: str, autojump_clock: MockClock) -> None:
+    async with (
+        scene(change) as (site, client),
+        client.replicated("/total", Total) as totals,
+        client.replicated_value("/total", Total) as total,
+        totals.changes() as changes,
+    ):
+        await totals.set("later", Total())
+        await total.update(add(100))
+        await totals.sync()
+        await anext(changes)
 
-        waiting, sent, queued = partial(bank.wait, 9), partial(bank.submit, 200), partial(bank.submit, 400)
-        errors = await site.interrupt(OpCode.MULTI, waiting, sent, queued)
+        site.replace()
+        await anyio.sleep(10)
 
-        assert all(isinstance(error, HistoryChanged) for error in errors)
-        assert [error.definite for error in errors] == [True, False, True]
-        with pytest.raises(HistoryChanged):
-            await anext(stream)
-        stream = bank.follow("mailer")
-        assert await bank.submit(2) == 3
-        assert (await anext(stream)).result == 3
+        assert (totals.is_live, dict(totals.items())) == (True, {KEY: Total(1)})
+        assert (total.is_live, total.value) == (True, Total(1))
+        assert await changes.next(0) == {KEY, "later"}
 
 
 @at_coord
-@pytest.mark.parametrize("opcode", [OpCode.SET_DATA, OpCode.SYNC, OpCode.GET_CHILDREN2, OpCode.CREATE2])
-async def test_unfinished_checkpoint_stores_nothing_of_the_lost_state(
+@pytest.mark.parametrize("kind", REPLICAS)
+async def test_replica_ends_its_sent_update_and_runs_its_waiting_update_on_the_saved_records(
+    change: str, kind: str, autojump_clock: MockClock
+) -> None:
+    async def update_later() -> None:
+        await anyio.sleep(0.05)
+        assert await total.update(add(400)) == 401
+
+    async with scene(change) as (site, client), REPLICAS[kind](client, "/total") as total:
+        await total.update(add(100))
+
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(update_later)
+            (error,) = await site.interrupt(OpCode.MULTI, partial(total.update, add(200)))
+
+        assert isinstance(error, HistoryChanged)
+        assert not error.definite
+        assert amount_in(total) == 401
+        assert site.new.znodes[f"/total/{KEY}"].data == b'{"amount":401}'
+
+
+@at_coord
+@pytest.mark.parametrize("opcode", [OpCode.SYNC, OpCode.GET_DATA, OpCode.READ_CHANGES])
+async def test_unfinished_load_keeps_nothing_of_the_lost_records(
     change: str, opcode: OpCode, autojump_clock: MockClock
 ) -> None:
-    async with scene(change) as (site, client), client.replicated("/bank", Bank) as bank:
-        await bank.submit(100)
+    async def replace_later() -> None:
         await anyio.sleep(1)
-        verdict = site.new.znodes["/bank/checkpoint"].data
-        site.old.on_request = Once(Action.HOLD, opcode)
-        with anyio.move_on_after(1) as unfinished:
-            await bank.snapshot()
-        assert unfinished.cancelled_caught
-
         site.replace()
-        await bank.sync()
 
-        assert bank.state.total == 1
-        await anyio.sleep(20)
-        assert site.new.znodes["/bank/checkpoint"].data == verdict
-        assert not site.new.children("/bank/snapshots")
+    async with scene(change) as (site, client), anyio.create_task_group() as tasks:
+        await client.set(f"/total/{KEY}", b'{"amount":100}')
+        await client.create("/total/later", b"{}")
+        site.old.on_request = Once(Action.HOLD, opcode)
+        tasks.start_soon(replace_later)
+
+        async with client.replicated("/total", Total) as totals:
+            assert dict(totals.items()) == {KEY: Total(1)}
 
 
 @everywhere

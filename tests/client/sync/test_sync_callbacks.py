@@ -3,15 +3,16 @@
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Future
-from dataclasses import dataclass
 from threading import Thread
 from typing import Any
 
+import cattrs
 import pytest
 
-from coord_client.recipes.codec import JSON, Codec
+from coord_client.recipes.codec import Codec
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import ConfigCache, KeyValueMap, TreeCache
+from coord_client.sync.recipes import ConfigCache, Queue, TreeCache
+from tests.client.records import Total, add
 from tests.waiting import wait_until
 
 pytestmark = pytest.mark.e2e
@@ -22,54 +23,61 @@ KINDS = [SystemExit, KeyboardInterrupt, asyncio.CancelledError, GeneratorExit, S
 Fail = Callable[..., Any]
 
 
-@dataclass
-class Total:
-    value: int = 0
+def in_default(client: Client, fail: Fail) -> None:
+    class Failing(Total):
+        def __init__(self) -> None:
+            fail()
 
-    def apply(self, amount: int) -> None:
-        self.value += amount
-
-
-def in_initial(client: Client, fail: Fail) -> None:
-    with client.replicated("/total", fail):
+    with client.replicated_value("/total", Failing):
         pass
 
 
-def in_query(client: Client, fail: Fail) -> None:
-    with client.replicated("/total", Total) as total:
-        total.query(fail)
+def in_update(client: Client, fail: Fail) -> None:
+    with client.replicated("/totals", Total) as totals:
+        totals.update(fail)
 
 
-def in_apply(client: Client, fail: Fail) -> None:
-    class Failing(Total):
-        def apply(self, amount: int) -> None:
-            fail()
-
-    with client.replicated("/total", Failing) as total:
-        total.submit(1)
+def in_update_of_a_value(client: Client, fail: Fail) -> None:
+    with client.replicated_value("/total", Total) as total:
+        total.update(fail)
 
 
-def in_command_codec(client: Client, fail: Fail) -> None:
-    with (
-        client.replicated("/total", Total, commands=JSON) as writer,
-        client.replicated("/total", Total, commands=Codec(fail, fail)) as reader,
-    ):
-        writer.submit(1)
-        reader.sync()
+def in_condition(client: Client, fail: Fail) -> None:
+    with client.replicated("/totals", Total) as totals:
+        totals.wait(fail)
 
 
-def in_snapshot_encoder(client: Client, fail: Fail) -> None:
-    codec = Codec[Total](lambda state: fail() if state.value else b"", lambda _: Total())
-    with client.replicated("/total", Total, snapshots=codec) as total:
-        total.submit(1)
-        total.snapshot()
+def in_condition_of_a_value(client: Client, fail: Fail) -> None:
+    with client.replicated_value("/total", Total) as total:
+        total.wait(fail)
 
 
-def in_snapshot_decoder(client: Client, fail: Fail) -> None:
-    codec = Codec[Total](lambda state: bytes(state.value), lambda data: fail() if data else Total())
-    with client.replicated("/total", Total, snapshots=codec) as total:
-        total.submit(1)
-        total.snapshot()
+def in_job_encoder(client: Client, fail: Fail) -> None:
+    jobs = Queue(client, "/jobs", codec=Codec(fail, fail))
+    with client.replicated("/totals", Total) as totals:
+        totals.update(lambda draft: draft.put(jobs, 1))
+
+
+def in_record_encoder(client: Client, fail: Fail) -> None:
+    converter = cattrs.Converter()
+    converter.register_unstructure_hook(Total, fail)
+    with client.replicated("/totals", Total, converter=converter) as totals:
+        totals.set("a", Total())
+
+
+def in_record_decoder(client: Client, fail: Fail) -> None:
+    converter = cattrs.Converter()
+    converter.register_structure_hook(Total, fail)
+    with client.replicated("/totals", Total, converter=converter) as totals:
+        totals.set("a", Total())
+
+
+def in_read_of_a_record(client: Client, fail: Fail) -> None:
+    converter = cattrs.Converter()
+    converter.register_structure_hook(Total, fail)
+    client.create("/totals/a", b"{}", make_parents=True)
+    with client.replicated("/totals", Total, converter=converter) as totals:
+        totals.get("a")
 
 
 def in_first_parse(client: Client, fail: Fail) -> None:
@@ -110,6 +118,18 @@ def test_caller_gets_an_error_and_other_clients_continue(
 
 
 @pytest.mark.parametrize("kind", KINDS)
+def test_replica_continues(kind: type[BaseException], coord_address: str) -> None:
+    def fail(draft: object) -> None:
+        raise kind
+
+    with connect(coord_address) as client, client.replicated_value("/total", Total) as total:
+        with pytest.raises(RuntimeError, match=kind.__name__):
+            total.update(fail, timeout=WAIT_TIMEOUT)
+
+        assert total.update(add(1), timeout=WAIT_TIMEOUT) == 1
+
+
+@pytest.mark.parametrize("kind", KINDS)
 def test_caches_and_watches_continue(
     kind: type[BaseException], coord_address: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -119,11 +139,10 @@ def test_caches_and_watches_continue(
     with (
         connect(coord_address) as client,
         ConfigCache(client, "/map/key", parse=fail, default=0) as config,
-        KeyValueMap(client, "/map", codec=Codec(fail, fail)) as mapping,
         TreeCache(client, "/map", on_change=fail) as tree,
     ):
         client.exists_and_watch("/map/key")[1].add_callback(fail)
         client.create("/map/key", make_parents=True)
 
-        wait_until(lambda: bool(config.refused and mapping.refused and tree.get("/map/key")))
+        wait_until(lambda: bool(config.refused and tree.get("/map/key")))
         assert any(record.exc_info for record in caplog.records)

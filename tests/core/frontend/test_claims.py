@@ -1,5 +1,6 @@
 """Claims at a server: wake-ups of consumers, the size of replies, the audit log and the history."""
 
+from string import ascii_lowercase
 from typing import Final
 
 import pytest
@@ -8,7 +9,7 @@ from coord.core.frontend.connection import MAX_LARGE_BYTES
 from coord.core.frontend.consumers import CLAIM_TIMEOUT
 from coord.core.state.acl import OPEN
 from coord_protocol.errors import Code
-from coord_protocol.extensions import AddRequest
+from coord_protocol.extensions import AddRequest, CheckChildrenRequest
 from coord_protocol.paths import MAX_DEPTH, parent_of
 from coord_protocol.queues import MAX_TEXT_LENGTH, ClaimRequest, ClaimResponse, CreateDelayedRequest, Settlement
 from coord_protocol.records import ACL, EventType, WatcherEvent
@@ -178,6 +179,17 @@ def test_ensure_path_counts_as_an_operation_for_several_ancestors() -> None:
 
     assert client.ask(*multi(*[ensuring("/a/b")] * 20))[0] == Code.OK
     assert client.ask(*multi(ensuring("/a" * MAX_DEPTH)))[0] != Code.OK
+
+
+def test_each_checked_child_counts_as_operations_for_its_ancestors() -> None:
+    client = SdkSession(World(max_multi_operations=20)).client
+
+    def code_of(path: str, names: str, mzxids: int) -> int:
+        return client.ask(*multi((OpCode.CHECK_CHILDREN, CheckChildrenRequest(path, -1, [*names], [0] * mzxids))))[0]
+
+    assert code_of("/a/b", ascii_lowercase[:20], 20) == Code.OK
+    assert code_of("/a/b", ascii_lowercase[:21], 21) == code_of("/a" * 100, "a", 1) == Code.EXTENSION_ERROR
+    assert code_of("/a/b", "ab", 1) == code_of("/a/b", "aa", 2) == Code.MARSHALLING_ERROR
 
 
 def test_job_has_three_audit_records_and_four_changes() -> None:

@@ -33,6 +33,8 @@ FOR_ALL: Final = {
     OpCode.CLAIM,
     OpCode.SETTLE,
     OpCode.CREATE_DELAYED,
+    OpCode.CHECK_CHILDREN,
+    OpCode.READ_CHILDREN,
 }
 """Extensions that any client may use. A new one requires operator rights unless it is listed here."""
 

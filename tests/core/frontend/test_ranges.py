@@ -1,4 +1,4 @@
-"""childrenRange returns the same names as a sorted listing, whatever has happened to the children."""
+"""childrenRange and readChildren return the same names as a sorted listing, whatever has happened to the children."""
 
 from random import Random
 
@@ -7,7 +7,14 @@ import pytest
 from coord.core.frontend import pages
 from coord.core.state import sorted_children
 from coord_protocol.errors import Code
-from coord_protocol.extensions import ChildOrder, ChildrenRange, ChildrenRangeRequest
+from coord_protocol.extensions import (
+    HIDDEN_MZXID,
+    ChildOrder,
+    ChildrenData,
+    ChildrenRange,
+    ChildrenRangeRequest,
+    ReadChildrenRequest,
+)
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode, SetACLRequest
@@ -96,3 +103,23 @@ def test_range_needs_the_permission_to_list_the_znode() -> None:
     request = ChildrenRangeRequest("/closed", ChildOrder.NAME, False, "", 1, "")
 
     assert client.ask(OpCode.CHILDREN_RANGE, request)[0] == Code.NO_AUTH
+    assert client.ask(OpCode.READ_CHILDREN, ReadChildrenRequest("/closed", ""))[0] == Code.NO_AUTH
+
+
+def test_pages_with_data_are_limited_and_hide_unreadable_children(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 3)
+    world = World()
+    client, large = connected(world), bytes(pages.MAX_PAGE_CHARACTERS)
+    for path in "/p", "/p/a", "/p/b", "/p/c", "/p/d", "/p/e", "/p/f":
+        client.ask(OpCode.CREATE, CreateRequest(path, large if path == "/p/e" else path.encode(), OPEN_ACL_UNSAFE, 0))
+    client.ask(OpCode.SET_ACL, SetACLRequest("/p/c", (ACL(31, "ip", "10.9.9.9"),), -1))
+
+    found = [client.call(OpCode.READ_CHILDREN, ReadChildrenRequest("/p", name), ChildrenData) for name in ("", *"feb")]
+
+    assert [(page.names, page.data, page.has_more) for page in found] == [
+        (["f"], [b"/p/f"], True),
+        (["e"], [large], True),
+        (["d", "c", "b"], [b"/p/d", None, b"/p/b"], True),
+        (["a"], [b"/p/a"], False),
+    ]
+    assert found[2].mzxids[:2] == [world.leader.machine.znodes["/p/d"].mzxid, HIDDEN_MZXID]

@@ -173,6 +173,7 @@ def test_kinds_keep_their_numbers() -> None:
         "CLAIM": 20,
         "SETTLE": 21,
         "CREATE_DELAYED": 22,
+        "CHECK_CHILDREN": 23,
         "CREATE_SESSION": 32,
         "ATTACH_SESSION": 33,
         "KEEP_ALIVE": 34,

@@ -93,7 +93,13 @@ def test_each_command_of_a_client_that_names_a_znode_is_tried() -> None:
     """If this fails, add the new command to `CHANGES`, or to `WITHOUT_PATH`."""
     of_clients = {kind for kind in CommandKind if kind < commands.FIRST_WITHOUT_SESSION}
 
-    assert of_clients == {*CHANGES, *WITHOUT_PATH, CommandKind.CHECK, CommandKind.RAISE_COUNTERS}
+    assert of_clients == {
+        *CHANGES,
+        *WITHOUT_PATH,
+        CommandKind.CHECK,
+        CommandKind.CHECK_CHILDREN,
+        CommandKind.RAISE_COUNTERS,
+    }
 
 
 @pytest.mark.parametrize("address", [TENANT, STRANGER])

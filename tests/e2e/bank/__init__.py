@@ -1,1 +1,1 @@
-"""Three releases of a bank, and a process that runs one of them."""
+"""The processes of a bank in three releases, for `tests/e2e/test_bank_releases.py`."""

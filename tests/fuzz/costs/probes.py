@@ -285,6 +285,7 @@ def random_multi(random: Random, scenes: Sequence[Scene]) -> Probe:
 _MULTI: Final = encode_multi_request(
     [
         (OpCode.CHECK, requests.CheckVersionRequest(PARENT, -1)),
+        (OpCode.CHECK_CHILDREN, extensions.CheckChildrenRequest(PARENT, -1, ["missing"], [0])),
         (OpCode.RAISE_COUNTERS, extensions.RaiseCountersRequest(PARENT, -1, -1)),
         (OpCode.CREATE, CreateRequest(NEW, b"", OPEN, 0)),
         (OpCode.SET_DATA, SetDataRequest(NEW, b"data", -1)),
@@ -324,6 +325,7 @@ PROBES: Final[dict[str, Probe]] = {
     "getChildren2": _asks((OpCode.GET_CHILDREN2, requests.GetChildrenRequest(OWN, False))),
     "childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(OWN, 0))),
     "last childrenPage": _asks((OpCode.CHILDREN_PAGE, extensions.ChildrenPageRequest(PARENT, 1))),
+    "readChildren": _asks((OpCode.READ_CHILDREN, extensions.ReadChildrenRequest(OWN, ""))),
     "childrenRange": _asks((OpCode.CHILDREN_RANGE, extensions.ChildrenRangeRequest(PARENT, 1, True, "", 1, ""))),
     "readChanges": _asks((OpCode.READ_CHANGES, extensions.ReadChangesRequest(OWN, True, 2**62, 0, False, False))),
     "readHistory": _asks((OpCode.READ_HISTORY, extensions.ReadHistoryRequest(OWN, 2, False, 0, 0, 0, 0, 0, -1))),

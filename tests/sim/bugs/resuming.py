@@ -14,10 +14,11 @@ from coord.core.state.history.changes import Position, RecordedChange, Segment
 from coord.core.state.history.recorder import Recorder
 from coord.core.state.transaction import Transaction
 from coord.core.state.znode import Znode
-from coord_client._operations.changes import ChangeSet, ChangeStream, HistoryCursor
+from coord_client._operations.changes import HistoryCursor, TransactionReader
+from coord_client._session.request import Request
 from coord_client._session.watches import Change, Watches
 from coord_client.recipes import TreeCache
-from coord_protocol.extensions import ChangesPage, HistoryPage
+from coord_protocol.extensions import ChangeRecord, HistoryPage
 from coord_protocol.records import EventType
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
@@ -116,26 +117,26 @@ def position_passes_the_announced_change(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.CHANGES, "a watch repeats no event", is_slow=True)
 def watch_resumes_at_its_first_position(patch: pytest.MonkeyPatch) -> None:
     """After a reconnect, the client asks for the changes that it has got already."""
-    read, first = HistoryCursor.read, dict[HistoryCursor, tuple[int, int]]()
+    new_request, first = HistoryCursor.new_request, dict[HistoryCursor, tuple[int, int]]()
 
-    async def read_again(self: HistoryCursor, watch: Change | None = None) -> ChangesPage:
+    def ask_again(self: HistoryCursor, watch: Change | None = None) -> Request:
         after, connections = first.setdefault(self, (self.after, self._session.connections))
         if connections != self._session.connections:
             self.after, first[self] = after, (after, self._session.connections)
-        return await read(self, watch)
+        return new_request(self, watch)
 
-    patch.setattr(HistoryCursor, "read", read_again)
+    patch.setattr(HistoryCursor, "new_request", ask_again)
 
 
 @bug(scenarios.CHANGES_IN_SMALL_PAGES, "a change set equals its transaction", is_slow=True)
 def transaction_is_split_between_pages(patch: pytest.MonkeyPatch) -> None:
     """The client delivers the part of a transaction that one page has."""
-    step = ChangeStream.__anext__
+    take = TransactionReader.take_transaction
 
-    async def without_waiting(self: ChangeStream) -> ChangeSet:
-        return self._take_change_set() if self._unread else await step(self)
+    def take_without_waiting(self: TransactionReader) -> list[ChangeRecord]:
+        return take(self) or [self.unread.popleft() for _ in range(len(self.unread))]
 
-    patch.setattr(ChangeStream, "__anext__", without_waiting)
+    patch.setattr(TransactionReader, "take_transaction", take_without_waiting)
 
 
 @bug(

@@ -10,6 +10,7 @@ from coord.server.storage.errors import DiskFailed
 from coord.server.storage.recovery import cut_off
 from coord.server.storage.store import Store
 from coord.server.storage.wal import Wal
+from coord.testing.sim.profile import Hardware
 from coord.testing.sim.servers.disk import VirtualFiles
 from tests.sim import scenarios
 from tests.sim.bugs.registry import Stop, bug
@@ -99,7 +100,12 @@ def term_is_not_written(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Store, "write", write_without)
 
 
-@bug(scenarios.RESTARTS_FROM_SNAPSHOTS.but(snapshot_log_bytes=300), "recovery loses nothing durable")
+_SEGMENTS_FILL_DURING_SNAPSHOTS = scenarios.RESTARTS_FROM_SNAPSHOTS.but(
+    snapshot_log_bytes=300, think=0.01, hardware=Hardware(disk=0.02, segment_bytes=512)
+)
+
+
+@bug(_SEGMENTS_FILL_DURING_SNAPSHOTS, "recovery loses nothing durable")
 def log_is_cut_up_to_the_newest_entry(patch: pytest.MonkeyPatch) -> None:
     """Entries after the oldest kept snapshot are deleted with those before it."""
     cut = Wal.cut

@@ -5,7 +5,7 @@ changes depend neither on the servers' watches nor on the history that the serve
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 from unittest.mock import ANY
 
@@ -69,6 +69,8 @@ class Committed:
         self._logs: dict[str, CommittedLog] = {}
         self.beginning: int = self._machine.applied_index
         """Zxid of the cluster's initial state."""
+        self.initial: Mapping[str, Znode] = dict(self._znodes)
+        """Znodes of the cluster's initial state."""
 
     def changes(self) -> Sequence[Change]:
         """Return all changes until now, in their order."""
@@ -124,8 +126,6 @@ class CommittedLog:
         """Position of the oldest entry that is not deleted."""
         self.acknowledged = 0
         """Highest position that any program has seen. The programs set it."""
-        self.handled = 0
-        """Number of the last command that the consumer of a state machine has handled, from 1."""
         self.conditions: dict[bytes, Condition] = {}
         """Conditions by the data of the entry. The programs set them."""
         self._path = path

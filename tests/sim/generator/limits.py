@@ -6,7 +6,7 @@ run has neither. So each seed makes the limits small instead:
 
     scale      All limits with the annotation `Limit(is_scaled=True)` are divided by the same number.
     smallest   Each limit with the annotation `Limit(smallest=…)` may then be lowered by itself, down to that value.
-    recipes    Runs with a replicated log also lower limits of the client's recipes (`OF_RECIPES`).
+    recipes    Runs with a log or with replicas also lower limits of the client's recipes (`OF_RECIPES`).
     session    Runs with the workload `interruptions` also lower limits of the client's writes (`OF_SESSION`).
 
 The limits are constants in the modules that enforce them, and `applied` replaces these constants for the duration of a
@@ -36,13 +36,11 @@ OF_RECIPES: Final = {
     "recipes.log._layout.SEGMENT_ENTRIES": 3,
     "recipes.log._log.DELETED_ENTRIES": 2,
     "recipes.log._reader.READ_AHEAD": 1,
-    "recipes.replicated._checkpoints.ENTRIES_BETWEEN": 1,
-    "recipes.replicated._checkpoints.KEPT_VOTES": 1,
-    "recipes.replicated._snapshots.CHUNK_BYTES": 100,
-    "recipes.replicated._snapshots.DELETED_CHUNKS": 1,
-    "recipes.replicated._tasks.MAX_SUBMISSION_BYTES": 60,
+    "recipes.replicated._batch.FULL_BYTES": 500,
+    "recipes.replicated._turns.MAX_NOTICE_BYTES": 40,
+    "recipes.replicated._turns.MAX_NOTICES": 1,
 }
-"""Smallest values of the limits of the log and of the state machine."""
+"""Smallest values of the limits of the log and of replicated records."""
 
 OF_SESSION: Final = {"_session.writes.MAX_PENDING_WRITES": 2, "_session.writes.SMALL_OUTCOMES_BYTES": 1}
 """Smallest values of the limits of the client's numbered writes."""

@@ -4,7 +4,8 @@
     locks       locks, elections, semaphores and leases: at most N clients believe that they hold one
     once        counters and queues: each addition counts once, and each item is consumed once
     following   caches, groups and barriers: no wake-up is lost, and in quiet time each copy equals the tree
-    replication logs and state machines: each append or command takes effect once, in one order for all clients
+    log         each append takes effect once, in one order for all clients
+    replicated  updates of records are serializable, and each replica shows the state of one moment
     resuming    watches that resume from a zxid: no event is missed or repeated
     tally       counters and registers in CRDT subtrees
     stale_reads reads in a subtree with `reads=any`

@@ -7,15 +7,7 @@ from typing import TypeVar
 
 import trio
 
-from coord_client.recipes import (
-    Barrier,
-    ConfigCache,
-    KeyValueMap,
-    Party,
-    Service,
-    ServiceRegistry,
-    TreeCache,
-)
+from coord_client.recipes import Barrier, ConfigCache, Party, Service, ServiceRegistry, TreeCache
 from coord_protocol.errors import NodeExists, NoNode, NotEmpty
 from tests.sim.programs.program import Program, Znodes, children_of
 
@@ -64,21 +56,21 @@ async def tree_cache(program: Program) -> None:
 
 
 async def settings(program: Program) -> None:
-    """Write to a map, and follow one of its entries with a `ConfigCache`."""
-    client, rng, root = program.client, program.world.rng, "/data/map"
+    """Create, write and delete a znode, and follow it with a `ConfigCache`."""
+    client, rng, path = program.client, program.world.rng, "/data/settings"
 
     async def step() -> None:
-        key = rng.choice("ab")
-        await (entries.delete(key) if rng.random() < 0.3 else entries.set(key, program.new_value().encode()))
+        value = program.new_value().encode()
+        with suppress(NoNode):
+            try:
+                await client.create(path, value, make_parents=True)
+            except NodeExists:
+                await (client.delete(path) if rng.random() < 0.3 else client.set(path, value))
 
     def difference(znodes: Znodes) -> str:
-        actual = children_of(znodes, root)
-        return _unequal((dict(entries.items()), config.value), (actual, actual.get("a", b"")))
+        return _unequal(config.value, znodes[path].data if path in znodes else b"")
 
-    async with (
-        program.entered(lambda: KeyValueMap(client, root)) as entries,
-        program.entered(lambda: ConfigCache(client, f"{root}/a", default=b"")) as config,
-    ):
+    async with program.entered(lambda: ConfigCache(client, path, default=b"")) as config:
         await program.repeat(step)
         await program.expect("a cache equals the tree", difference)
 

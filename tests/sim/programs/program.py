@@ -11,7 +11,15 @@ import trio
 from coord.core.state.znode import Znode
 from coord.testing.sim.hosts import Host
 from coord_client import Client
-from coord_protocol.errors import ConnectionLost, LeaseLost, LockLost, LockTimeout, NotReadOnly, SessionExpired
+from coord_protocol.errors import (
+    ConnectionLost,
+    LeaseLost,
+    LockLost,
+    LockTimeout,
+    NotReadOnly,
+    OperationTimeout,
+    SessionExpired,
+)
 from tests.sim.checks.exclusivity import belief_in
 
 if TYPE_CHECKING:
@@ -103,6 +111,22 @@ class Program:
         """Return a delay that ends within the next few round trips, or sometimes later."""
         rng, round_trip = self.world.rng, 2 * self.world.cluster.profile.client_delay + 0.002
         return rng.uniform(0.0, 4 * round_trip if rng.random() < 0.7 else 0.4)
+
+    def timeout(self) -> float | None:
+        """Return a timeout for a call: mostly None, and sometimes a `moment`."""
+        return self.moment() if self.world.rng.random() < 0.1 else None
+
+    async def concurrently(self, *operations: Callable[[], Awaitable[None]]) -> None:
+        """Execute one to three of these operations at the same time."""
+
+        async def execute(operation: Callable[[], Awaitable[None]]) -> None:
+            with suppress(*EXPECTED, OperationTimeout):
+                await operation()
+
+        rng = self.world.rng
+        async with trio.open_nursery() as nursery:
+            for operation in rng.choices(operations, k=rng.choice((1, 1, 2, 3))):
+                nursery.start_soon(execute, operation)
 
     async def retry(self, step: Callable[[], Awaitable[T]]) -> T:
         """Repeat a step until it succeeds."""

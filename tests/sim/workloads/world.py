@@ -27,6 +27,7 @@ from coord_protocol.requests import (
 )
 from tests.sim.checks.committed import Committed
 from tests.sim.checks.exclusivity import Exclusivity, LeaseBook
+from tests.sim.checks.serializability import SerialOrder
 from tests.sim.cluster import CheckedCluster
 from tests.sim.consistency.history import OperationHistory
 from tests.sim.consistency.ledger import Ledger
@@ -93,6 +94,7 @@ class WorkloadWorld:
     begins to clear the policy. A read at a lower zxid need not be linearizable."""
 
     effects: defaultdict[str, Effects] = field(default_factory=lambda: defaultdict(Effects))
+    serial_order: SerialOrder = field(init=False)
     steps: int = 0
     """Number of operations on recipes that have succeeded."""
 
@@ -105,6 +107,9 @@ class WorkloadWorld:
     expectations: dict[int, tuple[str, Difference]] = field(default_factory=dict)
     """Rule and check of each program that waits for `is_checked`, by its number."""
     is_checked: trio.Event = field(default_factory=trio.Event)
+
+    def __post_init__(self) -> None:
+        self.serial_order = SerialOrder(self.committed)
 
     def think_time(self) -> float:
         return min(self.rng.expovariate(1 / self.think), LONGEST_THINK)

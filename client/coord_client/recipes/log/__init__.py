@@ -9,7 +9,7 @@
             break
 
 Positions begin at 1 and have no gaps and no upper limit. Entries stay until a client calls `truncate`. The servers keep
-them in memory, so a log that grows must be truncated. `coord_client.recipes.replicated` does that by itself.
+them in memory, so a log that grows must be truncated.
 
 An append takes effect once and returns its position, like any other write. If the session expires before the outcome is
 known, `append` raises `SessionExpired` with `definite` False. Readers continue by themselves.

@@ -66,12 +66,6 @@ class LogReader(Stream[LogEntry]):
         """Position of the entry that the iteration returns next."""
         return self._position
 
-    def skip_to(self, position: int) -> None:
-        """Leave out the entries before `position`. Another task may call this method while the reader waits."""
-        self._position = max(self._position, position)
-        while self._fetched and self._fetched[0].position < self._position:
-            self._fetched.popleft()
-
     async def __anext__(self) -> LogEntry:
         await anyio.lowlevel.checkpoint()
         while not self._fetched:
@@ -124,7 +118,8 @@ class LogReader(Stream[LogEntry]):
         seen = self._segments.get(segment)
         if seen is not None and (stat is None or stat.czxid != seen.czxid):
             self._stop_watching()
-            raise log_deleted(self._layout.path)
+            problem = "the log was deleted, or replaced by a copy; restart all processes that use it"
+            raise DataInconsistency(self._layout.path, problem)
         if stat is not None:
             self._segments[segment] = stat
             if stat.version:
@@ -153,7 +148,7 @@ class LogReader(Stream[LogEntry]):
         if any(isinstance(each, Znode) and each.stat.czxid > self._segments[segment].mzxid for each in found.values()):
             # An entry is newer than the append that has counted it. The log is a loaded copy, or another log.
             self._note_segment(segment, await self._client.exists(self._layout.segment(segment)))
-        for position in range(self._position, positions.stop):
+        for position in positions:
             result = found[position]
             if isinstance(result, Znode):
                 self._fetched.append(LogEntry(position, result.data))
@@ -168,16 +163,11 @@ class LogReader(Stream[LogEntry]):
     async def _require_entry(self, position: int) -> None:
         """Raise an error unless an entry exists. It may have been missing only because the server was behind."""
         path = self._layout.entry_at(position)
-        if await self._client.exists(path) is None and position == self._position:
+        if await self._client.exists(path) is None:
             first, _ = await read_first(self._client, self._layout.path)
             if position < first:
                 raise LogTruncated(self._layout.path, position, first)
             raise DataInconsistency(self._layout.path, f"the log is damaged: a client has deleted {path}")
-
-
-def log_deleted(path: str) -> DataInconsistency:
-    """Return the error for a log that has lost entries which this process has seen."""
-    return DataInconsistency(path, "the log was deleted, or replaced by a copy; restart all processes that use it")
 
 
 async def read_first(client: BaseClient, path: str) -> tuple[int, int]:

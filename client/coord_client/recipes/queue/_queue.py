@@ -5,15 +5,13 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from functools import cached_property, partial
-from math import ceil
 from traceback import format_exception_only
 from typing import Any, Final, Generic, NoReturn, TypeVar, overload
 
 import anyio
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.parents import Parent, commit_below
-from coord_client._operations.transaction import Check, Create, Extension, Op, fencing
+from coord_client._operations.transaction import Check, commit, fencing
 from coord_client._runtime.blocks import SHORTEST_CLEAN_UP, ended_block, guarded
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
@@ -32,18 +30,14 @@ from coord_client.recipes.codec import BYTES, Codec
 from coord_client.recipes.queue._claims import Claims, ItemClaim
 from coord_client.recipes.queue._grant import ItemGrant, ItemState
 from coord_client.recipes.queue._item import Item
+from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer, milliseconds
 from coord_client.recipes.queue._retries import ConsumerHealth, RetryPolicy, Verdict
-from coord_protocol.arguments import require_seconds, require_type
-from coord_protocol.errors import ApiError, BadArguments, LocalProtocolError, NoAuth, NoNode, WaitTimeout
+from coord_protocol.arguments import require_type
+from coord_protocol.errors import ApiError, LocalProtocolError, NoAuth, NoNode, WaitTimeout
 from coord_protocol.paths import join, parent_of, validate_path
-from coord_protocol.queues import DEAD, ITEMS, LONGEST_RETRY_DELAY_MS, CreateDelayedRequest, Settlement, item_prefix
-from coord_protocol.requests import CreateMode, OpCode
+from coord_protocol.queues import DEAD, ITEMS, LONGEST_RETRY_DELAY_MS, Settlement
 
 V = TypeVar("V")
-
-DEFAULT_PRIORITY: Final = 100  # as in kazoo
-LAST_PRIORITY: Final = 999  # three digits, so that names sort in numeric order
-LONGEST_DELAY: Final = 1e9  # seconds: 31 years, which is less than the longest TTL of a znode
 
 DEFAULT_MAX_ATTEMPTS: Final = 10
 """With the default delays, these attempts last about four minutes. So a short outage of a database loses no item."""
@@ -95,7 +89,9 @@ class Queue(Generic[V]):
         self.retry_delay = retry_delay
         self._client = client
         self._codec: Codec[V] = codec
-        self._policy = RetryPolicy(max_attempts, _milliseconds(path, retry_delay=retry_delay))
+        self.producer: Producer[V] = Producer(client, join(path, ITEMS), codec)
+        """The part of the queue that `Draft.put` uses."""
+        self._policy = RetryPolicy(max_attempts, milliseconds(path, retry_delay=retry_delay))
         self._health = ConsumerHealth(retry_delay)
         self._claims = Claims(client, join(path, ITEMS), self._policy.first_delay_ms)
 
@@ -104,6 +100,7 @@ class Queue(Generic[V]):
         """The items that had their last attempt, as a queue without a limit of attempts. See `Item.requeue`."""
         dead = Queue(self._client, self.path, codec=self._codec, max_attempts=None, retry_delay=self.retry_delay)
         dead._claims = Claims(self._client, join(self.path, DEAD), self._policy.first_delay_ms)
+        dead.producer = Producer(self._client, dead._claims.directory, self._codec)
         return dead
 
     # Producers.
@@ -125,20 +122,9 @@ class Queue(Generic[V]):
 
         `put` explains `priority`, `delay` and `fence`.
         """
-        require_type("priority", priority, int)
-        if not 0 <= priority <= LAST_PRIORITY:
-            raise BadArguments(self.path, f"the priority must be a number from 0 to {LAST_PRIORITY}, not {priority}")
-        directory, delay_ms = self._claims.directory, _milliseconds(self.path, delay=delay)
-        prefix = join(directory, item_prefix(priority))
-        if creates := [self._creation(prefix, self._codec.encode(value), delay_ms) for value in values]:
+        if operations := self.producer.operations(values, priority, delay):
             await self._claims.require_coord()
-            await commit_below(self._client, Parent(directory, mode=CreateMode.PERSISTENT), [*creates, *fencing(fence)])
-
-    def _creation(self, prefix: str, data: bytes, delay_ms: int) -> Op | Extension:
-        if not delay_ms:
-            return Create(prefix, data, sequence=True)
-        acl = self._client.default_acl
-        return Extension(prefix, OpCode.CREATE_DELAYED, lambda full: CreateDelayedRequest(full, data, acl, delay_ms))
+            await commit(self._client.session, self._client.default_acl, [*operations, *fencing(fence)])
 
     async def size(self) -> int:
         """Return the number of items, including those that are held or delayed."""
@@ -301,14 +287,3 @@ class Queue(Generic[V]):
         else:
             if verdict.how is Settlement.TO_DEAD:
                 log.warning("%s: moved to %s after %d attempts", item, dead, self.max_attempts)
-
-
-def _milliseconds(path: str, **argument: float) -> int:
-    """Check an argument in seconds, and return it in milliseconds."""
-    require_seconds(**argument)
-    [(name, seconds)] = argument.items()
-    if not 0 <= seconds <= LONGEST_DELAY:
-        raise LocalProtocolError(
-            f"{path}: {name} must be a number of seconds from 0 to {LONGEST_DELAY:g}, not {seconds}"
-        )
-    return ceil(seconds * 1000)

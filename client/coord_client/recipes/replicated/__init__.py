@@ -1,51 +1,44 @@
-"""A replicated state machine: an object of your own class, with the same state in every process that opens it.
+"""Replicated state: typed records that each process reads from memory, and changes in transactions.
 
-    from dataclasses import dataclass, field
-
-    @dataclass
-    class Deposit:
-        account: str
-        amount: int
+    from dataclasses import dataclass
 
     @dataclass
-    class Bank:
-        balances: dict[str, int] = field(default_factory=dict)
+    class Account:
+        balance: int = 0
 
-        def apply(self, command: Deposit) -> int:
-            self.balances[command.account] = self.balances.get(command.account, 0) + command.amount
-            return self.balances[command.account]
+    def transfer(draft):
+        draft.setdefault("ann", Account()).balance -= 5
+        draft.setdefault("bob", Account()).balance += 5
 
-    async with client.replicated("/bank", Bank) as bank:
-        balance = await bank.submit(Deposit("ann", 5))
-        await bank.sync()
-        print(bank.state.balances)
+    async with client.replicated("/bank", Account) as accounts:
+        await accounts.update(transfer)
+        print(accounts["ann"])
 
-Each process has a *replica*, its own copy of the state. `submit` appends a command to a log
-(`coord_client.recipes.log`), and each replica calls `apply` for each command of that log, once and in the same order.
-See Schneider, "Implementing Fault-Tolerant Services Using the State Machine Approach" (1990).
+The function of an update runs only in its caller's process, on a *draft* with private copies of the records. The
+servers store what the function wrote, unless a record that it read has changed meanwhile. After such a *conflict*, the
+function runs again. This is optimistic concurrency control (Kung and Robinson, 1981), as in FoundationDB.
 
-The log and the snapshots are stored in the cluster, below the given path. So the processes need no quorum among
-themselves and no disk, and all of them may crash at any time. The recipe needs coord's servers.
+Updates are strictly serializable. Their functions may use clocks and random numbers, and may differ between releases.
+A function must not block, because it runs in the client's event loop. It must have no effects outside of its draft,
+because it may run several times. For a side effect, put a job into a queue with `Draft.put`.
 
-Rules for `apply`:
+Each process has a *replica*: a copy of all records at one moment. The replica follows the changes of other clients.
 
-* It depends only on the state and on the command. Put times and random numbers into the command.
-* It is the only code that changes the state, and it changes nothing else. A process applies each command to a second
-  copy of the state too, to check these rules. Use `Replicated.follow` for side effects.
-* It may raise an exception to refuse a command. `submit` raises that exception, and other replicas ignore it. Changes
-  that `apply` has made before remain, on all replicas.
-* It runs in the client's event loop, and must not block.
+    /bank          data: empty, or the latest notice of a replica that waits for its turn
+    /bank/ann      data: {"balance":-5}
 
-A replica *stops* with a subclass of `ReplicaStopped` if it cannot be sure to have the right state. All its methods then
-raise that error. The other replicas continue.
+Any client may read and write these znodes. Each child is a record, so keep locks and queues elsewhere. The recipe needs
+coord's servers.
 
-    _replica      the class `Replicated`
-    _tasks        writes and applies the entries of the log
-    _machine      calls the application's `apply` and codecs
-    _batches      the format of an entry
-    _checkpoints  finds wrong states, with `_replay` and `_votes`
-    _snapshots    stores snapshots, and truncates the log
-    _stream       the stream of applied commands; `_consumers` stores its progress
-    _repairs      shows the stored data, with `_readable`, and skips commands
-    _formats      converts states and commands to bytes, with `_schema`, `_values`, `_encoder` and `_decoder`
+    _mapping     the class `Replicated`
+    _value       the class `ReplicatedValue`, which has one record
+    _draft       the argument of an update's function
+    _records     converts records to JSON, with `_unknown_fields`
+    _keys        converts keys to the names of znodes
+    _moment      the records at one moment
+    _replica     loads the records, and follows their changes
+    _batch       joins concurrent updates into one transaction
+    _turns       lets a replica that loses conflicts go first, with `_turn_request`
+    _backlog     decides which updates run, wait or end
+    _committer   the task that sends all requests
 """

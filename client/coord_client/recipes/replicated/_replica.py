@@ -1,177 +1,189 @@
-"""One process's replica of a state machine. `coord_client.recipes.replicated` describes its guarantees."""
+"""Loads the records, and follows their changes, so that they are always the records of one moment.
+
+A load reads the znodes in pages, which show different moments. After each page, it applies the changes since the start
+of the load. So each record has its latest value when the load ends, and the load needs only the newest part of the
+servers' history. The old moment stays visible until the load is complete.
+"""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable
-from typing import Any, Generic, Protocol, TypeVar
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from typing import Final
+
+import anyio
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Check
-from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.timeouts import waiting, within
-from coord_client.recipes.codec import Codec
-from coord_client.recipes.replicated._machine import Program, Raised
-from coord_client.recipes.replicated._stream import CommandStream
-from coord_client.recipes.replicated._tasks import WITHDRAWN, Submission, Tasks
-from coord_protocol.arguments import require_type
-from coord_protocol.errors import LocalProtocolError, OperationTimeout
-
-C = TypeVar("C")
-R = TypeVar("R")
-S = TypeVar("S")
-C_contra = TypeVar("C_contra", contravariant=True)
-R_co = TypeVar("R_co", covariant=True)
-S_co = TypeVar("S_co", covariant=True)
+from coord_client._operations.changes import TransactionReader
+from coord_client._runtime.logs import log
+from coord_client._runtime.retry import RETRY_PAUSE, retry_forever
+from coord_client._session.request import ANSWER_OFFSET, Request
+from coord_client.recipes.replicated._moment import HIDDEN, Moment, Stored
+from coord_client.recipes.replicated._turns import Turns
+from coord_protocol.errors import (
+    HistoryChanged,
+    HistoryCompacted,
+    NoNode,
+    SessionExpired,
+)
+from coord_protocol.extensions import HIDDEN_MZXID, ChangeRecord, ChildrenData, ReadChildrenRequest
+from coord_protocol.requests import OpCode, SyncRequest
 
 
-class StateMachine(Protocol[C_contra, R_co]):
-    """A state that changes only by commands."""
-
-    def apply(self, command: C_contra, /) -> R_co:
-        """Change the state, and return the result for the process that has submitted the command."""
+class _IncompleteHistory(Exception):
+    """The history may have left out changes, because of an ACL (`ChangesPage.is_partial`)."""
 
 
-class Replicated(Generic[S_co]):
-    """This process's replica of a state machine. `Client.replicated` opens it, and any number of tasks may use it."""
+_GAPS: Final = (HistoryChanged, HistoryCompacted, _IncompleteHistory)
+"""Errors that require a new load."""
 
-    def __init__(self, tasks: Tasks) -> None:
-        self.path = tasks.program.path
-        """Path below which the log and the snapshots are stored."""
-        self._tasks = tasks
+
+class Replica:
+    """The records below `path`. One task calls the methods.
+
+    `on_changed` gets the keys of changed records, when `moment` shows them. `on_outdated` is called when the servers
+    report a further change.
+    """
+
+    def __init__(
+        self, client: BaseClient, path: str, on_changed: Callable[[set[str]], None], on_outdated: Callable[[], None]
+    ) -> None:
+        self._client = client
+        self._session = session = client.session
+        self._path = path
+        self._full = session.chroot.to_server(path)
+        self._on_changed = on_changed
+        self._on_outdated = on_outdated
+        self.moment = Moment(self._full)
+        self.past = session.past
+        """The past to which `moment` belongs."""
+        self.turns = Turns(f"{client.name} {session.unique_name()[:8]}")
+        self._reader: TransactionReader | None = None
+        """Reads the changes after `moment`; None if a load is necessary."""
 
     @property
-    def state(self) -> S_co:
-        """The state after the entries up to `position`. Do not change it.
-
-        The state changes whenever the event loop runs other tasks, and a snapshot may replace the whole object. In a
-        thread, the state may change at any time, so use `query` there.
-        """
-        self._tasks.raise_if_stopped()
-        state: S_co = self._tasks.machine.state
-        return state
+    def is_loaded(self) -> bool:
+        """Whether the replica can catch up without a new load, as far as it knows."""
+        return self._reader is not None and not self.past.is_lost
 
     @property
-    def position(self) -> int:
-        """Position of the last log entry that this replica has applied. An entry has one or more commands."""
-        return self._tasks.machine.position
+    def is_outdated(self) -> bool:
+        """Whether the server may have changes that `moment` lacks."""
+        return self._reader is None or not self._reader.is_watching
 
-    def query(self, read: Callable[[S_co], R]) -> R:
-        """Return `read(state)`. No command is applied meanwhile, so `read` should return a copy of what it needs."""
-        return read(self.state)
+    def unload(self) -> None:
+        """Stop following the changes. The next call of `catch_up` loads all records."""
+        if self._reader is not None:
+            self._reader.stop_watching()
+        self._reader = None
 
-    async def submit(
-        self: Replicated[StateMachine[C, R]], command: C, *, fence: Check | None = None, timeout: float | None = None
-    ) -> R:
-        """Let all replicas apply `command` exactly once. Return the result of `apply`, or raise its exception.
+    def next_read(self) -> Request:
+        """Return a read of the next changes. The caller sends it behind a write, and then passes it to `catch_up`."""
+        assert self._reader is not None, "a commit is based on a loaded replica"
+        return self._reader.new_request()
 
-        The call returns when this replica has applied the command. It continues through lost connections. After
-        `timeout` seconds it raises `OperationTimeout`; unless the error is `definite`, the command may still be
-        applied, once. The same holds after a cancellation, `SessionExpired` and `ConnectTimeout`.
+    async def sync(self) -> None:
+        """Apply all changes that were committed before this call, in one round trip."""
+        sync, read = Request(OpCode.SYNC, SyncRequest(self._full).encode(), is_repeatable=True), self.next_read()
+        self._session.send_ahead(sync)
+        self._session.send_ahead(read)
+        await self.catch_up((await self._session.call(sync)).zxid, read)
 
-        A command from the block of a lock is not sent after the loss of that lock. With a `fence` from
-        `held.fence()`, the servers also refuse a command that is already on its way. The call then raises `LockLost`.
+    async def catch_up(self, zxid: int = 0, read: Request | None = None) -> None:
+        """Apply at least one page of changes, and all changes up to `zxid`."""
+        with suppress(*_GAPS):
+            if self._reader is not None:
+                return await self._follow(self._reader, self._apply, zxid, read)
+        self.unload()
+        is_strict = True
+        for attempt in count():
+            try:
+                return await self._load(is_strict=is_strict)
+            except _IncompleteHistory:
+                is_strict = False  # a record that stays hidden makes the history incomplete again and again
+            except (*_GAPS, SessionExpired) as error:
+                if attempt:
+                    log.warning("%s: loading the records again: %s", self._path, error)
+                    await anyio.sleep(RETRY_PAUSE)
+        raise AssertionError("unreachable")
 
-        Raises `TypeError` if the command does not fit the annotations of `apply`, and `RequestTooLarge` if the command
-        does not fit into a request. Raises `ResultLost` if the command was applied, but this replica was so far behind
-        that it has loaded a snapshot instead.
-
-        Raises `HistoryChanged` if the cluster's past changes during the call. Unless the error is `definite`, the
-        restored state may contain the command.
-        """
-        require_type("fence", fence, Check, optional=True)
-        submission = Submission(*self._tasks.program.encode_command(command), fence)
-        if timeout is None:
-            await self._tasks.submit(submission)
-        else:
-            await self._submit_within(timeout, submission)
-        if type(submission.outcome) is Raised:
-            raise submission.outcome.error
-        result: R = submission.outcome
-        return result
-
-    async def sync(self, *, timeout: float | None = None) -> None:
-        """Wait until `state` has every command whose `submit` has returned, in any process.
-
-        The call continues through lost connections. After `timeout` seconds it raises `OperationTimeout`.
-        """
-        with within(timeout):
-            return await self._tasks.catch_up()
-        raise OperationTimeout(f"{self.path}: the replica has not caught up in {timeout:g} s", definite=True)
-
-    async def wait(self, position: int, *, timeout: float | None = None) -> None:
-        """Wait until this replica has applied the entry at `position`.
-
-        `await bank.wait(bank.position + 1)` waits for the next commands of any process. After `timeout` seconds the
-        call raises `WaitTimeout`.
-
-        Raises `HistoryChanged` if the cluster's past changes, because positions are then used again. The replica has
-        reloaded its state by then.
-        """
-        require_type("position", position, int)
-        with waiting(timeout, f"{self.path}: the replica has not reached {position}"):
-            await self._tasks.wait_for(position, self._tasks.past)
-
-    def follow(
-        self: Replicated[StateMachine[C, R]],
-        name: str | None = None,
+    async def _follow(
+        self,
+        reader: TransactionReader,
+        apply: Callable[[list[ChangeRecord]], object],
+        zxid: int,
+        read: Request | None = None,
         *,
-        after: int | None = None,
-        fence: Check | None = None,
-    ) -> CommandStream[C, R]:
-        """Iterate over the applied commands with their results: `async for applied in bank.follow("mailer"): …`.
+        is_strict: bool = True,
+    ) -> None:
+        """Pass whole transactions to `apply`, at least up to `zxid`."""
+        while True:
+            try:
+                page = await reader.fetch(read)
+            except SessionExpired:  # the history continues in the next session
+                read = None
+                continue
+            if page.is_partial and is_strict:
+                raise _IncompleteHistory
+            while changes := reader.take_transaction():
+                apply(changes)
+            if reader.next_change is not None:
+                reader.next_change.add_callback(lambda _: self._on_outdated())
+            if reader.zxid >= zxid:
+                return
+            if not page.has_more:
+                await retry_forever(partial(self._client.sync, self._path))  # a new session's server may lag behind
+            read = None
 
-        With a `name`, the stream continues where the last stream of that name has ended, in any process. A command
-        counts as handled when the loop asks for the next command. So a crash repeats at most one command. The log keeps
-        all commands that are not handled. `fence` protects the stored progress; see `Held.fence`.
+    def _apply(self, changes: list[ChangeRecord]) -> None:
+        if keys := self._apply_to(self.moment, changes):
+            self._on_changed(keys)
 
-        A stream without stored progress begins after the position `after`, by default after `self.position`. The
-        iteration raises `LogTruncated` if the log no longer has the next command, and `HistoryChanged` if the cluster's
-        past has changed.
+    def _apply_to(self, moment: Moment, changes: list[ChangeRecord]) -> set[str]:
+        for change in changes:
+            if change.path == self._full:
+                self.turns.on_written(change.data or b"")
+        return {key for change in changes if (key := moment.apply(change)) is not None}
 
-        The stream keeps a second copy of the state in memory.
-        """
-        require_type("name", name, str, optional=True)
-        require_type("after", after, int, optional=True)
-        require_type("fence", fence, Check, optional=True)
-        if name is not None and (not name or "/" in name):
-            raise LocalProtocolError(f"{self.path}: the stream's name is {name!r}; use a word without a slash")
-        return CommandStream(self._tasks, name, self.position if after is None else max(after, 0), fence)
+    async def _load(self, *, is_strict: bool) -> None:
+        """Replace `moment` by a moment after this call. Raises one of `_GAPS` or `SessionExpired` to start again."""
+        session, moment = self._session, Moment(self._full)
+        await session.require_extensions(f"{self._path}: replicated state needs coord's servers")
+        expiries, past = session.lifetime.expiries, session.past
+        await self._client.sync(self._path)
+        reader = TransactionReader(session, self._full, session.last_zxid, is_recursive=True)
+        try:
+            await self._read_parent(moment)
+            before: str | None = ""
+            while before is not None:
+                before = await self._read_page(moment, before)
+                await self._follow(reader, partial(self._apply_to, moment), session.last_zxid, is_strict=is_strict)
+            if session.lifetime.expiries != expiries:
+                raise SessionExpired  # a page may be from a server that lagged behind
+        except BaseException:
+            reader.stop_watching()
+            raise
+        old, self.moment, self.past, self._reader = self.moment, moment, past, reader
+        self._on_changed(moment.differences(old))
 
-    async def snapshot(self, *, fence: Check | None = None, timeout: float | None = None) -> None:
-        """Save a snapshot now. A process that starts later then needs none of the earlier commands.
+    async def _read_parent(self, moment: Moment) -> None:
+        data = b""
+        with suppress(NoNode):
+            data, stat = await self._client.get(self._path)
+            moment.pzxid = stat.pzxid
+        self.turns.on_loaded(data)
 
-        Raises `UnsupportedState`, and the errors of writes, such as `QuotaExceeded`. After `timeout` seconds it raises
-        `OperationTimeout`. With a `fence` whose grant has ended (see `Held.fence`), it raises `LockLost`.
-        """
-        require_type("fence", fence, Check, optional=True)
-        with within(timeout):
-            return await self._tasks.save_snapshot(fence)
-        raise OperationTimeout(f"{self.path}: no snapshot was saved in {timeout:g} s; it may still be saved")
-
-    async def _submit_within(self, timeout: float, submission: Submission) -> None:
-        with within(timeout):
-            return await self._tasks.submit(submission)
-        is_withdrawn = submission.outcome is WITHDRAWN
-        outcome = "it was not sent" if is_withdrawn else "it may still be applied"
-        raise OperationTimeout(
-            f"{self.path}: no result of a command in {timeout:g} s; {outcome}", definite=is_withdrawn
-        )
-
-
-@scope_function
-async def replicated(
-    client: BaseClient,
-    path: str,
-    initial: Callable[[], S],
-    *,
-    commands: Codec[Any] | None,
-    snapshots: Codec[S] | None,
-    snapshot_bytes: int,
-    version: int,
-) -> AsyncIterator[Replicated[S]]:
-    """Open a replica: see `Client.replicated`."""
-    require_type("snapshot_bytes", snapshot_bytes, int)
-    require_type("version", version, int)
-    tasks = Tasks(client, await Program.read(path, initial, commands, snapshots), snapshot_bytes, version)
-    async with tasks.running():
-        yield Replicated(tasks)
+    async def _read_page(self, moment: Moment, before: str) -> str | None:
+        """Read the records whose names precede `before`. Return that name for the next page; None after the last."""
+        body = ReadChildrenRequest(self._full, before).encode()
+        try:
+            answer = await self._session.call(Request(OpCode.READ_CHILDREN, body, self._full, is_repeatable=True))
+        except NoNode:
+            return None
+        page = ChildrenData.decode(answer.frame, ANSWER_OFFSET)
+        for name, data, mzxid in zip(page.names, page.data, page.mzxids, strict=False):
+            if (key := moment.key_of(name)) is not None:
+                moment.records[key] = HIDDEN if mzxid == HIDDEN_MZXID else Stored(data or b"", mzxid)
+        return page.names[-1] if page.has_more and page.names else None

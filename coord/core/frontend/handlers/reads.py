@@ -20,7 +20,7 @@ from coord.core.frontend.events import ClientEvent, ReplyTooLong
 from coord.core.frontend.handlers.changes import ChangesHandler
 from coord.core.frontend.handlers.listings import MIN_CACHED_CHILDREN, Listings, encode_names
 from coord.core.frontend.operations import Operation, ReplySize
-from coord.core.frontend.pages import Page, range_of
+from coord.core.frontend.pages import Page, children_with_data, range_of
 from coord.core.frontend.reply_encoding import HEAD_BYTES, pack_head
 from coord.core.frontend.request import BODY, Caller, LimitExceeded
 from coord.core.frontend.view import TreeView, View
@@ -37,6 +37,7 @@ from coord_protocol.extensions import (
     ChildrenRangeRequest,
     LeaseInfoRequest,
     LeaseListRequest,
+    ReadChildrenRequest,
 )
 from coord_protocol.frames import LENGTH
 from coord_protocol.jute import Record, encode_texts
@@ -145,6 +146,7 @@ class ReadHandler:
             OpCode.GET_CHILDREN2: partial(self._list, has_stat=True),
             OpCode.CHILDREN_PAGE: self._list_page,
             OpCode.CHILDREN_RANGE: self._list_range,
+            OpCode.READ_CHILDREN: self._read_children,
             OpCode.GET_ACL: self._get_acl,
             OpCode.GET_ALL_CHILDREN_NUMBER: self._get_all_children_number,
             OpCode.GET_EPHEMERALS: self._get_ephemerals,
@@ -291,6 +293,17 @@ class ReadHandler:
         else:
             result = range_of(children, request)
         return self._ok(xid, result)
+
+    def _read_children(self, caller: Caller, xid: int, frame: bytes) -> ReplySteps:
+        request, tree = ReadChildrenRequest.decode(frame, BODY), self._machine.tree
+        path = request.path or "/"
+        while (parent := tree.znodes.get(path)) is not None:
+            if not permits(parent.acl, READ, caller.identities):
+                return self._error(xid, Code.NO_AUTH)
+            if (children := tree.child_indexes.find(path, parent.children or (), ChildOrder.NAME)) is not None:
+                return self._ok(xid, children_with_data(children, request, tree.znodes, caller))
+            yield None
+        return self._error(xid, Code.NO_NODE)
 
     def _get_acl(self, caller: Caller, xid: int, frame: bytes) -> bytes:
         found = self._look_up(caller, GetACLRequest.decode(frame, BODY).path, READ | ADMIN)

@@ -18,7 +18,13 @@ from coord.core.state import commands
 from coord.core.state.commands import CommandKind, on_ascii_path
 from coord.core.state.outcomes import STEP
 from coord_protocol.errors import MarshallingError
-from coord_protocol.extensions import AddRequest, EnsurePathRequest, NameSessionRequest, RaiseCountersRequest
+from coord_protocol.extensions import (
+    AddRequest,
+    CheckChildrenRequest,
+    EnsurePathRequest,
+    NameSessionRequest,
+    RaiseCountersRequest,
+)
 from coord_protocol.jute import Record
 from coord_protocol.multi import iterate_multi_request
 from coord_protocol.numbering import RecallRequest
@@ -49,7 +55,9 @@ _NO_SESSION: Final = (0, 0)
 _ANCESTOR_BYTES: Final = 200
 _BYTES_PER_OPERATION: Final = 1000
 """An ensurePath counts as one more operation for so many bytes of the ancestors that it may create. Each ancestor
-counts as `_ANCESTOR_BYTES` plus the length of the path. So a short path is one operation."""
+counts as `_ANCESTOR_BYTES` plus the length of the path. So a short path is one operation.
+
+Each name of a checkChildren counts in the same way, because its whole path is validated and compared with policies."""
 
 CheckPath = Callable[[Caller, str], None]
 """Raises `RequestRefused` if a znode cannot be part of a multi."""
@@ -200,13 +208,15 @@ def _operation_of(caller: Caller, request: Record) -> tuple[str, bytes, int]:
             command = commands.set_data(*_NO_SESSION, request.path, request.data, request.version)
         case CheckVersionRequest():
             command = commands.check(*_NO_SESSION, request.path, request.version)
+        case CheckChildrenRequest():
+            command = commands.check_children(*_NO_SESSION, request.path, _check_of(request))
+            count = max(1, len(request.names)) * _weight_of(request.path)
         case SettleRequest():
             command = commands.settle(*_NO_SESSION, request.path, _settlement_of(request))
         case EnsurePathRequest():
             ttl_ms = request.ttl_ms if request.flags in commands.TTL_MODES else 0
             command = _like_create(CommandKind.ENSURE_PATH, request, request.flags, ttl_ms)
-            ancestor_bytes = request.path.count("/") * (_ANCESTOR_BYTES + len(request.path))
-            count = count_operations(caller, request.acl) * (1 + ancestor_bytes // _BYTES_PER_OPERATION)
+            count = count_operations(caller, request.acl) * _weight_of(request.path)
         case CreateDelayedRequest():
             mode = CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL
             command = _like_create(CommandKind.CREATE_DELAYED, request, mode, request.delay_ms)
@@ -221,8 +231,19 @@ def _operation_of(caller: Caller, request: Record) -> tuple[str, bytes, int]:
     return request.path, command, count
 
 
+def _weight_of(path: str) -> int:
+    """Return the number of operations that work on each ancestor of `path` counts as."""
+    return 1 + path.count("/") * (_ANCESTOR_BYTES + len(path)) // _BYTES_PER_OPERATION
+
+
 def _like_create(kind: int, request: EnsurePathRequest | CreateDelayedRequest, mode: int, ttl_ms: int) -> bytes:
     return commands.create(*_NO_SESSION, request.path, request.data, request.acl, mode, ttl_ms=ttl_ms, kind=kind)
+
+
+def _check_of(request: CheckChildrenRequest) -> bodies.CheckChildren:
+    if not len(set(request.names)) == len(request.names) == len(request.mzxids):
+        raise MarshallingError(request.path, "checkChildren needs different names, and one mzxid for each name")
+    return bodies.CheckChildren(request.pzxid, dict(zip(request.names, request.mzxids, strict=True)))
 
 
 def _settlement_of(request: SettleRequest) -> bodies.Settle:

@@ -1,0 +1,58 @@
+"""The operations that add items to a queue. No I/O."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from math import ceil
+from typing import Final, Generic, TypeVar
+
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.parents import Parent, ensuring
+from coord_client._operations.transaction import Create, Extension, Op
+from coord_client.recipes.codec import Codec
+from coord_protocol.arguments import require_seconds, require_type
+from coord_protocol.errors import BadArguments, LocalProtocolError
+from coord_protocol.paths import join, parent_of
+from coord_protocol.queues import CreateDelayedRequest, item_prefix
+from coord_protocol.requests import CreateMode, OpCode
+
+V = TypeVar("V")
+
+DEFAULT_PRIORITY: Final = 100  # as in kazoo
+LAST_PRIORITY: Final = 999  # three digits, so that names sort in numeric order
+LONGEST_DELAY: Final = 1e9  # seconds: 31 years, which is less than the longest TTL of a znode
+
+
+@dataclass(frozen=True, slots=True)
+class Producer(Generic[V]):
+    """Builds the operations that add items to `directory`. It is frozen, so the API for threads needs no facade."""
+
+    client: BaseClient
+    directory: str
+    codec: Codec[V]
+
+    def operations(self, values: Iterable[V], priority: int, delay: float) -> list[Op | Extension]:
+        """Return the operations that create the missing parents and an item for each value; none without values."""
+        path = parent_of(self.directory)
+        require_type("priority", priority, int)
+        if not 0 <= priority <= LAST_PRIORITY:
+            raise BadArguments(path, f"the priority must be a number from 0 to {LAST_PRIORITY}, not {priority}")
+        prefix, delay_ms = join(self.directory, item_prefix(priority)), milliseconds(path, delay=delay)
+        creates = [self._creation(prefix, self.codec.encode(value), delay_ms) for value in values]
+        return [*ensuring(self.client, Parent(self.directory, mode=CreateMode.PERSISTENT)), *creates] if creates else []
+
+    def _creation(self, prefix: str, data: bytes, delay_ms: int) -> Op | Extension:
+        if not delay_ms:
+            return Create(prefix, data, sequence=True)
+        acl = self.client.default_acl
+        return Extension(prefix, OpCode.CREATE_DELAYED, lambda full: CreateDelayedRequest(full, data, acl, delay_ms))
+
+
+def milliseconds(path: str, **argument: float) -> int:
+    """Check an argument in seconds, and return it in milliseconds."""
+    require_seconds(**argument)
+    [(name, seconds)] = argument.items()
+    if not 0 <= seconds <= LONGEST_DELAY:
+        raise LocalProtocolError(
+            f"{path}: {name} must be a number of seconds from 0 to {LONGEST_DELAY:g}, not {seconds}"
+        )
+    return ceil(seconds * 1000)

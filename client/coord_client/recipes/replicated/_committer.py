@@ -1,0 +1,189 @@
+"""The one task of a replica. It sends the commits and notices that the `Backlog` chooses, and applies the new changes.
+
+Each write is pipelined with a read of the changes. So one round trip gives the replica its own writes, or after a
+conflict the writes of the winner.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from copy import copy
+from functools import partial
+from typing import Final
+
+import anyio
+
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Set, commit
+from coord_client._runtime.blocks import on_behalf_of
+from coord_client._runtime.event_loop import current_clock, new_event
+from coord_client._runtime.logs import log
+from coord_client._runtime.retry import RETRY_PAUSE
+from coord_client._session.request import Request
+from coord_client.recipes.replicated._backlog import Backlog
+from coord_client.recipes.replicated._batch import Batch, Update
+from coord_client.recipes.replicated._replica import Replica
+from coord_protocol.errors import (
+    ApiError,
+    BadVersion,
+    ClientClosed,
+    ConnectionLost,
+    CoordError,
+    HistoryChanged,
+    LeaseLost,
+    LocalProtocolError,
+    LockLost,
+    SessionExpired,
+)
+
+_OF_THE_SESSION: Final = (ClientClosed, ConnectionLost, HistoryChanged, SessionExpired)
+"""Errors of a commit that none of its updates has caused."""
+
+
+class Committer:
+    """Runs the updates of the records below `path`. `on_changed` gets the keys that have changed in the replica."""
+
+    def __init__(self, client: BaseClient, path: str, on_changed: Callable[[set[str]], None]) -> None:
+        self._client = client
+        self._session = client.session
+        self._path = path
+        self._report_changes = on_changed
+        self._changed: set[str] = set()
+        """Keys that have changed in the current step."""
+        self.replica = Replica(client, path, self._on_changed, self._wake)
+        self._backlog = Backlog(self.replica.turns, current_clock())
+        self._woken = new_event()
+        self.has_failed = False
+        """Whether the latest step has ended with an error."""
+        self._has_ended = False
+
+    async def submit(self, update: Update) -> None:
+        """Wait until `update.attempt` has the outcome. After a cancellation, no further commit has the update."""
+        if self._has_ended:
+            raise self._error_at_end()
+        self._backlog.updates[update] = None
+        self._wake()
+        try:
+            await update.done.wait()
+        finally:
+            self._backlog.updates.pop(update, None)
+            if update is self._backlog.turn_request.update:
+                self._wake()
+
+    async def run(self) -> None:
+        """Work until this task is cancelled, or the client is closed."""
+        backlog = self._backlog
+        try:
+            while not self._session.is_closed:
+                try:
+                    await self._step()
+                    self.has_failed = False
+                except (SessionExpired, HistoryChanged) as error:  # the other updates continue in the next session
+                    backlog.fail([update for update in backlog.updates if update.is_sent], error)
+                except CoordError as error:
+                    if not self.has_failed and isinstance(error, ApiError):
+                        log.warning("%s: cannot follow the changes; the records may be outdated: %s", self._path, error)
+                    self.has_failed = True
+                    backlog.fail(backlog.updates, error)
+                    await anyio.sleep(RETRY_PAUSE)
+        finally:
+            self.replica.unload()
+            self._has_ended = True
+            backlog.fail(backlog.updates, self._error_at_end())
+
+    def _error_at_end(self) -> CoordError:
+        if self._session.is_closed:
+            return ClientClosed(definite=True)
+        return LocalProtocolError(f"{self._path}: the scope was left before the update had its result")
+
+    def _on_changed(self, keys: set[str]) -> None:
+        self._changed |= keys
+        self._report_changes(keys)
+
+    def _wake(self) -> None:
+        self._woken.set()
+
+    async def _step(self) -> None:
+        """Send the most urgent request, or wait for work."""
+        replica, backlog = self.replica, self._backlog
+        self._changed.clear()
+        await self._session.wait_connected()
+        if not replica.is_loaded:
+            await replica.catch_up()
+        if (notice := backlog.take_notice()) is not None:
+            await self._write_notice(notice)
+            return
+        batch = Batch(self._client, self._path, replica.moment)
+        next_at = backlog.fill(batch)
+        if batch.writers:
+            await self._commit(batch)
+        elif batch.readers:
+            await replica.sync()
+            backlog.finish_readers(batch, replica.moment)
+        elif replica.is_outdated:
+            await replica.catch_up()
+        else:
+            self._woken = new_event()
+            with anyio.CancelScope(deadline=next_at):
+                await self._woken.wait()
+
+    async def _commit(self, batch: Batch) -> None:
+        replica, backlog, read = self.replica, self._backlog, self.replica.next_read()
+        try:
+            zxid = await self._send(batch, read)
+        except BadVersion:  # only a check raises it: the writes have no versions, and a fence raises `LockLost`
+            await self._on_conflict(batch, read)
+            return
+        except Exception as error:
+            if batch.writers[0].is_sent or isinstance(error, _OF_THE_SESSION):
+                raise
+            backlog.on_refusal(batch, batch.suspects_of(error), error)
+            await replica.catch_up(read=read)
+            return
+        try:
+            await replica.catch_up(zxid, read)
+        except CoordError as error:
+            unseen = copy(error)
+            unseen.add_note("the update was committed, but the replica cannot show it yet; do not repeat the update")
+            backlog.fail(batch.writers, unseen)
+            raise
+        backlog.on_committed(batch)
+        backlog.finish_readers(batch, replica.moment)
+
+    async def _send(self, batch: Batch, read: Request) -> int:
+        """Commit a batch, and return its zxid. After an error, `is_sent` says whether it may have taken effect."""
+        send = partial(commit, self._session, self._client.default_acl, batch.build_operations(), then=[read])
+        blocks = tuple(block for update in batch.writers for block in update.blocks)
+        batch.mark(is_sent=True)
+        try:
+            with self.replica.past.pinned(self._path):
+                return (await on_behalf_of(blocks, send)).zxid
+        except Exception as error:
+            # A fence or a lost block refuses the whole transaction, although its error is not definite. An error
+            # that is no `CoordError` comes from an argument that cannot be encoded.
+            is_unknown = isinstance(error, CoordError) and not error.definite
+            batch.mark(is_sent=is_unknown and not isinstance(error, LockLost | LeaseLost))
+            raise
+
+    async def _on_conflict(self, batch: Batch, read: Request) -> None:
+        await self.replica.catch_up(self._session.past.zxid, read)
+        self._backlog.on_conflict(batch, self.replica.moment)
+        if batch.checks_would_pass(self.replica.moment, self._changed):
+            self.replica.unload()  # the history has not shown the change, so each further commit would fail too
+        else:
+            self._backlog.finish_readers(batch, self.replica.moment)
+
+    async def _write_notice(self, notice: bytes) -> None:
+        if self.replica.turns.has_other_data:
+            self._give_up_notices("its znode has other data; remove that data")
+            return
+        read = self.replica.next_read()
+        try:
+            await commit(self._session, (), [Set(self._path, notice)], then=[read])
+        except ApiError as error:
+            self._give_up_notices(str(error))
+        await self.replica.catch_up(read=read)
+
+    def _give_up_notices(self, reason: str) -> None:
+        log.warning("%s: this replica loses conflicts, and cannot ask for its turn: %s", self._path, reason)
+        self._backlog.turn_request.give_up(anyio.current_time())

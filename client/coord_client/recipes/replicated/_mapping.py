@@ -1,0 +1,290 @@
+"""The public class of replicated records. `coord_client.recipes.replicated` describes its guarantees."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysView, ValuesView
+from contextlib import suppress
+from contextvars import Context, copy_context
+from functools import partial
+from typing import Any, Generic, Self, TypeVar, overload
+
+import anyio
+import anyio.lowlevel
+from cattrs import Converter
+
+from coord_client._operations.base_client import BaseClient
+from coord_client._operations.transaction import Check, fencing
+from coord_client._runtime.blocks import current_blocks
+from coord_client._runtime.event_loop import new_event
+from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.streams import NO_ITEM, Stream, stream_left
+from coord_client._runtime.timeouts import waiting, within
+from coord_client._session.session_state import SessionState
+from coord_client.recipes._common.background import running
+from coord_client.recipes.replicated._batch import Update
+from coord_client.recipes.replicated._committer import Committer
+from coord_client.recipes.replicated._draft import Attempt, Draft, View, run
+from coord_client.recipes.replicated._moment import Snapshot, Stored, decode
+from coord_client.recipes.replicated._records import RecordType
+from coord_protocol.arguments import require_type, wrong_type
+from coord_protocol.errors import ClientClosed, LocalProtocolError, OperationTimeout, SessionExpired, WaitTimeout
+
+V = TypeVar("V")
+R = TypeVar("R")
+
+Keys = set[str]
+"""Alias for `set[str]`, because the method `Replicated.set` hides the builtin."""
+
+
+class Replicated(Generic[V]):
+    """This process's replica of a mapping from strings to records; see `coord_client.recipes.replicated`.
+
+    `Client.replicated` opens it, and any number of tasks may use it. It supports `replica[key]`, `in`, `len` and
+    iteration. These reads come from memory. Each read of a value returns a new object, so changing that object has no
+    effect. It raises `InvalidRecord` if the record cannot be decoded, and `NoAuth` if the client may not read it.
+
+    Two reads may show different moments, if there is an `await` between them or if a thread makes them. `snapshot`,
+    `keys`, `values` and `items` show one moment.
+    """
+
+    def __init__(self, client: BaseClient, record_type: RecordType[V]) -> None:
+        self.path: str = record_type.path
+        """Path of the znode whose children are the records."""
+        self._client = client
+        self._type = record_type
+        self._committer = Committer(client, self.path, self._on_changed)
+        self._streams: list[_KeyChanges] = []
+        self._is_open = True
+        self._is_in_function = False
+
+    # Reads.
+
+    def __getitem__(self, key: str) -> V:
+        """Return the record of `key`. Raises `KeyError`."""
+        require_type("key", key, str)
+        return decode(self._type, key, self._records()[key])
+
+    @overload
+    def get(self, key: str) -> V | None: ...
+    @overload
+    def get(self, key: str, default: R) -> V | R: ...
+    def get(self, key: str, default: R | None = None) -> V | R | None:
+        """Return the record of `key`, or `default` if there is no such record."""
+        if key not in self:
+            return default
+        return self[key]
+
+    def __contains__(self, key: str) -> bool:
+        require_type("key", key, str)
+        return key in self._records()
+
+    def __len__(self) -> int:
+        return len(self._records())
+
+    def __iter__(self) -> Iterator[str]:
+        """Iterate over a copy of the keys."""
+        return iter(list(self._records()))
+
+    def snapshot(self) -> Snapshot[V]:
+        """Return all records at this moment. The call copies one reference for each record."""
+        return Snapshot(self._type, self._records().copy())
+
+    def keys(self) -> KeysView[str]:
+        """Return the keys of a new `snapshot`."""
+        return self.snapshot().keys()
+
+    def values(self) -> ValuesView[V]:
+        """Return the records of a new `snapshot`."""
+        return self.snapshot().values()
+
+    def items(self) -> ItemsView[str, V]:
+        """Return the keys and records of a new `snapshot`."""
+        return self.snapshot().items()
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the replica follows the changes. Without a connection, and during a reload, it keeps its moment."""
+        committer, is_connected = self._committer, self._client.state is SessionState.CONNECTED
+        return is_connected and committer.replica.is_loaded and not committer.has_failed
+
+    async def sync(self, *, timeout: float | None = None) -> None:
+        """Wait until the replica shows all writes that were committed before this call, by any client.
+
+        Raises `OperationTimeout` after `timeout` seconds.
+        """
+        await self.update(lambda _: None, timeout=timeout)
+
+    async def wait(self, condition: Callable[[Snapshot[V]], object], *, timeout: float | None = None) -> Snapshot[V]:
+        """Wait until `condition` is true for a snapshot, and return that snapshot. Moments may be skipped.
+
+        Raises `WaitTimeout` after `timeout` seconds.
+        """
+        async with self.changes() as changes:
+            with waiting(timeout, f"{self.path}: the condition has not become true", is_local=True):
+                if condition(snapshot := self.snapshot()):  # before the first checkpoint, for a timeout of 0
+                    return snapshot
+                async for _ in changes:
+                    if condition(snapshot := self.snapshot()):
+                        return snapshot
+        self._records()  # raises an error if the scope was left
+        raise ClientClosed(definite=True)
+
+    @scope_function
+    async def changes(self) -> AsyncIterator[Stream[Keys]]:
+        """`async with replica.changes() as changes: async for keys in changes: …`
+
+        The first step yields all keys. Each further step waits for changes, and yields the keys that were written or
+        deleted since the previous step. So a slow reader skips moments, and misses no key.
+        """
+        stream = _KeyChanges(set(self._records()))
+        if self._client.session.is_closed:
+            stream.close()
+        self._streams.append(stream)
+        try:
+            yield stream
+        finally:
+            self._streams.remove(stream)
+            stream.leave()
+
+    # Writes.
+
+    async def update(
+        self, function: Callable[[Draft[V]], R], *, fence: Check | None = None, timeout: float | None = None
+    ) -> R:
+        """Call `function` with a `Draft`, commit its changes atomically, and return its result.
+
+        The function runs again after a conflict. If it raises an exception, nothing changes, and this call raises that
+        exception. The replica shows the update when the call returns. `fence`: see `Held.fence`.
+
+        Raises `InvalidRecord` for a value that would not be read again as an equal value. Raises `RequestTooLarge` if
+        the changed records and all keys that were read exceed one request, which is 1 MiB by default.
+
+        The call continues through lost connections. It raises `ConnectTimeout` after the client's `retry_timeout`
+        without a server, and `OperationTimeout` after `timeout` seconds. An update takes effect once or not at all
+        after a cancellation, and after an error that is not `definite`.
+        """
+        self._client.session.require_own_loop()
+        self._records()
+        if not callable(function):
+            raise wrong_type("function", function, "a function that takes a draft")
+        attempt = partial(self._run, copy_context(), function)
+        update = Update(attempt, fencing(fence), current_blocks(), anyio.current_time(), new_event())
+        with within(timeout) as scope:
+            with suppress(SessionExpired):  # no part of an update belongs to a session
+                await self._client.session.wait_connected()
+            await self._committer.submit(update)
+        if scope.cancelled_caught:
+            outcome = "it may still take effect" if update.is_sent else "it has had no effect"
+            problem = f"{self.path}: no result of an update in {timeout:g} s; {outcome}"
+            raise OperationTimeout(problem, definite=not update.is_sent)
+        assert update.attempt is not None, "a finished update has an outcome"
+        if update.attempt.error is not None:
+            raise update.attempt.error
+        result: R = update.attempt.result
+        return result
+
+    async def set(self, key: str, value: V, *, fence: Check | None = None, timeout: float | None = None) -> None:
+        """Create or replace the record of `key` by `value`. `update` explains `fence`, `timeout` and the errors."""
+        await self.update(lambda draft: draft.update({key: value}), fence=fence, timeout=timeout)
+
+    async def delete(self, key: str, *, fence: Check | None = None, timeout: float | None = None) -> bool:
+        """Delete the record of `key`. Return False if it did not exist. `update` explains `fence` and `timeout`."""
+
+        def delete(draft: Draft[V]) -> bool:
+            if exists := key in draft:
+                del draft[key]
+            return exists
+
+        return await self.update(delete, fence=fence, timeout=timeout)
+
+    def __repr__(self) -> str:
+        return f"<replica of {self.path}>"
+
+    def _records(self) -> dict[str, Stored]:
+        """Return the records of the current moment. Raises `LocalProtocolError` if the caller may not use them."""
+        if not self._is_open:
+            raise LocalProtocolError(f"{self.path}: the replica was used outside of its scope; open it again")
+        if self._is_in_function:
+            raise LocalProtocolError(f"{self.path}: the function of an update must use its draft, not the replica")
+        return self._committer.replica.moment.records
+
+    def _run(self, context: Context, function: Callable[[Draft[V]], Any], view: View) -> Attempt:
+        """Run a function with the context variables of its caller, such as the precision of decimals."""
+        self._is_in_function = True
+        try:
+            return context.run(run, function, self._client, self._type, view)
+        finally:
+            self._is_in_function = False
+
+    def _on_changed(self, keys: Keys) -> None:
+        for stream in self._streams:
+            stream.add(keys)
+
+    async def _follow(self) -> None:
+        try:
+            await self._committer.run()
+        finally:
+            for stream in self._streams:
+                stream.close()
+
+
+@scope_function
+async def replicated(
+    client: BaseClient, path: str, kind: object, converter: Converter | None
+) -> AsyncIterator[Replicated[Any]]:
+    """Open a replica: see `Client.replicated`."""
+    mapping: Replicated[Any] = Replicated(client, RecordType(path, kind, converter))
+    replica = mapping._committer.replica
+    try:
+        await replica.catch_up()
+        async with running(client, mapping._follow):
+            yield mapping
+    finally:
+        mapping._is_open = False
+        replica.unload()
+
+
+class _KeyChanges(Stream[Keys]):
+    """The keys that have changed since the previous step of one reader."""
+
+    def __init__(self, keys: Keys) -> None:
+        self._keys: Keys | None = keys
+        """None while the next step must wait."""
+        self._arrived = new_event()
+        self._is_closed = self._is_left = False
+
+    def add(self, keys: Keys) -> None:
+        if self._keys is not None:
+            self._keys |= keys
+        elif keys:
+            self._keys = keys.copy()
+            self._arrived.set()
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._arrived.set()
+
+    def leave(self) -> None:
+        self._is_left = True
+        self.close()
+
+    async def next(self, timeout: float | None = None) -> Keys:
+        """Like `Stream.next`. A `timeout` of 0 does not wait, because this stream sends no request."""
+        if timeout == 0 and self._keys is None and not self._is_closed:
+            raise WaitTimeout(f"{NO_ITEM} in 0 s")
+        return await super().next(timeout)
+
+    def __aiter__(self) -> Self:
+        if self._is_left:
+            raise stream_left()
+        return self
+
+    async def __anext__(self) -> Keys:
+        await anyio.lowlevel.checkpoint()
+        while self._keys is None and not self._is_closed:
+            self._arrived = new_event()
+            await self._arrived.wait()
+        keys, self._keys = self._keys, None
+        if keys is None:
+            raise StopAsyncIteration
+        return keys

@@ -1,0 +1,110 @@
+"""The records at one moment: as the servers store them, and as the application reads them. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final, NamedTuple, TypeVar
+
+from coord_client._runtime.logs import log
+from coord_client.recipes.replicated._keys import unescape
+from coord_client.recipes.replicated._records import RecordType
+from coord_protocol.errors import NoAuth
+from coord_protocol.extensions import HIDDEN_MZXID, ChangeRecord
+from coord_protocol.paths import join
+from coord_protocol.records import EventType
+
+V = TypeVar("V")
+
+
+class Stored(NamedTuple):
+    """The znode of a record. `mzxid` differs after each write, also if the znode was deleted and created again."""
+
+    data: bytes
+    mzxid: int
+
+
+HIDDEN: Final = Stored(b"<hidden>", HIDDEN_MZXID)
+"""Stands for a record that the client may not read."""
+
+
+class Moment:
+    """The children of the znode `full`, which is a path on the server. `apply` moves them to a later moment."""
+
+    def __init__(self, full: str) -> None:
+        self._full = full
+        self._below = join(full, "")
+        self.records: dict[str, Stored] = {}
+        """Records by their keys. A child whose name `escape` never produces is no record."""
+        self.pzxid = 0
+        """`Stat.pzxid` of the znode; 0 if the znode does not exist."""
+        self._has_warned = False
+
+    def data_of(self, key: str) -> bytes | None:
+        """Return the data of a record; None if it does not exist."""
+        stored = self.records.get(key)
+        return None if stored is None else stored.data
+
+    def key_of(self, name: str) -> str | None:
+        """Return the key for the name of a child; None if the child is no record."""
+        key = unescape(name)
+        if key is None and not self._has_warned:
+            self._has_warned = True
+            log.warning("%s: ignoring the child %r, whose name is no encoded key; write %% as %%25", self._full, name)
+        return key
+
+    def apply(self, change: ChangeRecord) -> str | None:
+        """Apply a change of the subtree. Return the key of the changed record; None for other znodes."""
+        if change.path == self._full:
+            self.pzxid = 0 if change.type == EventType.DELETED else change.stat.pzxid
+            return None
+        name = change.path[len(self._below) :]
+        if "/" in name:
+            return None
+        if change.type != EventType.DATA_CHANGED:
+            self.pzxid = change.zxid
+        if (key := self.key_of(name)) is None:
+            return None
+        if change.type == EventType.DELETED:
+            self.records.pop(key, None)
+        else:
+            self.records[key] = Stored(change.data or b"", change.stat.mzxid)
+        return key
+
+    def differences(self, other: Moment) -> set[str]:
+        """Return the keys whose records differ in the two moments."""
+        changed = {key for key, stored in self.records.items() if other.records.get(key) != stored}
+        return changed | (other.records.keys() - self.records.keys())
+
+
+def decode(record_type: RecordType[V], key: str, stored: Stored) -> V:
+    """Return a new object for a record. Raises `InvalidRecord` and `NoAuth`."""
+    if stored is HIDDEN:
+        raise NoAuth(record_type.path_of(key))
+    return record_type.decode(key, stored.data)
+
+
+@dataclass(frozen=True, slots=True, eq=False, repr=False)
+class Snapshot(Mapping[str, V]):
+    """All records at one moment, as a mapping that never changes. Any thread may use it.
+
+    Each read of a value decodes a new object, and may raise `InvalidRecord` or `NoAuth`. The keys are not sorted.
+    """
+
+    _type: RecordType[V]
+    _records: dict[str, Stored]
+
+    def __getitem__(self, key: str) -> V:
+        return decode(self._type, key, self._records[key])
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._records
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._records)
+
+    def __len__(self) -> int:
+        return len(self._records)
+
+    def __repr__(self) -> str:
+        return f"<snapshot of {self._type.path}: {len(self)} records>"

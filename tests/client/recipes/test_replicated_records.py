@@ -1,0 +1,354 @@
+"""The conversion of replicated records: keys, supported types, refused values, and the fields of other releases."""
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum, IntEnum
+from fractions import Fraction
+from typing import Any, Literal
+from uuid import UUID, uuid4
+from zoneinfo import ZoneInfo
+
+import attrs
+import pydantic
+import pytest
+from cattrs import Converter
+from cattrs.preconf.json import make_converter
+from hypothesis import assume, given
+from hypothesis import strategies as st
+
+from coord_client import InvalidRecord
+from coord_client.recipes import Draft
+from coord_client.recipes.replicated._keys import escape, unescape
+from coord_protocol.paths import is_valid_path
+from tests.client.backends import backend_of, on_both_backends
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+
+nearly_escaped = st.text(st.sampled_from("%2FfEe5.0/aé\n"), max_size=8)
+
+
+@given(st.text(st.characters(exclude_categories=())) | nearly_escaped)
+def test_each_text_is_a_key(key: str) -> None:
+    name = escape(key)
+
+    assert is_valid_path(f"/{name}")
+    assert "/" not in name
+    assert unescape(name) == key
+
+
+@given(nearly_escaped)
+def test_no_two_names_have_the_same_key(name: str) -> None:
+    assume(name and "/" not in name and is_valid_path(f"/{name}"))
+
+    key = unescape(name)
+
+    assert key is None or escape(key) == name
+
+
+def after_update(
+    kind: Any, stored: dict[str, Any], function: Callable[[Draft[Any]], object], converter: Converter | None = None
+) -> dict[str, Any]:
+    """Store JSON records, make one update, and return the JSON of all records."""
+    server = InlineServer()
+
+    async def story() -> None:
+        server.create("/r")
+        for key, plain in stored.items():
+            server.create(f"/r/{key}", json.dumps(plain).encode())
+        async with client_of(server) as client, client.replicated("/r", kind, converter=converter) as records:
+            await records.update(function)
+
+    on_both_backends(story)(backend_of(0))
+    return {key: json.loads(server.znodes[f"/r/{key}"].data or b"") for key in server.children("/r")}
+
+
+# Types.
+
+
+class Colour(Enum):
+    RED = "red"
+
+
+class Level(IntEnum):
+    HIGH = 2
+
+
+@attrs.define
+class Seat:
+    row: int
+    guests: set[str]
+
+
+class Ticket(pydantic.BaseModel):
+    model_config = pydantic.ConfigDict(strict=True)
+
+    sold_at: datetime = pydantic.Field(alias="soldAt")
+    price: int = pydantic.Field(default=10, ge=0)
+
+
+@dataclass
+class Order:
+    seat: Seat | None
+    tickets: list[Ticket]
+    state: Literal["open", "paid"]
+
+
+@dataclass
+class Branch:
+    branches: "list[Branch]"
+
+
+NOON = datetime(2026, 5, 1, 12, tzinfo=UTC)
+TICKET = {"soldAt": "2026-05-01T12:00:00Z", "price": 10}
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "plain"),
+    [
+        (Any, {"a": [1, None, 0.5, "ü"]}, {"a": [1, None, 0.5, "ü"]}),
+        (dict[int, tuple[bool, float]], {7: (True, 2.0)}, {"7": [True, 2.0]}),
+        (tuple[Colour, Level], (Colour.RED, Level.HIGH), ["red", 2]),
+        (tuple[Decimal, UUID], (Decimal("0.10"), UUID(int=1)), ["0.10", str(UUID(int=1))]),
+        (tuple[date, timedelta], (NOON.date(), timedelta(minutes=1)), ["2026-05-01", 60]),
+        (Seat, Seat(3, {"ann"}), {"row": 3, "guests": ["ann"]}),
+        (Branch, Branch([Branch([])]), {"branches": [{"branches": []}]}),
+        (Ticket, Ticket(soldAt=NOON), TICKET),
+        (Order, Order(None, [Ticket(soldAt=NOON)], "paid"), {"seat": None, "tickets": [TICKET], "state": "paid"}),
+    ],
+)
+def test_record_is_stored_as_readable_json(kind: Any, value: Any, plain: Any) -> None:
+    def copy(draft: Draft[Any]) -> None:
+        assert draft["old"] == value
+        draft["new"] = value
+
+    assert after_update(kind, {"old": plain}, copy) == {"old": plain, "new": plain}
+
+
+@dataclass
+class Special(Order):
+    note: str = "lost"
+
+
+@dataclass
+class Cached:
+    hits: int = field(default=0, init=False)
+
+
+@dataclass(eq=False)
+class Incomparable:
+    number: int = 0
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "message"),
+    [
+        (int, 0.5, "0.5 is not a valid int"),
+        (int, "5", "'5' would be read again as 5"),
+        (str, None, "None is not a valid str"),
+        (float, float("nan"), "cannot be encoded"),
+        (str, "\ud800", "cannot be encoded"),
+        (Any, {1: (2,)}, "would be read again as {'1': \\[2\\]}"),
+        (dict[str, Seat], {"a": Seat(1, ["ann"])}, r"\['ann'\] would be read again as {'ann'} @ \$.a.guests"),  # type: ignore[arg-type]
+        (Order, {"state": "open"}, "cannot be encoded"),
+        (Order, Order(None, [], "lost"), r"\$.state"),  # type: ignore[arg-type]
+        (Order, Special(None, [], "open"), "would be read again as Order"),
+        (Ticket, Ticket(soldAt=NOON).model_copy(update={"price": -1}), "greater than or equal to 0"),
+        (Incomparable, Incomparable(), "__eq__"),
+    ],
+)
+def test_value_that_would_not_come_back_equal_is_refused(kind: Any, value: Any, message: str) -> None:
+    with pytest.raises(InvalidRecord, match=f"/r/key: .*{message}"):
+        after_update(kind, {}, lambda draft: draft.update(key=value))
+
+
+@pytest.mark.parametrize("fold", [0, 1])
+def test_time_in_the_hour_that_daylight_saving_time_repeats_is_stored(fold: int) -> None:
+    when = datetime(2026, 10, 25, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"), fold=fold)
+    text = f"2026-10-25T02:30:00+0{2 - fold}:00"
+
+    result = after_update(tuple[datetime, Ticket], {}, lambda draft: draft.update(key=(when, Ticket(soldAt=when))))
+
+    assert result == {"key": [text, TICKET | {"soldAt": text}]}
+
+
+def test_change_that_the_json_does_not_show_is_refused() -> None:
+    with pytest.raises(InvalidRecord, match="hits=1"):
+        after_update(Cached, {"key": {}}, lambda draft: setattr(draft["key"], "hits", 1))
+
+
+@dataclass
+class Share:
+    part: Fraction
+
+
+def test_unsupported_type_needs_a_converter() -> None:
+    converter = make_converter()
+    converter.register_unstructure_hook(Fraction, str)
+    converter.register_structure_hook(Fraction, lambda plain, _: Fraction(plain))
+
+    def write(draft: Draft[Share]) -> None:
+        draft["key"] = Share(Fraction(1, 3))
+
+    with pytest.raises(TypeError, match=r"/r: cannot convert .*Share.*Fraction.*`converter`"):
+        after_update(Share, {}, write)
+    assert after_update(Share, {}, write, converter) == {"key": {"part": "1/3"}}
+
+
+# Other releases.
+
+
+@dataclass
+class Line:
+    name: str
+    count: int = 1
+
+
+@dataclass(frozen=True)
+class Tag:
+    name: str
+
+
+@dataclass
+class Cart:
+    lines: list[Line] = field(default_factory=list)
+    tags: tuple[Tag, ...] = ()
+    labels: frozenset[Tag] = frozenset()
+    saved: dict[str, Line] = field(default_factory=dict)
+
+
+TEA, JAM, OIL = (
+    {"name": "tea", "count": 1, "gift": True},
+    {"name": "jam", "count": 1},
+    {"name": "oil", "count": 1, "coupon": "x"},
+)
+RED, BLUE = {"name": "red", "by": "ann"}, {"name": "blue", "by": "bob"}
+CART = {"lines": [TEA, JAM, OIL], "tags": [RED, BLUE], "labels": [], "saved": {"a": TEA}, "owner": {"id": "\ud83d"}}
+
+
+def rotate(cart: Cart) -> None:
+    cart.lines.pop(0)
+    cart.lines[1].count = 2
+    cart.lines.append(Line("new"))
+
+
+def refill(cart: Cart) -> None:
+    cart.lines = [Line("new")]
+
+
+def double_all_but_the_first(cart: Cart) -> None:
+    cart.lines = [Line("new"), *(replace(line, count=2) for line in cart.lines[1:])]
+
+
+def rotate_tags(cart: Cart) -> None:
+    cart.tags = (cart.tags[1], Tag("new"))
+
+
+def copy_all_but_the_first(cart: Cart) -> None:
+    cart.lines = [replace(line) for line in cart.lines[1:]]
+    cart.tags = tuple(replace(tag) for tag in cart.tags[1:])
+
+
+def save_another(cart: Cart) -> None:
+    cart.saved = {"b": cart.lines.pop(), "a": replace(cart.saved["a"], count=3)}
+
+
+@pytest.mark.parametrize(
+    ("change", "changed"),
+    [
+        (rotate, {"lines": [JAM, OIL | {"count": 2}, {"name": "new", "count": 1}]}),
+        (refill, {"lines": [{"name": "new", "count": 1}]}),
+        (double_all_but_the_first, {"lines": [{"name": "new", "count": 1}, JAM | {"count": 2}, OIL | {"count": 2}]}),
+        (rotate_tags, {"tags": [BLUE, {"name": "new"}]}),
+        (copy_all_but_the_first, {"lines": [JAM, OIL], "tags": [BLUE]}),
+        (save_another, {"lines": [TEA, JAM], "saved": {"a": TEA | {"count": 3}, "b": OIL}}),
+        (lambda cart: cart.saved.clear(), {"saved": {}}),
+    ],
+)
+def test_unknown_fields_stay_with_their_objects(change: Callable[[Cart], None], changed: dict[str, Any]) -> None:
+    assert after_update(Cart, {"key": CART}, lambda draft: change(draft["key"])) == {"key": CART | changed}
+
+
+def test_unknown_fields_stay_with_the_elements_of_a_set() -> None:
+    labels = [{"name": f"label-{number}", "number": number} for number in range(20)]
+
+    result = after_update(Cart, {"key": CART | {"labels": labels}}, lambda draft: draft["key"].lines.clear())
+
+    assert sorted(result["key"]["labels"], key=lambda label: label["number"]) == labels
+
+
+def test_unknown_fields_follow_a_record_unless_it_is_deleted() -> None:
+    def change(draft: Draft[Line]) -> None:
+        draft["moved"] = draft.pop("old")
+        draft["replaced"] = Line("new")
+        del draft["reset"]
+        draft["reset"] = Line("jam")
+
+    result = after_update(Line, {"old": TEA, "replaced": OIL, "reset": OIL}, change)
+
+    assert result == {"moved": TEA, "replaced": OIL | {"name": "new"}, "reset": JAM}
+
+
+class Booking(pydantic.BaseModel):
+    sold: list[Ticket] = pydantic.Field(alias="soldTickets")
+
+
+def test_model_of_pydantic_keeps_unknown_fields() -> None:
+    def discount(draft: Draft[Booking]) -> None:
+        del draft["key"].sold[0]
+        draft["key"].sold[0].price = 5
+
+    stored = {"soldTickets": [TICKET | {"seat": 1}, TICKET | {"seat": 2}], "hall": "A"}
+
+    assert after_update(Booking, {"key": stored}, discount) == {
+        "key": {"soldTickets": [TICKET | {"price": 5, "seat": 2}], "hall": "A"}
+    }
+
+
+class Renamed(pydantic.BaseModel):
+    balance: int = pydantic.Field(validation_alias=pydantic.AliasChoices("amount", "balance"))
+    by_day: dict[datetime, int]
+
+
+def test_field_that_a_class_reads_under_another_name_does_not_undo_a_change() -> None:
+    def change(draft: Draft[Renamed]) -> None:
+        draft["key"].balance -= 30
+        draft["key"].by_day.clear()
+
+    stored = {"amount": 100, "by_day": {"2026-05-01T12:00:00+00:00": 1}, "note": "kept"}
+
+    assert after_update(Renamed, {"key": stored}, change) == {"key": {"balance": 70, "by_day": {}, "note": "kept"}}
+
+
+class Fruit(str, Enum):  # noqa: UP042  (unlike a `StrEnum`, it is formatted as "Fruit.APPLE")
+    APPLE = "apples"
+
+
+def test_member_of_an_enum_is_the_key_of_its_value() -> None:
+    assert after_update(int, {"apples": 1}, lambda draft: draft.update({Fruit.APPLE: 2})) == {"apples": 2}
+
+
+@dataclass
+class Newer:
+    name: str
+    id: UUID = field(default_factory=uuid4)
+
+
+def test_constant_default_is_written_only_if_it_is_assigned() -> None:
+    def read_and_assign(draft: Draft[Line]) -> None:
+        draft["assigned"] = draft["assigned"]
+        assert draft["read"].count == 1
+
+    old = {"name": "jam"}
+
+    assert after_update(Line, {"read": old, "assigned": old}, read_and_assign) == {"read": old, "assigned": JAM}
+
+
+def test_random_default_that_a_function_has_seen_is_written() -> None:
+    seen = []
+
+    result = after_update(Newer, {"key": {"name": "tea"}}, lambda draft: seen.append(draft["key"].id))
+
+    assert result == {"key": {"name": "tea", "id": str(seen[-1])}}

@@ -1,0 +1,242 @@
+"""A replica shows the records of one moment: during a load, after a gap, and whatever other clients write."""
+
+from collections.abc import Callable
+
+import anyio
+import pytest
+
+from coord.core.frontend import pages
+from coord.core.frontend.handlers import changes
+from coord_client import ACL, InvalidRecord, NoAuth, WaitTimeout
+from coord_client.recipes import Draft
+from coord_protocol.extensions import EraseHistoryRequest
+from coord_protocol.jute import Record
+from coord_protocol.multi import encode_multi_request
+from coord_protocol.records import OPEN_ACL_UNSAFE, Permission
+from coord_protocol.requests import OpCode, SetDataRequest
+from tests.client.backends import backend_of, on_both_backends
+from tests.client.inline_server import Action, InlineServer
+from tests.client.opening import client_of, cut
+from tests.client.recipes.bank import PATH, Account, balances, open_bank, transfer, write
+
+KEYS = [f"customer-{number:02d}" for number in range(30)]
+ONLY_WRITE = (ACL(Permission.WRITE | Permission.ADMIN, "world", "anyone"),)
+
+
+def move(server: InlineServer, amount: int, keys: list[str]) -> None:
+    """Give `amount` to each key but the first, and take the sum from the first, in one transaction."""
+    amounts = [-amount * (len(keys) - 1), *[amount] * (len(keys) - 1)]
+    writes = [
+        SetDataRequest(f"{PATH}/{key}", b'{"balance":%d}' % each, -1) for key, each in zip(keys, amounts, strict=True)
+    ]
+    server.request(OpCode.MULTI, encode_multi_request([(OpCode.SET_DATA, each) for each in writes]))
+
+
+def erase_history(server: InlineServer) -> None:
+    server.request(OpCode.ERASE_HISTORY, EraseHistoryRequest())
+
+
+@pytest.mark.parametrize("trouble", [None, "gap", "expiry"])
+def test_load_ends_at_one_moment_although_records_change_meanwhile(
+    trouble: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 4)
+
+    async def story() -> None:
+        reads: list[OpCode] = []
+
+        def interfere(opcode: OpCode, _: Record | None) -> Action:
+            if opcode == OpCode.READ_CHILDREN:
+                reads.append(opcode)
+                move(server, len(reads), [KEYS[0], KEYS[-1]])
+                if len(reads) == 5:
+                    server.remove(f"{PATH}/{KEYS[-2]}")  # this record was read already
+                    server.create(f"{PATH}/zoe", b"{}")  # the pages have passed this name
+                    if trouble == "gap":
+                        erase_history(server)
+                    if trouble == "expiry":
+                        server.expire(client.session_id)
+            return Action.SERVE
+
+        async with open_bank(**dict.fromkeys(KEYS, 0)) as (server, _, _), client_of(server) as client:
+            server.on_request = interfere
+            async with client.replicated(PATH, Account) as accounts:
+                assert sorted(accounts) == [*KEYS[:-2], KEYS[-1], "zoe"]
+                assert -accounts[KEYS[0]].balance == accounts[KEYS[-1]].balance == len(reads)
+
+    on_both_backends(story)(backend_of(len(trouble or "")))
+
+
+@on_both_backends
+async def test_load_needs_only_the_newest_changes() -> None:
+    """Other znodes change so fast that the history has forgotten the start of the load before its end."""
+
+    def flood(opcode: OpCode, _: Record | None) -> Action:
+        if opcode == OpCode.READ_CHILDREN:
+            write(server, KEYS[0], 0)
+            server.request(OpCode.SET_DATA, SetDataRequest("/app", bytes(30_000), -1))
+        return Action.SERVE
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(pages, "MAX_PAGE_ITEMS", 4)
+        server = InlineServer(history_bytes=200_000)
+        async with client_of(server) as client, client.replicated(PATH, Account) as writer:
+            await writer.update(lambda draft: draft.update({key: Account() for key in KEYS}))
+            server.on_request = flood
+            with anyio.fail_after(0.4):  # a repeated load pauses
+                async with client.replicated(PATH, Account) as accounts:
+                    assert len(accounts) == len(KEYS)
+
+
+@on_both_backends
+async def test_load_reads_large_records_behind_small_ones() -> None:
+    server, text = InlineServer(), "x" * 600_000
+    async with client_of(server) as client, client.replicated(PATH, str) as writer:
+        await writer.update(lambda draft: draft.update(dict.fromkeys(KEYS, "")))
+        for key in KEYS[:3]:
+            await writer.set(key, text)
+
+        async with client.replicated(PATH, str) as reader:
+            assert dict(reader) == dict.fromkeys(KEYS, "") | dict.fromkeys(KEYS[:3], text)
+
+
+@on_both_backends
+async def test_transaction_that_spans_several_pages_appears_at_once() -> None:
+    def check_sum(opcode: OpCode, _: Record | None) -> Action:
+        if opcode == OpCode.READ_CHANGES:
+            sums.append(sum(balances(accounts).values()))
+        return Action.SERVE
+
+    sums: list[int] = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(changes, "MAX_PAGE_BYTES", 100)
+        async with open_bank(**dict.fromkeys(KEYS, 0)) as (server, _, accounts):
+            server.on_request = check_sum
+            move(server, 1, KEYS)
+            await accounts.wait(lambda snapshot: snapshot[KEYS[-1]].balance == 1)
+
+    assert len(sums) > 5
+    assert set(sums) == {0}
+
+
+@pytest.mark.parametrize("trouble", [lambda _: None, erase_history], ids=["with history", "after a gap"])
+def test_replica_keeps_its_moment_without_a_connection_and_then_catches_up(
+    trouble: Callable[[InlineServer], None],
+) -> None:
+    async def story() -> None:
+        async with open_bank(ann=0, bob=0, eve=0, old=0) as (server, client, accounts), accounts.changes() as changed:
+            assert await changed.next() == {"ann", "bob", "eve", "old"}
+            server.is_reachable = False
+            cut(server, client)
+            move(server, 5, ["ann", "bob"])
+            server.remove(f"{PATH}/old")
+            trouble(server)
+            await anyio.sleep(0.1)
+            assert (accounts.is_live, balances(accounts)) == (False, {"ann": 0, "bob": 0, "eve": 0, "old": 0})
+
+            server.is_reachable = True
+            await accounts.sync()
+
+            assert (accounts.is_live, balances(accounts)) == (True, {"ann": -5, "bob": 5, "eve": 0})
+            assert await changed.next() == {"ann", "bob", "old"}
+
+    on_both_backends(story)(backend_of(trouble is erase_history))
+
+
+@on_both_backends
+async def test_quiet_replica_needs_no_load_after_the_history_has_moved_on() -> None:
+    async with open_bank(ann=0) as (server, client, accounts):
+        await client.create("/other")
+        erase_history(server)
+        await client.sync()
+        reads = server.count(OpCode.READ_CHILDREN)
+
+        await accounts.update(transfer("ann", "bob"))
+
+        assert server.count(OpCode.READ_CHILDREN) == reads
+
+
+@on_both_backends
+async def test_changing_an_object_outside_of_an_update_has_no_effect() -> None:
+    async with open_bank(ann=1) as (_, _, accounts):
+        snapshot, mine = accounts.snapshot(), Account(2)
+        await accounts.set("bob", mine)
+        leaked = await accounts.update(lambda draft: draft["ann"])
+
+        for account in accounts["ann"], snapshot["ann"], leaked, mine, *accounts.values():
+            account.balance = 99
+        await accounts.update(transfer("ann", "bob"))
+
+        assert (balances(accounts), balances(snapshot)) == ({"ann": 0, "bob": 3}, {"ann": 1})
+
+
+@pytest.mark.parametrize(
+    "data", [b"", b"\xff", b"{", b"[1]", b'{"balance":1.5}', b'{"balance":"many"}', b"[" * 100_000], ids=len
+)
+def test_invalid_record_affects_only_its_own_key(data: bytes) -> None:
+    async def story() -> None:
+        async with open_bank(ann=1) as (server, client, _):
+            for key in "broken", "garbage":
+                server.create(f"{PATH}/{key}", data)
+            async with client.replicated(PATH, Account) as accounts:
+                await accounts.update(transfer("ann", "bob"))
+                with pytest.raises(InvalidRecord, match=f"{PATH}/broken: invalid record") as read:
+                    accounts["broken"]
+                with pytest.raises(InvalidRecord):
+                    await accounts.update(transfer("ann", "broken"))
+                assert (read.value.key, "broken" in accounts) == ("broken", True)
+
+                await accounts.set("broken", Account(7))
+                await accounts.delete("garbage")
+
+                assert balances(accounts) == {"ann": 0, "bob": 1, "broken": 7}
+
+    on_both_backends(story)(backend_of(len(data)))
+
+
+@on_both_backends
+async def test_znodes_that_are_no_records_are_ignored() -> None:
+    def count_into(draft: Draft[Account]) -> None:
+        draft["ann"].balance = len(draft)
+
+    async with open_bank(ann=7) as (server, _, accounts), accounts.changes() as changed:
+        await changed.next()
+        server.create(f"{PATH}/ann/note", b"text")
+        server.create(f"{PATH}/100%", b"{}")
+        with pytest.raises(WaitTimeout):
+            await changed.next(timeout=0.1)
+
+        await accounts.update(count_into)
+
+        assert balances(accounts) == {"ann": 1}
+
+
+@on_both_backends
+async def test_record_that_becomes_unreadable_is_not_shown_with_its_old_value() -> None:
+    async with open_bank(ann=0, bob=0) as (server, _, accounts):
+        server.set_acl(f"{PATH}/ann", ONLY_WRITE)
+        move(server, 5, ["ann", "bob"])
+        await accounts.update(transfer("bob", "eve"))
+
+        with pytest.raises(NoAuth):
+            accounts["ann"]
+        with pytest.raises(NoAuth):
+            await accounts.update(transfer("ann", "bob"))
+
+        server.set_acl(f"{PATH}/ann", OPEN_ACL_UNSAFE)
+        assert await accounts.update(lambda draft: draft["ann"].balance) == -5
+        assert balances(accounts) == {"ann": -5, "bob": 4, "eve": 1}
+
+
+@on_both_backends
+async def test_replica_recovers_when_its_znode_is_readable_again() -> None:
+    async with open_bank(ann=0) as (server, _, accounts):
+        server.set_acl(PATH, ONLY_WRITE)
+        with pytest.raises(NoAuth):
+            await accounts.sync()
+        assert not accounts.is_live
+
+        server.set_acl(PATH, OPEN_ACL_UNSAFE)
+        write(server, "ann", 3)
+
+        await accounts.wait(lambda snapshot: snapshot["ann"].balance == 3, timeout=5)
