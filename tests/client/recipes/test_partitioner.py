@@ -14,8 +14,9 @@ import coord
 from coord_client import Client, LocalProtocolError
 from coord_client.recipes import Partition, Partitioner
 from coord_client.recipes.partitioner import assign
+from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
-from tests.client.inline_server import InlineServer
+from tests.client.inline_server import Action, InlineServer
 from tests.client.opening import client_of
 
 PATH = "/group"
@@ -87,6 +88,45 @@ async def test_cut_off_worker_stops_before_its_partitions_move_and_joins_again()
         await anyio.sleep(20)
 
         assert group.shares == {"a": 6, "b": 6}
+
+
+async def test_margin_stops_a_partition_that_much_earlier(autojump_clock: object) -> None:
+    stopped_at = {}
+
+    async def work(partition: Partition[str]) -> None:
+        try:
+            await anyio.sleep_forever()
+        finally:
+            stopped_at[partition.id] = anyio.current_time()
+
+    server = InlineServer()
+    async with (
+        client_of(server, name="away") as client,
+        Partitioner(client, "/plain", ["plain"], margin=1).running(work),
+        Partitioner(client, "/careful", ["careful"], margin=3).running(work),
+    ):
+        await anyio.sleep(1)
+        server.cut_off.add("away")
+        await anyio.sleep(20)
+
+        assert stopped_at["plain"] - stopped_at["careful"] == pytest.approx(2)
+
+
+async def test_worker_that_is_no_longer_the_first_writes_no_assignment(autojump_clock: object) -> None:
+    def remove_the_worker(opcode: OpCode, _: object) -> Action:
+        if opcode == OpCode.MULTI and (workers := server.children(f"{PATH}/workers")) and not removed:
+            removed.append(workers[0])
+            server.remove(f"{PATH}/workers/{workers[0]}")
+        elif removed and not assignments:
+            assignments.append(server.znodes.get(f"{PATH}/assignment"))
+        return Action.SERVE
+
+    removed, assignments = list[str](), list[object]()
+    group = Group(server := InlineServer())
+    server.on_request = remove_the_worker
+
+    async with group.worker("a"):
+        assert (assignments, group.shares) == ([None], {"a": 12})
 
 
 @on_both_backends

@@ -10,8 +10,10 @@ import trio
 
 import coord
 from coord import SimulatedWorld
-from coord_client import Client, SessionState
+from coord_client import Client, SessionState, connect
 from coord_client._session.placement import LONGEST_PAUSE
+from coord_protocol.address import Address
+from tests.client.inline_server import InlineServer, Link
 
 NEAR = 2
 FAR = 0.03
@@ -109,6 +111,43 @@ async def test_client_does_not_move_to_a_server_without_a_quorum() -> None:
         await trio.sleep(RETURN_TIME)
 
         assert client.session.transport is transport
+
+
+class FarLink:
+    """A connection to an inline server whose replies take 2 * `FAR` seconds."""
+
+    def __init__(self, link: Link) -> None:
+        self._link = link
+
+    async def receive(self, max_bytes: int = 65536) -> bytes:
+        data = await self._link.receive(max_bytes)
+        await trio.sleep(2 * FAR)
+        return data
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._link, name)
+
+
+@pytest.mark.parametrize("near_server", ["is suitable", "lags", "belongs to another cluster"])
+async def test_client_offers_its_session_only_to_a_suitable_server(near_server: str, autojump_clock: object) -> None:
+    far, near = InlineServer(), InlineServer()
+    for number in range(20):
+        (far if near_server == "lags" else near).create(f"/znode-{number}")
+    if near_server == "belongs to another cluster":
+        near.replace_cluster_id()
+
+    async def dial(address: Address) -> Any:
+        return FarLink(await far.dial(address)) if address.host == "far" else await near.dial(address)
+
+    near.is_reachable = False
+    async with connect("far:1,near:1", dial=dial, rng=far.rng) as client:
+        await client.sync()
+        await trio.sleep(5)  # the first round began before the client had seen a zxid
+        near.is_reachable = True
+        await trio.sleep(RETURN_TIME)
+
+    assert near.handshakes, "the client has measured the near server"
+    assert any(each.session_id for each in near.handshakes) == (near_server == "is suitable")
 
 
 async def test_client_stays_while_a_lease_has_too_little_time_for_a_move() -> None:

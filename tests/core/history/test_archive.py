@@ -16,6 +16,7 @@ from coord.core.replica.disk_requests import DiskRequest, HistoryRead, ReadHisto
 from coord.core.replica.events import HistoryShortened, PeerRefused
 from coord.core.replica.inputs import FromPeer
 from coord.core.replica.messages import FetchHistory, HistoryCopy
+from coord.core.replica.replica import Replica
 from coord.core.state.history import change_history
 from coord.core.state.history.files import encode_head
 from coord.server.storage.history_files import HistoryFiles
@@ -267,6 +268,45 @@ def test_erasure_reaches_a_member_that_was_away() -> None:
     for member in 1, 2, 3:
         assert b"hunter2" not in stored_bytes(world, member)
         assert User(world, member).past("/") == ([], True, False)
+
+
+@pytest.mark.parametrize("is_congested", [False, True])
+def test_file_that_is_erased_before_the_reply_is_not_served(
+    monkeypatch: pytest.MonkeyPatch, *, is_congested: bool
+) -> None:
+    """A congested member applies the erasure between the disk's answer and its reply."""
+    world = small_world()
+    user, operator = User(world), User(world, is_operator=True)
+    user.count("/a", 200)
+    end_stall = stall(world, ReadHistory, monkeypatch)
+    user.client.request(OpCode.READ_HISTORY, ReadHistoryRequest("/a", HistoryScope.ZNODE, False, 30, 0, 0, 0, 0, -1))
+    world.settle()
+
+    operator.client.request(OpCode.ERASE_HISTORY, b"")
+    world.turn(FIRST)
+    with monkeypatch.context() as patch:
+        patch.setattr(Replica, "is_congested", is_congested)
+        end_stall()
+    world.settle()
+
+    (_, read_at, _, body), (_, erased_at, _, _) = user.client.take(), operator.client.take()
+    assert (read_at >= erased_at, HistoryPage.decode(body).changes == []) == (is_congested, is_congested)
+
+
+@pytest.mark.parametrize(("spare_bytes", "keeps_files"), [(100_000, False), (900_000, True)])
+def test_history_leaves_room_for_a_snapshot(
+    spare_bytes: int, monkeypatch: pytest.MonkeyPatch, *, keeps_files: bool
+) -> None:
+    world = small_world()
+    user = User(world)
+    for number in range(50):
+        user.create(f"/record-{number}", bytes(10_000))
+    user.count("/a", 200)
+
+    monkeypatch.setattr(world.disks[FIRST].directory, "free_bytes", lambda: archive.RESERVED_DISK_BYTES + spare_bytes)
+    world.pass_time(archive.CHECK_INTERVAL + 0.1, step=0.1)
+
+    assert bool(files_of(world).names()) == keeps_files
 
 
 def test_history_gives_way_before_the_disk_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
