@@ -16,12 +16,13 @@
 The `__init__.py` of these packages must import nothing, or each command would load its neighbours.
 """
 
+import logging
 import os
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from importlib import import_module
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -194,6 +195,9 @@ class LazyGroup(click.Group):
                     formatter.write_dl(rows)
 
 
+_NO_OUTPUT: Final = logging.NullHandler()
+
+
 @click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="coord")
 def main() -> None:
@@ -204,3 +208,5 @@ def main() -> None:
 
     Options for the connection, such as --servers and --profile, may be given before or after the command's name.
     """
+    # A command reports the client's failures in its own words.
+    logging.getLogger("coord_client").addHandler(_NO_OUTPUT)

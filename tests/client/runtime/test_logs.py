@@ -8,6 +8,7 @@ import pytest
 import trio
 
 import coord
+from coord_client._runtime.logs import MAX_SIMILAR
 from coord_client.recipes import ConfigCache
 
 
@@ -48,7 +49,73 @@ async def test_config_cache_logs_unparsable_version_without_its_data(caplog: pyt
     assert lines_of(caplog) == ["WARNING /limit: ignored version 0, which cannot be parsed: ValueError"]
 
 
-def test_nothing_is_printed_unless_logging_is_configured() -> None:
-    script = "from coord_client._runtime.logs import log; log.warning('lost')"
+def stderr_of(script: str, *arguments: str) -> str:
+    """Run a program in its own process, because pytest configures `logging`."""
+    command = [sys.executable, "-c", script, *arguments]
+    return subprocess.run(command, capture_output=True, text=True, timeout=30, check=True).stderr
 
-    assert subprocess.run([sys.executable, "-c", script], capture_output=True, check=True).stderr == b""
+
+TYPO_IN_A_LEADER = """
+import asyncio, sys
+from coord_client import connect
+
+async def main():
+    was_called = asyncio.Event()
+
+    async def remind(leadership):
+        was_called.set()
+        send_remindrs()
+
+    async with connect(sys.argv[1]) as client, client.election("/logs/reminders").running(remind):
+        await was_called.wait()
+        await asyncio.sleep(0.5)
+
+asyncio.run(main())
+"""
+
+
+@pytest.mark.e2e
+def test_error_of_a_background_function_is_printed_without_a_configuration(coord_address: str) -> None:
+    stderr = stderr_of(TYPO_IN_A_LEADER, coord_address)
+
+    assert stderr.startswith("coord_client: /logs/reminders: the work has failed")
+    assert "NameError: name 'send_remindrs' is not defined" in stderr
+
+
+WRONG_ADDRESS = """
+from contextlib import suppress
+from coord_client.sync import connect
+
+with suppress(TimeoutError):
+    connect("127.0.0.1:1", connect_timeout=0.3)
+"""
+
+
+@pytest.mark.e2e
+def test_wrong_address_is_printed_without_a_configuration() -> None:
+    assert stderr_of(WRONG_ADDRESS).startswith("coord_client: cannot connect to 127.0.0.1:1: ")
+
+
+FLOOD = """
+import logging, sys
+from coord_client._runtime import logs
+
+def fail(error, times):
+    for job in range(times):
+        logs.log.error("job %d has failed", job, exc_info=error)
+
+if sys.argv[1] == "configured":
+    logging.basicConfig(format="%(message)s")
+if sys.argv[1] == "later":
+    logs.PERIOD = 0.0
+fail(KeyError(), 100)
+fail(OSError(), 1)
+"""
+
+
+@pytest.mark.parametrize(("case", "count"), [("unconfigured", MAX_SIMILAR), ("configured", 100), ("later", 100)])
+def test_only_similar_messages_of_one_period_without_a_configuration_are_limited(case: str, count: int) -> None:
+    stderr = stderr_of(FLOOD, case)
+
+    assert (stderr.count("KeyError"), stderr.count("OSError")) == (count, 1)
+    assert stderr.count("omitting similar messages") == (case == "unconfigured")
