@@ -471,3 +471,15 @@ async def test_many_large_updates_are_split_into_commits_that_fit() -> None:
 
         assert (outcomes, len(texts)) == ([None] * 40, 40)
         assert server.count(OpCode.MULTI) < 20
+
+
+@pytest.mark.ci
+async def test_update_can_change_ten_thousand_small_records(autojump_clock: object) -> None:
+    def pay_interest(draft: Draft[Account]) -> None:
+        for account in draft.values():
+            account.balance += 1
+
+    async with open_bank(**{f"user-{number}": 100 for number in range(10_001)}) as (_, _, accounts):
+        await accounts.update(pay_interest)
+
+        assert set(balances(accounts).values()) == {101}
