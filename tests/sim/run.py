@@ -11,6 +11,7 @@ A run has three phases:
 A broken rule raises `Violation`. Any other exception of the code under test is a failure, too.
 """
 
+import logging
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -72,6 +73,9 @@ from tests.sim.workloads.pipelines import pipelines
 from tests.sim.workloads.registers import register
 from tests.sim.workloads.session import CheckedSession
 from tests.sim.workloads.world import WorkloadWorld
+
+# The clients warn of each fault that a run injects. Without a handler, these warnings would bury the results.
+logging.getLogger("coord_client").addHandler(logging.NullHandler())
 
 Workload = Callable[[CheckedSession, WorkloadWorld], Awaitable[None]]
 
