@@ -6,18 +6,17 @@ from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysVi
 from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import Any, Generic, TypeVar, overload
 
 import anyio
-import anyio.lowlevel
 from cattrs import Converter
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, fencing
 from coord_client._runtime.blocks import current_blocks
-from coord_client._runtime.event_loop import new_event
+from coord_client._runtime.event_loop import Mailbox, new_event
 from coord_client._runtime.misuse import scope_function
-from coord_client._runtime.streams import NO_ITEM, Stream, stream_left
+from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import waiting, within
 from coord_client._session.session_state import SessionState
 from coord_client.recipes._common.background import running
@@ -27,7 +26,7 @@ from coord_client.recipes.replicated._draft import Attempt, Draft, View, run
 from coord_client.recipes.replicated._moment import Snapshot, Stored, decode
 from coord_client.recipes.replicated._records import RecordType
 from coord_protocol.arguments import require_type, wrong_type
-from coord_protocol.errors import ClientClosed, LocalProtocolError, OperationTimeout, SessionExpired, WaitTimeout
+from coord_protocol.errors import ClientClosed, LocalProtocolError, OperationTimeout, SessionExpired
 
 V = TypeVar("V")
 R = TypeVar("R")
@@ -244,47 +243,15 @@ async def replicated(
         replica.unload()
 
 
-class _KeyChanges(Stream[Keys]):
-    """The keys that have changed since the previous step of one reader."""
+class _KeyChanges(Mailbox[Keys]):
+    """The keys that have changed since the previous step of one reader. Its one item grows, so it never overflows."""
 
     def __init__(self, keys: Keys) -> None:
-        self._keys: Keys | None = keys
-        """None while the next step must wait."""
-        self._arrived = new_event()
-        self._is_closed = self._is_left = False
+        super().__init__(1)
+        self.put(keys)
 
     def add(self, keys: Keys) -> None:
-        if self._keys is not None:
-            self._keys |= keys
+        if self._items:
+            self._items[0] |= keys
         elif keys:
-            self._keys = keys.copy()
-            self._arrived.set()
-
-    def close(self) -> None:
-        self._is_closed = True
-        self._arrived.set()
-
-    def leave(self) -> None:
-        self._is_left = True
-        self.close()
-
-    async def next(self, timeout: float | None = None) -> Keys:
-        """Like `Stream.next`. A `timeout` of 0 does not wait, because this stream sends no request."""
-        if timeout == 0 and self._keys is None and not self._is_closed:
-            raise WaitTimeout(f"{NO_ITEM} in 0 s")
-        return await super().next(timeout)
-
-    def __aiter__(self) -> Self:
-        if self._is_left:
-            raise stream_left()
-        return self
-
-    async def __anext__(self) -> Keys:
-        await anyio.lowlevel.checkpoint()
-        while self._keys is None and not self._is_closed:
-            self._arrived = new_event()
-            await self._arrived.wait()
-        keys, self._keys = self._keys, None
-        if keys is None:
-            raise StopAsyncIteration
-        return keys
+            self.put(keys.copy())
