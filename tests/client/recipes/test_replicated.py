@@ -9,6 +9,7 @@ from typing import Any, assert_type
 
 import anyio
 import pytest
+from trio.testing import MockClock
 
 from coord_client import (
     Check,
@@ -19,6 +20,7 @@ from coord_client import (
     LockLost,
     NoAuth,
     OperationTimeout,
+    QuotaExceeded,
     RequestTooLarge,
     SessionExpired,
 )
@@ -404,13 +406,15 @@ async def test_refusal_that_depends_on_a_refused_update_is_withdrawn() -> None:
         assert (type(refused), balance) == (NoAuth, 5)
 
 
-@pytest.mark.parametrize("problem", ["exception", "invalid value", "ACL", "fence", "invalid fence", "size"])
+@pytest.mark.parametrize("problem", ["exception", "invalid value", "ACL", "fence", "invalid fence", "quota", "size"])
 def test_error_of_one_update_does_not_affect_the_others(problem: str) -> None:
     async def story() -> None:
         async with open_bank(locked=0) as (server, client, accounts):
             server.set_acl(f"{PATH}/locked", READ_ACL_UNSAFE)
             async with client.lock("/lock") as held:
                 fence = held.fence()
+            limits = b"count=-1,bytes=-1=;byteHardLimit=150;countHardLimit=-1"
+            await client.put(f"/zookeeper/quota{PATH}/zookeeper_limits", limits, make_parents=True)
             wrong: Any = Account(0.5)  # type: ignore[arg-type]
             cases: dict[str, tuple[Callable[[], Awaitable[object]], type[Exception]]] = {
                 "exception": (partial(accounts.update, lambda draft: draft["missing"]), KeyError),
@@ -418,6 +422,7 @@ def test_error_of_one_update_does_not_affect_the_others(problem: str) -> None:
                 "ACL": (partial(accounts.update, transfer("bob", "locked")), NoAuth),
                 "fence": (partial(accounts.update, transfer("bob", "eve"), fence=fence), LockLost),
                 "invalid fence": (partial(accounts.set, "eve", Account(), fence=Check("/lock", wrong)), TypeError),
+                "quota": (partial(accounts.set, "eve", Account(10**200)), QuotaExceeded),
                 "size": (
                     partial(accounts.update, lambda draft: draft.put(Queue(client, "/jobs"), bytes(2**20))),
                     RequestTooLarge,
@@ -483,3 +488,16 @@ async def test_update_can_change_ten_thousand_small_records(autojump_clock: obje
         await accounts.update(pay_interest)
 
         assert set(balances(accounts).values()) == {101}
+
+
+async def test_slow_functions_end_their_batch_early(autojump_clock: MockClock) -> None:
+    def slow(draft: Draft[Account]) -> None:
+        autojump_clock.jump(0.06)
+        transfer("ann", "bob")(draft)
+
+    async with open_bank(ann=0) as (server, _, accounts):
+        commits = server.count(OpCode.MULTI)
+
+        await outcomes_of(*[partial(accounts.update, slow)] * 10)
+
+        assert server.count(OpCode.MULTI) - commits >= 5

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 import anyio
 import pytest
+from msgspec.structs import replace
 
 from coord.core.frontend import pages
 from coord.core.frontend.handlers import changes
@@ -240,3 +241,12 @@ async def test_replica_recovers_when_its_znode_is_readable_again() -> None:
         write(server, "ann", 3)
 
         await accounts.wait(lambda snapshot: snapshot["ann"].balance == 3, timeout=5)
+
+
+@on_both_backends
+async def test_replica_loads_again_if_a_conflict_has_no_change_in_the_history() -> None:
+    async with open_bank(ann=0) as (server, _, accounts):
+        stored = server.znodes[f"{PATH}/ann"]
+        server.replace(f"{PATH}/ann", replace(stored, data=b'{"balance":7}', mzxid=stored.mzxid + 1, body=None))
+
+        assert await accounts.update(transfer("bob", "ann"), timeout=5) == 8

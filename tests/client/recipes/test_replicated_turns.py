@@ -15,6 +15,7 @@ from coord_client.recipes.replicated._turns import LONGEST_TURN, SHORTEST_TURN, 
 from coord_protocol.records import Permission
 from coord_protocol.requests import OpCode, SetDataRequest
 from tests.client.backends import backend_of, on_both_backends
+from tests.client.inline_server import Action
 from tests.client.recipes.bank import PATH, Account, balances, open_bank, outcomes_of, transfer, write
 
 
@@ -143,3 +144,28 @@ def test_notice_cannot_hold_a_replica_for_long(seconds: str) -> None:
     turns.on_written(b'{"waiter":"x","keys":null,"seconds":%s}' % seconds.encode())
 
     assert turns.held_until(["a"], now=0.0, has_notice=True) == LONGEST_TURN
+
+
+@on_both_backends
+async def test_update_that_keeps_losing_pauses_and_then_asks_for_all_keys() -> None:
+    notices, runs = [], []
+
+    def lose(draft: Draft[Account]) -> None:
+        draft["ann"].balance += 1
+        runs.append(anyio.current_time())
+        if data := server.znodes[PATH].data:
+            notices.append(json.loads(data)["keys"])
+        if None not in notices:
+            write(server, "ann", len(runs))
+
+    async def delay_commits() -> None:
+        for _ in range(50):
+            await anyio.sleep(0.02)
+            server.links[0].release()
+
+    async with open_bank(ann=0) as (server, _, accounts):
+        server.on_request = lambda opcode, _: Action.HOLD if opcode == OpCode.MULTI else Action.SERVE
+        outcomes = await outcomes_of(partial(accounts.update, lose, timeout=0.9), delay_commits)
+
+    assert (outcomes[0], notices[0], notices[-1]) == (None, ["ann"], None)
+    assert len(runs) - len(notices) <= 4, "without pauses, the time before the notice has ten commits"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from coord_protocol.extensions import ChangesPage, ReadChangesRequest
+from coord_protocol.extensions import ChangesPage, ChildrenData, ReadChangesRequest, ReadChildrenRequest
 from coord_protocol.requests import OpCode
 from tests.core.backends.chain.world import create, heal, lose, send_set, start
 
@@ -24,3 +24,18 @@ def test_page_that_may_show_a_dirty_znode_waits_for_the_tail(path: str, waits: b
     world.pass_time(0.5)
 
     assert [change.data for change in ChangesPage.decode(middle.take()[3]).changes] == [b"new"] * waits
+
+
+def test_page_of_children_waits_for_the_tail() -> None:
+    world, (head, middle, tail) = start()
+    lose(world, lambda sender, receiver, message: receiver == tail.member)
+    send_set(head, b"new")
+    world.pass_time(0.2)
+
+    middle.request(OpCode.READ_CHILDREN, ReadChildrenRequest("/c", ""))
+    world.settle()
+    assert not middle.frames
+    heal(world)
+    world.pass_time(0.5)
+
+    assert b"new" in ChildrenData.decode(middle.take()[3]).data
