@@ -148,7 +148,7 @@ def test_notice_cannot_hold_a_replica_for_long(seconds: str) -> None:
 
 @on_both_backends
 async def test_update_that_keeps_losing_pauses_and_then_asks_for_all_keys() -> None:
-    notices, runs = [], []
+    notices, runs = list[object](), list[float]()
 
     def lose(draft: Draft[Account]) -> None:
         draft["ann"].balance += 1
