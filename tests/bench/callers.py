@@ -64,7 +64,9 @@ class Stopwatch:
             return True
         if not self._cpu_at_begin:
             self._cpu_at_begin = time.process_time()
-        if now >= self._end_ns:
+        if not self._histogram.count:  # a busy machine may finish no operation in a short measurement
+            self._end_ns = max(self._end_ns, now)
+        elif now >= self._end_ns:
             self._cpu_at_end = self._cpu_at_end or time.process_time()
             return False
         self._histogram.add(now - began_ns, 1)

@@ -113,7 +113,8 @@ def test_guide_protects_members_and_clients(network: str, tmp_path: Path) -> Non
         {secret}
         old=$(cat peers)
         for n in 1 2 3; do {in_background(with_secret)} done
-        coord create /linked --servers 10.0.0.1:2181 --timeout 30
+        # Member 3 must serve before it is stopped: a process that still starts ends with 143 at a SIGTERM.
+        coord create /linked --servers 10.0.0.3:2181 --timeout 30
         kill $!; wait $!
         {"sleep 3; ".join(replace)}
         [ "$(wc -l < peers)" = 1 ]

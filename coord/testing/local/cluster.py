@@ -12,7 +12,7 @@ import os
 import signal
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, nullcontext, suppress
 from functools import cached_property
 from pathlib import Path
 from secrets import token_hex
@@ -73,6 +73,14 @@ async def running(directory: Path, size: int = 3, options: Sequence[str] = ()) -
 
 def _coord_serve(member: int) -> Sequence[str]:
     return [sys.executable, "-m", "coord", "serve"]
+
+
+async def _knows_leader(address: str) -> bool:
+    """Return whether the server answers and knows a leader. Opens no session."""
+    with trio.move_on_after(PROBE_TIMEOUT):
+        async with connect(address, status_only=True) as probe:
+            return (await probe.admin.status()).leader is not None
+    return False
 
 
 class LocalCluster:
@@ -180,14 +188,16 @@ class LocalCluster:
 
     async def wait_serving(self, member: int) -> None:
         """Wait until the member accepts sessions, which implies that there is a leader. Raises `MemberEnded`."""
-        process = self.processes[member]
+        process, address = self.processes[member], self.address(member)
         with trio.move_on_after(START_TIMEOUT):
             while process.poll() is None:
-                try:
-                    async with connect(self.address(member), connect_timeout=PROBE_TIMEOUT):
-                        return
-                except OperationTimeout:
-                    continue
+                # A handshake that times out may leave a session behind until it expires. So the short attempts open no
+                # session, and the attempt that opens a session has long timeouts.
+                if await _knows_leader(address):
+                    with suppress(OperationTimeout):
+                        async with connect(address, session_timeout=START_TIMEOUT, connect_timeout=START_TIMEOUT):
+                            return
+                await trio.sleep(LEADER_POLL_INTERVAL)
         raise MemberEnded(self.exit_report(member))
 
     def check(self) -> None:

@@ -1,6 +1,6 @@
 """End-to-end tests of querying a cluster: member discovery, and servers that do not answer."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -17,6 +17,7 @@ from coord.core.frontend import pages
 from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Create, connect
 from coord_protocol.address import Address
+from coord_protocol.extensions import LeaseInfo
 from tests.e2e.clusters import TEST_TIMEOUT, paused
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
@@ -53,9 +54,18 @@ def answer_of(sample: Sample, address: str) -> ServerAnswer:
     return next(answer for answer in sample.answers if answer.address == address)
 
 
+def named(leases: Iterable[LeaseInfo] | None) -> list[LeaseInfo]:
+    """Return the sessions that a client has used, and therefore named.
+
+    If a busy server answers a handshake late, the client sends a second handshake. Both may create a session. The
+    client never learns the password of one of them, so that session has no name, and stays until it expires.
+    """
+    return [lease for lease in leases or () if lease.name]
+
+
 async def sessions_of(server: LocalCluster) -> list[str]:
     async with connect(server.servers, name="looks on") as client:
-        return [lease.name for lease in await client.leases.list("session") if lease.name != "looks on"]
+        return [lease.name for lease in named(await client.leases.list("session")) if lease.name != "looks on"]
 
 
 async def test_members_are_found_through_one_member(tmp_path: Path) -> None:
@@ -65,7 +75,7 @@ async def test_members_are_found_through_one_member(tmp_path: Path) -> None:
 
             assert sorted(answer.address for answer in sample.answers) == sorted(servers.servers.split(","))
             assert all(not answer.why_silent and answer.status for answer in sample.answers)
-            assert [lease.name for lease in sample.leases or ()] == ["coord top"] * 3
+            assert [lease.name for lease in named(sample.leases)] == ["coord top"] * 3
         assert await sessions_of(servers) == [], "sessions end with the scope, and need not expire"
 
 
@@ -106,7 +116,7 @@ async def test_samples_open_no_sessions(tmp_path: Path) -> None:
         for _ in range(5):
             last = await cluster.sample(())
 
-    assert {lease.lease_id for lease in first.leases or ()} == {lease.lease_id for lease in last.leases or ()}
+    assert {lease.lease_id for lease in named(first.leases)} == {lease.lease_id for lease in named(last.leases)}
 
 
 async def test_dead_member_is_reported_and_found_again(tmp_path: Path) -> None:

@@ -1,0 +1,25 @@
+"""The cluster of processes that tests use."""
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from coord.testing.local.cluster import PROBE_TIMEOUT, running
+from coord_client import connect
+
+pytestmark = [pytest.mark.e2e, pytest.mark.ci]
+
+
+async def test_waiting_for_a_slow_member_leaves_no_session(tmp_path: Path) -> None:
+    """A paused server later reads each handshake, also if the client has stopped waiting for the answer."""
+    async with running(tmp_path, 1) as cluster, connect(cluster.servers, session_timeout=30) as client:
+        before = {session.lease_id for session in await client.leases.list("session")}
+
+        cluster.pause(1)
+        async with trio.open_nursery() as tasks:
+            tasks.start_soon(cluster.wait_serving, 1)
+            await trio.sleep(PROBE_TIMEOUT)
+            cluster.resume(1)
+
+        assert {session.lease_id for session in await client.leases.list("session")} == before == {client.session_id}
