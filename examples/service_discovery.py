@@ -4,9 +4,8 @@
     python examples/service_discovery.py call
 
 A server listens on a free port and registers it, with the number of calls that it has answered. The caller watches the
-list of servers and calls the one with the fewest calls. A server that is stopped with Ctrl-C disappears from the list
-at once. One that is killed disappears when its session expires; until then, the caller fails to connect and tries the
-next.
+list of servers and calls the one with the fewest calls. After SIGTERM or Ctrl-C, a server disappears from the list at
+once. A killed server disappears when its session expires; until then, the caller fails to connect and tries the next.
 """
 
 import argparse
@@ -15,7 +14,7 @@ from contextlib import suppress
 import anyio
 from anyio.abc import SocketAttribute, SocketStream
 
-from coord_client import ConnectionLost, connect
+from coord_client import ConnectionLost, connect, stop_on_signals
 from coord_client.recipes import Service, ServiceRegistry
 
 BASE = "/services"
@@ -24,7 +23,7 @@ BASE = "/services"
 async def serve(servers: str, name: str) -> None:
     listener = await anyio.create_tcp_listener(local_host="127.0.0.1")
     port = listener.extra(SocketAttribute.local_port)
-    async with connect(servers, name=name, session_timeout=4.0) as client:
+    async with connect(servers, name=name, session_timeout=4.0) as client, stop_on_signals(client):
         service = Service("greeter", address="127.0.0.1", port=port, metadata={"calls": 0})
         async with ServiceRegistry(client, BASE).register(service) as registration:
             print(name, "serves", flush=True)

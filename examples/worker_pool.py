@@ -1,4 +1,4 @@
-"""Workers that share a queue of jobs, and elect a leader that reports the progress. Kill any of them at any time:
+"""Workers that share a queue of jobs, and elect a leader that reports the progress. Stop or kill them at any time:
 
     python examples/worker_pool.py --name w1 --jobs 200      # then w2, w3, …, without --jobs, each in its own terminal
 
@@ -12,41 +12,43 @@ The whole state is stored in znodes, so no worker is special:
 What happens once, and what may be repeated:
 
 * Each job gets exactly one result, because one transaction removes the job from the queue and writes its result.
-* The work on a job may be repeated. If a worker dies before that transaction, another worker starts the job again.
+* SIGTERM and Ctrl-C repeat no work. The worker hands the leadership on at once, finishes its job, and exits with 0.
+* A failure may repeat the work on a job. If a worker dies before that transaction, another worker starts the job again.
 * A job that has failed ten times gets no result. It becomes a dead letter in /pool/jobs/dead.
 * Only the present leader can write the report. The fence refuses a write of a former leader, however late it arrives.
 """
 
 import argparse
-from contextlib import suppress
 from functools import partial
 
 import anyio
 
-from coord_client import Client, Create, connect
+from coord_client import Client, Create, connect, stop_on_signals
 from coord_client.recipes import Item, Leadership, Queue
 
 JOBS, RESULTS, REPORT, LEADER = "/pool/jobs", "/pool/results", "/pool/report", "/pool/leader"
 
 
 async def do_job(client: Client, job: Item[bytes]) -> None:
-    """Do one job. This function is cancelled before another worker can get the job."""
+    """Do one job. A planned stop waits for this function. A lost session cancels it before the job moves."""
+    print(client.name, "begins", job.value.decode(), flush=True)
     await anyio.sleep(0.4)  # your work goes here
     await job.consume(Create(f"{RESULTS}/result-", job.value, sequence=True))
     print(client.name, "done", job.value.decode(), flush=True)
 
 
 async def report_progress(client: Client, leadership: Leadership) -> None:
-    """Write the report each second. This function is cancelled before another worker can lead."""
+    """Write the report each second. This function ends before another worker can lead."""
     print(client.name, "leads with token", leadership.token, flush=True)
-    while True:
+    while not leadership.should_stop():
         done, left = await client.count_descendants(RESULTS), await Queue(client, JOBS).size()
         await client.transaction(leadership.fence()).set(REPORT, f"{done} done, {left} left".encode()).commit()
-        await anyio.sleep(1)
+        await leadership.sleep(1)
 
 
 async def main(servers: str, name: str, new_jobs: int, session_timeout: float) -> None:
-    async with connect(servers, name=name, session_timeout=session_timeout) as client:
+    async with connect(servers, name=name, session_timeout=session_timeout) as client, stop_on_signals(client):
+        print(name, "has started", flush=True)
         await client.ensure_path(RESULTS)
         await client.ensure_path(REPORT)
         jobs = Queue(client, JOBS)
@@ -64,5 +66,4 @@ if __name__ == "__main__":
     parser.add_argument("--jobs", type=int, default=0, help="number of jobs to add at the start")
     parser.add_argument("--timeout", type=float, default=4.0, help="seconds until a dead worker's job is free again")
     options = parser.parse_args()
-    with suppress(KeyboardInterrupt):
-        anyio.run(main, options.servers, options.name, options.jobs, options.timeout)
+    anyio.run(main, options.servers, options.name, options.jobs, options.timeout)

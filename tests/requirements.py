@@ -32,7 +32,9 @@ class Requirement:
 REQUIREMENTS: Final = {
     "actionlint": Requirement("micromamba install -c conda-forge actionlint", ("actionlint",)),
     # The dependency group of that name in `pyproject.toml`: web frameworks, Celery, Jupyter, JPype.
-    "ci group": Requirement("uv sync --group ci", modules=("celery", "fastapi", "jpype", "kubernetes_validate")),
+    "ci group": Requirement(
+        "uv sync --group ci", modules=("celery", "fastapi", "gevent", "jpype", "kubernetes_validate")
+    ),
     "curator": Requirement("apt-get install libcurator-recipes-java", files=(JARS / "curator-recipes.jar",)),
     "curl": Requirement("apt-get install curl", ("curl",)),
     "ecj": Requirement("apt-get install ecj", ("ecj",)),

@@ -10,7 +10,8 @@
 
     anyio.run(main)
 
-This package exports `connect`, `Client`, and the types of their arguments and results. The other public modules are:
+This package exports `connect`, `stop_on_signals`, `Client`, and the types of their arguments and results. The other
+public modules are:
 
     recipes   locks, elections, queues, caches and more
     sync      the same API for threads
@@ -38,6 +39,7 @@ from coord_client._operations.transaction import Check, Create, Delete, Op, Set,
 from coord_client._runtime.streams import Stream
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Change, WatchEvent, WatchStream
+from coord_client._signals import stop_on_signals
 from coord_client._znode import Znode
 from coord_client.crdt import Crdts
 from coord_client.recipes._recognition import HoldingKind
@@ -221,4 +223,5 @@ __all__ = [
     "Znode",
     "ZnodeEvent",
     "connect",
+    "stop_on_signals",
 ]

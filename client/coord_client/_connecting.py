@@ -7,6 +7,7 @@ import warnings
 from collections.abc import AsyncIterator, Iterable
 from dataclasses import replace
 from functools import partial
+from math import inf
 from random import Random, SystemRandom
 from ssl import SSLContext
 from typing import Final, NamedTuple
@@ -20,7 +21,7 @@ from coord_client._session.chroot import Chroot
 from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
 from coord_client._session.dialing import Dial, dial_tcp
 from coord_client._session.host_provider import HostProvider, parse_hosts
-from coord_client._session.options import DEFAULT_DRIFT, DEFAULT_SESSION_TIMEOUT, SessionOptions
+from coord_client._session.options import DEFAULT_DRIFT, DEFAULT_GRACE_PERIOD, DEFAULT_SESSION_TIMEOUT, SessionOptions
 from coord_client._session.placement import Placement
 from coord_client._session.sasl import SASL_SCHEMES, check_login, credentials_of
 from coord_client._session.session import Session
@@ -47,6 +48,7 @@ async def connect(
     connect_timeout: float | None = None,
     look_up_timeout: float | None = None,
     retry_timeout: float | None = None,
+    grace_period: float = DEFAULT_GRACE_PERIOD,
     drift: float = DEFAULT_DRIFT,
     tls: SSLContext | Renewable[SSLContext] | bool | None = None,
     prefer_near: bool = True,
@@ -79,6 +81,8 @@ async def connect(
     - `look_up_timeout`: seconds by which a slow name server may delay the start of `connect_timeout`. The default is
       30, or 0 if `connect_timeout` is given. Servers whose addresses are known are tried meanwhile.
     - `retry_timeout`: seconds for which an operation waits for a connection. The default is `session_timeout`.
+    - `grace_period`: seconds that a job, or the function of a lock, leadership or partition, gets to end in a planned
+      stop. After that time, it is stopped as after a loss. Closing the client is a planned stop of `run` and `running`.
     - `drift`: safety margin for clocks of different speed. The client relies on the session for only (1 - drift) of
       the timeout that the server has granted.
     - `tls`: True for TLS with the system's CAs, or with the TLS files of the variables or the profile.
@@ -105,7 +109,9 @@ async def connect(
     times = _options_with_times(session_timeout, drift, connect_timeout, look_up_timeout, retry_timeout)
     rng = rng or SystemRandom()  # unlike `Random`, it has no state that forked processes would share
     options = replace(times, max_request_bytes=max_request_bytes, name=name, is_status_only=status_only)
-    options = replace(options, dial=dial, tls=target.tls, renewable_auth=target.renewable_auth)
+    options = replace(
+        options, dial=dial, tls=target.tls, renewable_auth=target.renewable_auth, grace_period=grace_period
+    )
     _check_options(options)
     check_event_loop()
     session = Session(
@@ -183,6 +189,9 @@ def _context_of(tls: object, from_files: Tls | None) -> Tls | None:
 def _check_options(options: SessionOptions) -> None:
     require_type("name", options.name, str, optional=True)
     require_type("max_request_bytes", options.max_request_bytes, int)
+    require_seconds(grace_period=options.grace_period)
+    if not 0 <= options.grace_period < inf:
+        raise LocalProtocolError(f"grace_period must be a finite number of seconds, not {options.grace_period}")
     if options.tls is not None and options.dial is not dial_tcp:
         raise LocalProtocolError("`dial` replaces the TCP connection, and cannot be used with TLS")
 

@@ -18,12 +18,13 @@ app = Celery("reports")
 
 
 @functools.cache
+def client_of(process: int) -> Client:
+    return connect(os.environ.get("COORD_SERVERS", "127.0.0.1:2181"), name=f"celery {process}")
+
+
 def coordination() -> Client:
     """Return the client of this process, and open it if necessary."""
-    return connect(os.environ.get("COORD_SERVERS", "127.0.0.1:2181"), name=f"celery {os.getpid()}")
-
-
-os.register_at_fork(after_in_child=coordination.cache_clear)
+    return client_of(os.getpid())
 
 
 @app.task

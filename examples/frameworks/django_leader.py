@@ -1,12 +1,14 @@
-"""Django under gunicorn with threads: exactly one worker runs a background task, and all workers start without coord.
+"""Django under gunicorn with threads: one worker runs a background task, all run jobs, and all start without coord.
 
     export COORD_SERVERS=127.0.0.1:2181
     gunicorn --workers 2 --threads 4 --config python:django_leader django_leader:application
 
 In a real project, the two hooks belong into `gunicorn.conf.py`, and the part for Django is your own application.
+`--worker-class gevent` works as well. After SIGTERM, a worker hands over its leadership, and finishes its job.
 """
 
 import os
+import time
 from contextlib import ExitStack
 
 from django.conf import settings
@@ -15,14 +17,20 @@ from django.http import HttpRequest, HttpResponse
 from django.urls import path
 
 from coord_client.sync import connect
-from coord_client.sync.recipes import Leadership
+from coord_client.sync.recipes import Item, Leadership, Queue
 
 
 def send_reminders(leadership: Leadership) -> None:
     """Runs in its own thread, in one process at a time."""
-    while True:
+    while not leadership.should_stop():
         print(f"process {os.getpid()} sends reminders, with token {leadership.token}", flush=True)
-        leadership.sleep(60)  # unlike `time.sleep`, this call ends the function when the leadership ends
+        leadership.sleep(60)  # unlike `time.sleep`, this call returns early when the function should stop
+
+
+def send_mail(item: Item[bytes]) -> None:
+    """Runs in its own thread, in each process. A planned stop does not interrupt it."""
+    print(f"process {os.getpid()} begins {item.name}", flush=True)
+    time.sleep(float(item.value))  # stands for the work
 
 
 # gunicorn calls these hooks in each worker process, also with `--preload`.
@@ -32,11 +40,12 @@ background = ExitStack()
 
 def post_worker_init(worker: object) -> None:
     client = background.enter_context(connect(wait=False))
+    background.enter_context(Queue(client, "/web/mails").running(send_mail))
     background.enter_context(client.election("/web/reminders").running(send_reminders))
 
 
 def worker_exit(server: object, worker: object) -> None:
-    background.close()  # stops the task, and then lets another worker lead
+    background.close()  # in reverse order, so the next leader does not wait for the job
 
 
 # The Django application.

@@ -1,6 +1,8 @@
-"""FastAPI with several workers: exactly one of them runs a background task, and all of them start without coord.
+"""FastAPI with several workers: one of them runs a background task, all run jobs, and all start without coord.
 
-COORD_SERVERS=127.0.0.1:2181 uvicorn --workers 2 fastapi_leader:app
+    COORD_SERVERS=127.0.0.1:2181 uvicorn --workers 2 fastapi_leader:app
+
+After SIGTERM, a worker hands over its leadership, and finishes its job.
 """
 
 import asyncio
@@ -11,19 +13,29 @@ from contextlib import asynccontextmanager
 from fastapi import FastAPI
 
 from coord_client import connect
-from coord_client.recipes import Leadership
+from coord_client.recipes import Item, Leadership, Queue
 
 
 async def send_reminders(leadership: Leadership) -> None:
-    """Runs in one process at a time. It is cancelled before another process starts it."""
-    while True:
+    """Runs in one process at a time. It ends before another process starts it."""
+    while not leadership.should_stop():
         print(f"process {os.getpid()} sends reminders, with token {leadership.token}", flush=True)
-        await asyncio.sleep(60)
+        await leadership.sleep(60)  # returns early when the function should stop
+
+
+async def send_mail(item: Item[bytes]) -> None:
+    """Runs in each process. A planned stop does not interrupt it."""
+    print(f"process {os.getpid()} begins {item.name}", flush=True)
+    await asyncio.sleep(float(item.value))  # stands for the work
 
 
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
-    async with connect(wait=False) as client, client.election("/web/reminders").running(send_reminders):
+    async with (
+        connect(wait=False) as client,
+        Queue(client, "/web/mails").running(send_mail),
+        client.election("/web/reminders").running(send_reminders),  # ends first, so the next leader does not wait
+    ):
         yield
 
 

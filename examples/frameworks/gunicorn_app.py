@@ -15,12 +15,15 @@ from coord_client.sync.recipes import Counter
 
 
 @functools.cache
+def client_of(process: int) -> Client:
+    return connect(os.environ.get("COORD_SERVERS", "127.0.0.1:2181"), name=f"gunicorn {process}")
+
+
 def coordination() -> Client:
     """Return the client of this process, and open it if necessary."""
-    return connect(os.environ.get("COORD_SERVERS", "127.0.0.1:2181"), name=f"gunicorn {os.getpid()}")
+    return client_of(os.getpid())
 
 
-os.register_at_fork(after_in_child=coordination.cache_clear)
 coordination().ensure_path("/site")  # the start fails if no server can be reached
 
 

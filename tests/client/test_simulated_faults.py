@@ -168,7 +168,8 @@ async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, w
     }
 
     async def close() -> None:
-        await lose_reply(world, client, 0.5)
+        nursery.start_soon(lose_reply, world, client, 5.0)  # a closing client would otherwise recall the outcome
+        await trio.sleep(0.5)
         await client.session.close()
 
     async with trio.open_nursery() as nursery:

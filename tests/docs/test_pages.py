@@ -21,6 +21,7 @@ from tests.docs.reader import CLIENT_GUIDE, MARKDOWN, ROOT, TESTING_GUIDE, Envir
 NEED_ONLY_THE_CLIENT = (
     *("connecting", "znodes", "locks", "leases", "elections", "periodic-jobs", "queues", "counters", "barriers"),
     *("discovery", "watching", "replicated-state", "policies", "frameworks", "from-kazoo", "from-redis"),
+    *("partitions", "stopping"),
 )
 """The guides whose examples run on asyncio without the server's package, and then on trio."""
 PAGES = {  # and the pages that say what to install for them

@@ -43,7 +43,7 @@ async def run(program: Path, server: str, environment: Environment, terminals: P
                 await trio.sleep(0.05)
         while not re.search(EXPECTED[program.name], printed(terminals), re.DOTALL):
             await trio.sleep(0.05)
-        if "KeyboardInterrupt" in source:  # otherwise it ends by itself
+        if "KeyboardInterrupt" in source or "stop_on_signals" in source:  # otherwise it ends by itself
             for process in processes:
                 process.send_signal(signal.SIGINT)
 

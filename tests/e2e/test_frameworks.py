@@ -3,14 +3,16 @@
 import json
 import os
 import re
+import shlex
 import signal
 import socket
 import subprocess
 import sys
+import sysconfig
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -18,8 +20,10 @@ import pytest
 
 from coord.testing.local.ports import free_ports
 from coord_client.sync import Client, connect
+from coord_client.sync.recipes import Queue
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.servers import wait_while_running
+from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("ci group")]
 
@@ -193,6 +197,98 @@ def test_web_application_starts_without_coord_and_then_has_one_leader(
 
             wait_until(lambda: len(leaders()) == 2)
             assert leaders()[1] != first
+
+
+@contextmanager
+def serving(command: str, listener: socket.socket) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a server of the Python environment on `listener`, whose descriptor replaces `{}`. Kill it at the end."""
+    program, *arguments = shlex.split(command.format(listener.fileno()))
+    with (
+        Path("log").open("ab") as file,
+        subprocess.Popen(
+            [Path(sysconfig.get_path("scripts"), program), *arguments],
+            stdout=file,
+            stderr=file,
+            pass_fds=[listener.fileno()],
+            process_group=0,
+        ) as process,
+    ):
+        try:
+            yield process
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+    assert "Traceback" not in Path("log").read_text()
+
+
+GUNICORN = "gunicorn --bind fd://{} --config python:django_leader django_leader:application"
+UWSGI = "uwsgi --http-socket fd://{} --master --enable-threads"
+GRACEFUL = "--hook-master-start 'unix_signal:15 gracefully_kill_them_all'"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        pytest.param("uvicorn --fd {} fastapi_leader:app", id="uvicorn"),
+        pytest.param(f"{GUNICORN} --threads 4", id="gunicorn"),
+        pytest.param(f"{GUNICORN} --worker-class gevent", id="gevent"),
+        pytest.param(f"{UWSGI} {GRACEFUL} --module uwsgi_leader", id="uWSGI"),
+    ],
+)
+def test_sigterm_hands_over_the_leadership_at_once_and_finishes_the_job(
+    command: str, client: Client, listener: socket.socket
+) -> None:
+    jobs, election, log = Queue(client, "/web/mails"), client.election("/web/reminders"), Path("log")
+
+    with serving(command, listener) as server:
+        wait_while_running(lambda: "sends reminders" in log.read_text(), server, log)
+        assert "served" in post(listener, "/")
+        jobs.put_all([b"3", b"3"])  # seconds of work
+        wait_while_running(lambda: " begins " in log.read_text(), server, log)
+
+        server.terminate()
+
+        with election:
+            assert jobs.size() == 2, "the next leader has waited for the job"
+        server.wait(TEST_TIMEOUT)
+
+    assert log.read_text().count(" begins ") == 1
+    with jobs.take(timeout=0) as item:
+        assert (item.attempt, jobs.size()) == (1, 1)
+    assert [each.lease_id for each in client.leases.list()] == [client.session_id]
+
+
+USES_COORD_BEFORE_THE_FORK = """
+from contextlib import ExitStack
+from coord_client.sync import LocalProtocolError, connect
+
+of_master = connect()
+stack = ExitStack()
+stack.enter_context(of_master.lock("/master"))
+of_master.close()  # the block of the lock stays open, and its writes are refused
+
+def application(environment, start_response):
+    start_response("200 OK", [])
+    connect().create("/worker", ephemeral=True)
+    try:
+        of_master.exists("/")
+    except LocalProtocolError as error:
+        return [str(error).encode()]
+"""
+
+
+def test_uwsgi_worker_inherits_nothing_from_its_master_and_closes_its_session(
+    client: Client, listener: socket.socket
+) -> None:
+    Path("shop.py").write_text(USES_COORD_BEFORE_THE_FORK)
+
+    with serving(f"{UWSGI} {GRACEFUL} --module shop", listener) as server:
+        assert "call connect() again" in post(listener, "/")
+        assert client.exists("/worker")
+
+        server.terminate()
+
+        wait_until(lambda: client.exists("/worker") is None, timeout=5)  # less than the session timeout
 
 
 def test_jupyter_keeps_client_and_lock_between_cells(client: Client) -> None:

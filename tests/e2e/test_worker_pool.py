@@ -1,4 +1,4 @@
-"""examples/worker_pool.py with workers that are killed and suspended: each job is done exactly once."""
+"""examples/worker_pool.py with workers that are stopped, killed and suspended: each job is done exactly once."""
 
 import signal
 from collections.abc import AsyncIterator
@@ -19,6 +19,7 @@ from coord.cli.demo.worker_pool import (
 )
 from coord.testing.local.cluster import running
 from coord_client import Client, connect
+from coord_protocol.extensions import DeletionReason
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.waiting import until
 
@@ -70,6 +71,24 @@ async def pool_at_work(directory: Path) -> AsyncIterator[Scene]:
         for name in NAMES:
             await pool.start(name)
         yield Scene(pool, client)
+
+
+@pytest.mark.ci
+async def test_sigterm_releases_the_leadership_and_repeats_no_job(tmp_path: Path) -> None:
+    async with pool_at_work(tmp_path) as scene:
+        await scene.all_ready()
+        await scene.put_jobs()
+        await until(lambda: len(scene.pool.begun) >= len(NAMES) and scene.pool.token > 0)
+        leader = scene.pool.leader
+
+        scene.pool.stop(leader)
+
+        await scene.another_leads(leader)
+        await scene.all_done_once()
+        assert await scene.pool.processes[leader].wait() == 0
+        assert set(scene.pool.begun.values()) == {1}
+        ends = {holder.reason for holder in (await scene.client.history.holders(LEADER)).items}
+        assert ends == {DeletionReason.RELEASED, None}
 
 
 @pytest.mark.ci

@@ -251,7 +251,7 @@ class LeaseKeeper:
             lost = lease._validity.lost
         finally:
             self._session.lifetime.leases.remove(lease._validity)
-            lease._validity.give_up()
+            lease._validity.release()
             await self._release(lease)
         if lost is not None:
             raise LeaseLost(f"{lease!r}: {lost}")

@@ -11,6 +11,8 @@ reads that variable for each write. The blocks are checked once more whenever th
 queue. A write that has left that queue is stopped only by a fence. A background task that writes for a caller follows
 the rule through `on_behalf_of`.
 
+In a planned stop, the grant is still valid, so the block may write (`coord_client._runtime.life_cycle`).
+
 A task or thread that has inherited a lost block may enter a block of the same lock, and can then write again.
 """
 
@@ -26,7 +28,7 @@ import anyio.lowlevel
 
 from coord_client._runtime.event_loop import current_task, is_cancelled_by_asyncio
 from coord_client._runtime.platform import call_in_forked_children
-from coord_client._runtime.validity import ValidityScope
+from coord_client._runtime.validity import ScopeEnded, ValidityScope
 from coord_protocol.errors import CoordError, LocalProtocolError
 
 LONGEST_CLEAN_UP: Final = 1.0  # seconds that a caller waits for a clean-up; then it continues in the background
@@ -88,7 +90,7 @@ class Block:
 
 @contextmanager
 def guarded(validity: ValidityScope, lock: str | None = None) -> Iterator[None]:
-    """Run a block under a grant, by the rule of this module. The exit swallows the cancellation.
+    """Run a block under a grant, by the rule of this module. The exit swallows the cancellation, or `ScopeEnded`.
 
     It also swallows an exception group that only reports the end of this grant. An `asyncio.TaskGroup` raises such
     a group if its tasks try to write before the cancellation has reached them.
@@ -100,7 +102,10 @@ def guarded(validity: ValidityScope, lock: str | None = None) -> Iterator[None]:
     try:
         with block, validity.cancelling(block.is_around):
             yield
-    except ExceptionGroup as group:
+    except ScopeEnded as error:
+        if error.validity is not validity:
+            raise
+    except BaseExceptionGroup as group:
         # Before Python 3.13, `split` refuses a bound method.
         _, others = group.split(lambda error: validity.is_reported_by(error))  # noqa: PLW0108
         if others is not None:
@@ -189,6 +194,11 @@ def act_for_thread(thread: object, blocks: tuple[Block, ...]) -> None:
     """Let the current task make a call for a thread, which is inside of `blocks`."""
     _thread.set(thread)
     _blocks.set(blocks)
+
+
+def act_inside_of(blocks: tuple[Block, ...]) -> None:
+    """Let the current task be inside of `blocks`, as a holder of its own."""
+    act_for_thread(None, blocks)
 
 
 def current_holder() -> object:

@@ -1,37 +1,61 @@
 """The cancellation of a block on asyncio, where code can swallow a cancellation by accident.
 
 An error in a `finally` clause replaces a cancellation, and `asyncio.wait_for` of Python 3.11 drops a cancellation that
-arrives together with a result. So a block is stopped in up to three steps:
-
-1. Its task is cancelled once, as by `asyncio.timeout`. A clean-up, such as a rollback, can still wait for I/O.
-2. When the time for the clean-up is over, the task is cancelled again and again.
-3. If the block still runs, it is *overdue*, and the tasks that it has started are cancelled too. This is necessary
-   because an `asyncio.TaskGroup` passes only one cancellation on to its tasks.
+arrives together with a result. So a block is stopped in the stages of `Stage`.
 
 A *survivor* is a task of the block that was cancelled, but still runs after the end of the block. `asyncio.gather` and
-`wait_for` can leave such tasks behind. The steps continue for the survivors, and for no other task.
+`wait_for` can leave such tasks behind. The stages continue for the survivors, and for no other task.
 
-anyio's cancel scope lacks the first step, and only the task that has entered it can leave it.
+anyio's cancel scope cannot cancel a task only once, and only the task that has entered it can leave it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Callable, Iterator
+import types
+from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import Context, copy_context
-from typing import Any, Final, Protocol, cast
+from enum import IntEnum, auto
+from math import inf
+from typing import Any, Final, Protocol, TypeVar, cast
+
+import anyio
+
+T = TypeVar("T")
 
 REPEAT_PAUSE: Final = 0.01  # seconds between two cancellations; each may end only one `finally` clause
-OVERDUE_AFTER: Final = 0.1  # seconds from step 2 to step 3, and between two cancellations in step 3
+OVERDUE_AFTER: Final = 0.1  # seconds from REPEATING to OVERDUE, and between two cancellations of an overdue block
+NEVER: Final = 1e9  # seconds: 31 years
 
 IsInside = Callable[[Context], bool]
 """Returns whether a task with these context variables belongs to the block."""
 
 
+class Stage(IntEnum):
+    """How far the cancellation of a block has come. The stage only increases."""
+
+    RUNNING = auto()
+
+    INTERRUPTED = auto()
+    """A planned stop has cancelled the task once. The grant is still valid."""
+
+    CANCELLED = auto()
+    """The grant has ended, and the task is cancelled once. A clean-up, such as a rollback, can still wait for I/O."""
+
+    REPEATING = auto()
+    """The time for the clean-up is over, and the task is cancelled again and again."""
+
+    OVERDUE = auto()
+    """The tasks that the block has started are cancelled too, as `asyncio.TaskGroup` passes on one cancellation."""
+
+
 class Grant(Protocol):
     """The part of `ValidityScope` that this module uses."""
+
+    @property
+    def interrupts_work(self) -> bool: ...
 
     def on_deadline(self) -> None: ...
 
@@ -44,6 +68,7 @@ class AsyncioScope:
     """Cancel scope for the block of `grant` in the current task; see the module's docstring."""
 
     def __init__(self, grant: Grant, is_inside: IsInside) -> None:
+        self.stage = Stage.RUNNING
         self._task = cast("asyncio.Task[object]", asyncio.current_task())
         self._loop = self._task.get_loop()
         self._grant = grant
@@ -52,7 +77,8 @@ class AsyncioScope:
         self._own_cancellations = 0
         self._deadline = 0.0
         self._timer: asyncio.Handle | None = None
-        self._is_cancel_called = False
+        self._is_shielded = False
+        """Whether the task waits behind a shield of anyio. Only `respecting_shields` can tell."""
         self._survivors: set[asyncio.Task[Any]] | None = None
         """None until the block has ended."""
         self._factory: _TaskFactory | None = None
@@ -66,14 +92,48 @@ class AsyncioScope:
     @deadline.setter
     def deadline(self, deadline: float) -> None:
         self._deadline = deadline
-        if not self._is_cancel_called:
+        if self.stage < Stage.CANCELLED:
             self._replace_timer(self._loop.call_at(deadline, self._grant.on_deadline))
+
+    # A planned stop.
+
+    def interrupt(self) -> None:
+        """Cancel the task once, if the grant asks for that."""
+        if self.stage is Stage.RUNNING and self._grant.interrupts_work:
+            self._loop.call_soon(self._interrupt_now)  # not at once, for the reason that `cancel` gives
+
+    def _interrupt_now(self) -> None:
+        is_running = self.stage is Stage.RUNNING and self._survivors is None
+        if is_running and not self._is_shielded and self._grant.interrupts_work:
+            self.stage = Stage.INTERRUPTED
+            self._own_cancellations += self._task.cancel()
+
+    async def respecting_shields(self, work: Awaitable[T]) -> T:
+        """Await `work`, and delay an interruption while it waits behind a shield of anyio without a deadline.
+
+        `anyio.to_thread.run_sync` waits for its thread behind such a shield, which `Task.cancel` would pass.
+        """
+
+        def before_wait() -> None:
+            self._is_shielded = anyio.current_effective_deadline() == inf  # a shield hides the deadline below
+            self.interrupt()
+
+        with anyio.move_on_after(NEVER):
+            return await _calling_before_each_wait(work, before_wait)
+        raise AssertionError("the deadline never comes")
+
+    async def wait_for_interrupted_tasks(self) -> None:
+        """Wait for the tasks that the interruption has reached, so that their clean-up has a valid grant too."""
+        while self.stage is Stage.INTERRUPTED and (tasks := self._cancelled_tasks()):
+            await asyncio.wait(tasks)
+
+    # The end of the grant.
 
     def cancel(self) -> None:
         """Begin to stop the block. Later calls do nothing."""
-        if self._is_cancel_called:
+        if self.stage >= Stage.CANCELLED:
             return
-        self._is_cancel_called = True
+        self.stage = Stage.CANCELLED
         if asyncio.current_task() is self._task:
             # The task may leave the scope before its next `await`. Before Python 3.13, a cancellation that was
             # requested cannot be withdrawn, and would hit the code after the scope.
@@ -87,16 +147,15 @@ class AsyncioScope:
         self._replace_timer(self._loop.call_at(self._grant.end_of_clean_up(), self._cancel_again, repeats))
 
     def _cancel_again(self, repeats: int) -> None:
+        self.stage = Stage.REPEATING if repeats else Stage.OVERDUE
         if not self._cancel_remaining():
             if self._survivors is None:  # the block is still open, and another task may run its code
                 self._grant.report_overdue()
             self._at_end.close()
-        elif repeats:
+        elif self.stage is Stage.REPEATING:
             self._replace_timer(self._loop.call_later(REPEAT_PAUSE, self._cancel_again, repeats - 1))
         else:
             self._grant.report_overdue()
-            if self._factory is not None:
-                self._factory.overdue.add(self)
             if self._survivors is None:
                 for task in self._started_tasks():
                     task.cancel()
@@ -136,7 +195,8 @@ class AsyncioScope:
             self._factory = self._at_end.enter_context(_task_factory(self._loop, self))
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
-        self._survivors = self._cancelled_tasks() if self._own_cancellations else set()
+        is_cancelled = self.stage >= Stage.CANCELLED and self._own_cancellations > 0
+        self._survivors = self._cancelled_tasks() if is_cancelled else set()
         if not self._survivors:
             self._replace_timer(None)
             self._at_end.close()
@@ -144,6 +204,24 @@ class AsyncioScope:
             self._task.uncancel()
         is_only_ours = self._own_cancellations > 0 and self._task.cancelling() <= self._earlier_cancellations
         return is_only_ours and isinstance(error, asyncio.CancelledError) and asyncio.current_task() is self._task
+
+
+@types.coroutine
+def _calling_before_each_wait(work: Awaitable[T], callback: Callable[[], None]) -> Generator[Any, Any, T]:
+    """Await `work`, and call `callback` in the same task whenever `work` is about to wait."""
+    steps = work.__await__()
+    resume: Callable[[Any], Any] = steps.send
+    value: Any = None
+    while True:
+        try:
+            awaited = resume(value)
+        except StopIteration as end:
+            return cast("T", end.value)
+        callback()
+        try:
+            resume, value = steps.send, (yield awaited)
+        except BaseException as error:
+            resume, value = steps.throw, error
 
 
 class _TaskFactory:
@@ -157,7 +235,6 @@ class _TaskFactory:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.previous = loop.get_task_factory()
         self.scopes: set[AsyncioScope] = set()
-        self.overdue: set[AsyncioScope] = set()
         self.contexts: dict[asyncio.Task[Any], Context] = {}
         """Context variables of the running tasks. If the previous factory made a task, their values at its start."""
 
@@ -169,7 +246,7 @@ class _TaskFactory:
             task = cast("asyncio.Task[Any]", self.previous(loop, coroutine, **options))
         self.contexts[task] = context
         task.add_done_callback(self.contexts.pop)
-        if any(scope.owns_new_task(context) for scope in self.overdue):
+        if any(scope.stage is Stage.OVERDUE and scope.owns_new_task(context) for scope in self.scopes):
             task.cancel()
         return task
 
@@ -185,6 +262,5 @@ def _task_factory(loop: asyncio.AbstractEventLoop, scope: AsyncioScope) -> Itera
         yield factory
     finally:
         factory.scopes.remove(scope)
-        factory.overdue.discard(scope)
         if not factory.scopes and loop.get_task_factory() is factory:
             loop.set_task_factory(factory.previous)

@@ -70,6 +70,17 @@ def is_cancelled_by_asyncio() -> bool:
     return task is not None and task.cancelling() > 0
 
 
+def withdraw_cancellation_by_asyncio() -> bool:
+    """Let the running task continue after a cancellation by asyncio. Return False if it has had none."""
+    if not is_cancelled_by_asyncio():
+        return False
+    task = asyncio.current_task()
+    assert task is not None
+    while task.uncancel():
+        pass
+    return True
+
+
 def current_clock() -> Callable[[], float]:
     """Return a function like `anyio.current_time` for the running loop, which any thread may call."""
     trio = running_trio()

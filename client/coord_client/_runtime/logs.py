@@ -1,7 +1,7 @@
 """The client's only logger, `coord_client`.
 
-INFO     a connection is established; the client is closed
-WARNING  a connection is lost; a server cannot be reached; the session has expired; a recipe ignores invalid data
+INFO     a connection is established or lost; the client is closed
+WARNING  a server is unreachable at the start, or in an outage; a session expires; a recipe ignores invalid data
 ERROR    a function of the application has failed; the block of a lost lock has not ended in time
 
 The logger has no handler. So without a configuration of `logging`, Python prints the warnings and errors to stderr, as

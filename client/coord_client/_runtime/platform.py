@@ -2,6 +2,7 @@
 
 import errno
 import os
+import signal
 import socket
 from collections.abc import Callable
 from importlib import import_module
@@ -18,6 +19,14 @@ def call_in_forked_children(function: Callable[[], None]) -> None:
     """Call `function` in the child after each fork, if the system can fork."""
     if register := getattr(os, "register_at_fork", None):
         register(after_in_child=function)
+
+
+def signal_main_thread(number: signal.Signals) -> None:
+    """From any thread, make the main thread run the handler of a signal, also if it waits in a system call."""
+    if os.name == "posix":
+        os.kill(os.getpid(), number)
+    else:
+        signal.raise_signal(number)  # on Windows, `os.kill` would end the process
 
 
 async def connect_unix(path: str) -> "UNIXSocketStream":

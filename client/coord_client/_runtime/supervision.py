@@ -1,20 +1,29 @@
-"""Functions of the application that the client runs under a grant, and runs again after a failure."""
+"""Functions of the application that the client runs under a grant: it starts, restarts and stops them.
 
+Each call of `run` or `running` has a `Runner`, with a task of its own. No cancellation of the caller reaches that task.
+The runner turns the cancellation into a planned stop (`coord_client._runtime.life_cycle`), and the caller waits.
+"""
+
+from __future__ import annotations
+
+import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, ExitStack
+from contextvars import ContextVar
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 import anyio
-import anyio.lowlevel
 
-from coord_client._runtime.blocks import ended_block
-from coord_client._runtime.event_loop import is_cancelled_by_asyncio
+from coord_client._runtime.blocks import act_inside_of, current_blocks, ended_block
+from coord_client._runtime.client_stop import ClientStop
+from coord_client._runtime.event_loop import is_cancelled_by_asyncio, new_event, withdraw_cancellation_by_asyncio
+from coord_client._runtime.life_cycle import Phase
 from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY
-from coord_protocol.arguments import wrong_type
-from coord_protocol.errors import LockLost, OperationTimeout
+from coord_client._runtime.validity import ValidityScope
+from coord_protocol.errors import ClientClosed, LockLost, OperationTimeout
 
 F = TypeVar("F", bound=Callable[..., Any])
 G = TypeVar("G")
@@ -25,6 +34,8 @@ LONGEST_PAUSE: Final = 30.0
 """Seconds before a failed function is called again. The pause doubles as long as the function fails soon."""
 
 _METHODS_WITH_WORK: Final[set[object]] = set()
+
+current_runner: Final[ContextVar[Runner]] = ContextVar("coord_client.runner")
 
 
 def takes_work(method: F) -> F:
@@ -42,7 +53,10 @@ def has_work(method: object) -> bool:
 def require_async(path: str, work: object) -> None:
     """Raise an error unless `work` is an async function, so that a mistake shows before the grant is won."""
     if not (inspect.iscoroutinefunction(work) or inspect.iscoroutinefunction(type(work).__call__)):
-        raise wrong_type(f"{path}: work", work, "an `async def` function; for a plain function, use coord_client.sync")
+        raise TypeError(
+            f"{path}: work must be an `async def` function, or a functools.partial of one; wrap a lambda in such a "
+            "function, and for blocking code use coord_client.sync"
+        )
 
 
 def is_own_cancellation(error: BaseException) -> bool:
@@ -54,61 +68,144 @@ def is_own_cancellation(error: BaseException) -> bool:
     return is_cancelled and not isinstance(error, Exception)
 
 
-async def pause_if_interrupted(path: str, error: BaseException) -> bool:
-    """Return whether an error only reports the loss of a connection, a session or a grant. If so, pause first.
+class Result(NamedTuple, Generic[T]):
+    """The value that a function has returned, where None in its place means that the function was stopped."""
 
-    Returns False in the block of a lost grant, where each further write would be refused.
+    value: T
+
+
+class Runner:
+    """One call of `run` or `running` of the recipe at `path`. Create it in the caller's task.
+
+    The recipe provides a *loop*: a function that gets the runner, and uses `call` for one grant after the other.
     """
-    kinds = (*TEMPORARY, LockLost, OperationTimeout)
-    is_interrupted = error.split(kinds)[1] is None if isinstance(error, ExceptionGroup) else isinstance(error, kinds)
-    if not is_interrupted or ended_block() is not None:
-        return False
-    log.warning("%s: starting again after %r", path, error)
-    await anyio.sleep(RETRY_PAUSE)
-    return True
 
+    def __init__(self, path: str, client_stop: ClientStop) -> None:
+        self.path = path
+        self.is_stopping = False
+        self.validity: ValidityScope | None = None
+        """Grant under which the function runs now; None between two calls."""
+        self.ended = new_event()
+        self.at_end = ExitStack()
+        """Callbacks for the end of the loop."""
+        self.outer = current_blocks()
+        """Blocks of grants around the caller."""
+        self._client_stop = client_stop
+        self._scope = anyio.CancelScope(shield=True)
+        """Scope of the loop. A stop cancels it only while no function runs."""
 
-async def run_in_block(
-    block: AbstractAsyncContextManager[G], work: Callable[[G], Awaitable[T]], give_up: Callable[[G], None]
-) -> list[T]:
-    """Enter the block of a grant, and call `work`. Return its result, or nothing if the grant was given up.
+    def stop(self) -> None:
+        """Begin a planned stop. The loop ends when its function has ended."""
+        self.is_stopping = True
+        if self.validity is None:
+            self._scope.cancel()
+            return
+        self.validity.stop(self._client_stop.grace_period)
+        self._lose_with_outer_grant()
 
-    A cancellation of the caller calls `give_up`, and waits for the block. So `work` is stopped as after a loss: its
-    clean-up gets time, and a thread that it has started sees the end of the grant.
-    """
-    grants: list[G] = []
-    results: list[T] = []
-    failure: BaseException | None = None
-    shield = anyio.CancelScope(shield=True)
+    async def stop_and_wait(self) -> None:
+        """Call `stop`, and wait for the end of the loop. A cancellation of the caller is raised only after that."""
+        self.stop()
+        cancelled = None
+        while self in self._client_stop.runners:
+            try:
+                with anyio.CancelScope(shield=True):
+                    await self.ended.wait()
+            except asyncio.CancelledError as error:  # no shield stops it
+                cancelled = error
+        if cancelled is not None:
+            raise cancelled
 
-    async def stop_when_cancelled() -> None:
+    def _lose_with_outer_grant(self) -> None:
+        """Leave a stop no grace period if a grant around the caller has ended."""
+        for block in self.outer:
+            if self.is_stopping and self.validity is not None and not self.validity.ended and block.ended:
+                self.validity.end(f"the grant around it has ended: {block.validity.subject}: {block.ended}")
+
+    async def run(self, loop: Callable[[Runner], Awaitable[T]]) -> Result[T] | None:
+        """Run `loop` in the current task, which must be new. Return its result, or None after a stop."""
+        act_inside_of(self.outer)
+        current_runner.set(self)
+        self._client_stop.runners[self] = None
         try:
-            await anyio.sleep_forever()
+            with self._scope, self.at_end:
+                for block in self.outer:
+                    self.at_end.enter_context(block.validity.observing(self._lose_with_outer_grant))
+                if not self.is_stopping and not self._client_stop.is_finished:
+                    return Result(await loop(self))
+            return None
         finally:
-            if grants:
-                give_up(grants[0])
-            else:
-                shield.cancel()
+            del self._client_stop.runners[self]
+            self.ended.set()
 
-    async with anyio.create_task_group() as tasks:
-        tasks.start_soon(stop_when_cancelled)
+    async def supervise(self, loop: Callable[[Runner], Awaitable[T]]) -> Result[T] | None:
+        """Call `run` in a new task. A cancellation of the caller calls `stop`, and is raised when `loop` has ended."""
+        result: Result[T] | None = None
+        errors: list[BaseException] = []  # kept from the task group, which would wrap them
+
+        async def run() -> None:
+            nonlocal result
+            try:
+                result = await self.run(loop)
+            except BaseException as error:
+                errors.append(error)
+
         try:
-            with shield:
-                async with block as grant:
-                    grants.append(grant)
-                    results.append(await work(grant))
-        except BaseException as error:  # the task group would wrap it
-            failure = error
-        tasks.cancel_scope.cancel()
-    if failure is not None:
-        raise failure
-    if not results:
-        await anyio.lowlevel.checkpoint()
-    return results
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(run)
+                try:
+                    await self.ended.wait()
+                except BaseException as error:
+                    errors.append(error)
+                    self.stop()
+        finally:
+            if errors:
+                raise errors[-1]
+        return result
+
+    async def call(
+        self, new_block: Callable[[], AbstractAsyncContextManager[G]], work: Callable[[G], Awaitable[T]]
+    ) -> Result[T] | None:
+        """Enter the block of a grant, and call `work`. Return its result, or None if it was stopped."""
+        if self.is_stopping:
+            await anyio.sleep_forever()  # the loop is cancelled
+        withdraw_cancellation_by_asyncio()  # before Python 3.13, a failed `TaskGroup` of earlier work leaves one behind
+        result = None
+        try:
+            async with new_block() as grant:
+                if self.is_stopping:  # the grant has come together with the cancellation
+                    await anyio.sleep_forever()
+                validity = self.validity = current_blocks()[-1].validity
+                value = await validity.respecting_shields(work(grant))
+                has_obeyed_stop = value is None and validity.handles_stop and validity.phase is not Phase.HELD
+                result = None if has_obeyed_stop else Result(value)
+        finally:
+            self.validity = None
+            if self.is_stopping or (result is None and self._client_stop.reaches(self.outer)):
+                self.stop()
+        return result
+
+    async def pause_after_loss(self, error: BaseException) -> bool:
+        """Return whether an error only reports the loss of a connection, a session or a grant. If so, pause first.
+
+        Returns False in the block of a lost grant, where each further write would be refused.
+        """
+        kinds = (*TEMPORARY, LockLost, OperationTimeout)
+        is_loss = error.split(kinds)[1] is None if isinstance(error, ExceptionGroup) else isinstance(error, kinds)
+        if not is_loss or ended_block() is not None:
+            return False
+        log.warning("%s: %s after %r", self.path, "stopped" if self.is_stopping else "starting again", error)
+        await anyio.sleep(RETRY_PAUSE)
+        return True
 
 
-async def keep_running(path: str, function: Callable[[], Awaitable[object]], is_closed: Callable[[], bool]) -> None:
-    """Call `function` until it returns, or its client `is_closed`, or its grant ends. Log errors, and pause."""
+async def keep_running(
+    path: str,
+    function: Callable[[], Awaitable[object]],
+    is_stopping: Callable[[], bool],
+    sleep: Callable[[float], Awaitable[None]] = anyio.sleep,
+) -> None:
+    """Call `function` until it returns, or its grant ends. Log each error, and `sleep`, unless it `is_stopping`."""
     pause = FIRST_PAUSE
     while True:
         began = anyio.current_time()
@@ -118,10 +215,16 @@ async def keep_running(path: str, function: Callable[[], Awaitable[object]], is_
         except (Exception, anyio.get_cancelled_exc_class()) as error:
             if is_own_cancellation(error):
                 raise
-            if is_closed() or (isinstance(error, LockLost) and ended_block() is not None):
+            if isinstance(error, LockLost) and ended_block() is not None:
+                return
+            if is_stopping():
+                if not isinstance(error, ClientClosed):
+                    log.exception("%s: the work has failed during its stop", path)
                 return
             if anyio.current_time() - began > LONGEST_PAUSE:
                 pause = FIRST_PAUSE
             log.exception("%s: the work has failed; trying again in %g s", path, pause)
-        await anyio.sleep(pause)
+        await sleep(pause)
+        if is_stopping():
+            return
         pause = min(2 * pause, LONGEST_PAUSE)

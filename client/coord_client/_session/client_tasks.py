@@ -8,14 +8,15 @@ task group.
 import asyncio
 import contextvars
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from math import inf
 
 import anyio
 
-from coord_client._runtime.blocks import outside_of_blocks
-from coord_client._runtime.event_loop import new_event, running_trio
+from coord_client._runtime.blocks import current_blocks, outside_of_blocks
+from coord_client._runtime.event_loop import new_event, running_trio, withdraw_cancellation_by_asyncio
 from coord_client._runtime.logs import log
+from coord_client._runtime.supervision import Runner
 from coord_client._session.request import Request
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
@@ -30,19 +31,22 @@ _asyncio_tasks: set[object] = set()  # references to the running tasks, as async
 async def client_tasks(session: Session) -> AsyncIterator[None]:
     """Run `session` and its task group. On exit, close the session and end all tasks, even if cancelled.
 
+    Before the session is closed, the functions of `run` and `running` get a planned stop.
+
     If a background task fails, the session is closed: its grants end, calls raise `ClientClosed`, and the exit raises
     the task's error. The caller's block is not cancelled, because only the entering task could leave a cancel scope.
     """
     top = _TopTask(session)
     with outside_of_blocks():
-        _start_top_level(top)
+        session.stop.top_task = _start_top_level(top)
     try:
         await top.started.wait()
         yield
     finally:
+        top.closers = session.stop.runners_around(current_blocks())
         top.left.set()
         with anyio.CancelScope(shield=True):
-            await top.ended.wait()
+            await (top.closed if top.closers else top.ended).wait()
         if top.failure is not None:
             raise top.failure
 
@@ -83,8 +87,11 @@ class _TopTask:
     def __init__(self, session: Session) -> None:
         self.started = new_event()
         self.left = new_event()
+        self.closed = new_event()
         self.ended = new_event()
         self.failure: BaseException | None = None
+        self.closers: list[Runner] = []
+        """Runners whose function closes the client. That function must not wait for its own end."""
         self._session = session
         # Shielded: the session must still send its last request when the group is cancelled.
         self._session_scope = anyio.CancelScope(shield=True)
@@ -109,26 +116,38 @@ class _TopTask:
 
     async def _run_session(self) -> None:
         with self._session_scope:
-            try:
-                await self._session.run()
-            except Exception:
-                self._session.states.set(SessionState.LOST)  # SUSPENDED would say that the client still tries
-                raise
+            while True:
+                try:
+                    return await self._session.run()
+                except Exception as error:
+                    self._session.states.set(SessionState.LOST)  # SUSPENDED would say that the client still tries
+                    self._session.lifetime.end_guarded(f"the client was closed after an error: {error}")
+                    raise
+                except BaseException:
+                    # At its end, `asyncio.run` cancels all tasks, also the tasks of the connection. The session needs a
+                    # new connection to release its grants and to close.
+                    if self._session_scope.cancel_called or not withdraw_cancellation_by_asyncio():
+                        raise
 
     async def _close(self) -> None:
-        try:
-            await self._session.close()
-        finally:
-            self._session_scope.cancel()
-            self._session.tasks.cancel_scope.cancel()
+        with ExitStack() as at_end:
+            at_end.callback(self.closed.set)
+            at_end.callback(self._session.tasks.cancel_scope.cancel)
+            at_end.callback(self._session_scope.cancel)
+            try:
+                with anyio.CancelScope(shield=True):
+                    await self._session.stop.finish(self.closers)
+            finally:
+                await self._session.close()
 
 
-def _start_top_level(top: _TopTask) -> None:
-    """Start `top.run` in a task outside of all cancel scopes, with the caller's context variables."""
+def _start_top_level(top: _TopTask) -> "asyncio.Task[None] | None":
+    """Start `top.run` in a task outside of all cancel scopes, with the caller's context. Return asyncio's task."""
     if (trio := running_trio()) is not None:
         trio.lowlevel.spawn_system_task(top.run, context=contextvars.copy_context())
-        return
+        return None
     task = asyncio.create_task(top.run())
     _asyncio_tasks.add(task)
     task.add_done_callback(_asyncio_tasks.discard)
     task.add_done_callback(lambda _: top.ended.set())  # a task that is cancelled before its first step runs no code
+    return task

@@ -9,6 +9,7 @@ connection. It knows by then how long an attempt takes, and waits long enough be
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Awaitable, Callable
 from enum import Enum
 from functools import partial
@@ -47,6 +48,10 @@ URGENT_PAUSE_SHARE: Final = 1 / 16
 
 LONGEST_PAUSE_SHARE: Final = 1 / 3
 """Share of a round's time that one pause may take. A longer pause could outlast a short session."""
+
+WARN_AFTER: Final = 2.0
+"""Seconds after a lost connection until the client logs a warning. A planned restart of one server is no fault: the
+client reaches another server in less time, also if the cluster must first elect a leader."""
 
 
 _LOOK_UP: Final = ""
@@ -147,6 +152,8 @@ class Connector:
         """Latest failure at each IP address of each server that was tried since the last connection has ended."""
         self._new_names: dict[Address, Name] = {}
         """Servers that are skipped until the first look-up of their name has finished."""
+        self._log_level = logging.WARNING
+        """Level of failed attempts. Before the first connection they are warnings, because an address may be wrong."""
 
     @property
     def last_error(self) -> str:
@@ -191,6 +198,8 @@ class Connector:
         expected = self._latest_duration if is_recent else min(self._latest_duration, self._shortest_duration)
         try:
             async with race.tasks:
+                if self._closed_because is not None:
+                    race.tasks.start_soon(self._warn_of_outage)
                 while race.outcome is None:
                     deadline = next_deadline(anyio.current_time())
                     longest_pause = max(FIRST_PAUSE, (deadline - began_at) * URGENT_PAUSE_SHARE)
@@ -221,6 +230,12 @@ class Connector:
         """Record why a connection has ended, and forget the failed attempts before that connection."""
         self._closed_because = reason
         self._failures = {}
+        self._log_level = logging.INFO
+
+    async def _warn_of_outage(self) -> None:
+        await anyio.sleep(WARN_AFTER)
+        log.warning("no connection for %g s: %s", WARN_AFTER, self.last_error)
+        self._log_level = logging.WARNING
 
     async def _next_server(self, longest_pause: float) -> Address:
         """Pause, and return the server to try. A late first answer of the name server ends the pause."""
@@ -303,7 +318,7 @@ class Connector:
 
     def _record(self, address: Address, ip: str, failure: _Failure) -> None:
         if self._failures.setdefault(address, {}).get(ip) != failure:  # log each new reason, not each attempt
-            log.warning("cannot connect to %s: %s", _label(address, ip), failure)
+            log.log(self._log_level, "cannot connect to %s: %s", _label(address, ip), failure)
         self._failures[address][ip] = failure
 
 

@@ -36,7 +36,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 import anyio
 
 from coord_client._runtime.blocks import current_blocks, ended_block, outside_of_blocks, refuse_write
-from coord_client._runtime.event_loop import event_class, loop_getter
+from coord_client._runtime.client_stop import ClientStop
+from coord_client._runtime.event_loop import Event, event_class, loop_getter
 from coord_client._runtime.logs import log
 from coord_client._session.chroot import Chroot
 from coord_client._session.connection import (
@@ -90,6 +91,7 @@ if TYPE_CHECKING:
     from random import Random
 
 CLOSE_TIMEOUT: Final = 2.0  # seconds to wait for the answer to closeSession; without it, the session expires later
+RECONNECT_TO_CLOSE: Final = 1.0  # seconds for a new connection and that answer; enough to reach another server
 _REMOVE_TYPES: Final = {
     AddWatchMode.PERSISTENT: WatcherType.PERSISTENT,
     AddWatchMode.PERSISTENT_RECURSIVE: WatcherType.PERSISTENT_RECURSIVE,
@@ -149,6 +151,7 @@ class Session:
         """True if the client is being closed, or is closed."""
         self.tasks = anyio.create_task_group()
         """Background tasks of the client. `coord_client._session.client_tasks` runs this group."""
+        self.stop = ClientStop(options.grace_period)
         self.may_use_operator_socket = True
         """Whether a request that needs operator rights is repeated on the server's operator socket if it is refused."""
         self.needs_leader = False
@@ -159,6 +162,8 @@ class Session:
         self._numbers = WriteNumbers()
         self._held = HeldWrites()
         self._last_zxid = 0
+        self._closing: Event | None = None
+        """Event for the end of the session, while `close` waits for it."""
         # Not `new_event()` for each request: that costs 0.5 µs more on trio and 2.1 µs on asyncio, of 29 µs for a read.
         self._new_event = event_class()
         self._running_loop = loop_getter()
@@ -415,27 +420,41 @@ class Session:
         await self.leave_server(f"the client moves to {address}")
 
     async def close(self) -> None:
-        """End the session. If there is a connection, the server deletes the session's ephemeral znodes at once.
+        """End the session, so that the servers delete its ephemeral znodes at once.
 
-        Never raises, and waits at most `CLOSE_TIMEOUT`.
+        A server may be restarting at the same time, so the client reconnects if necessary. Never raises, and waits at
+        most `CLOSE_TIMEOUT`.
         """
         transport, self.transport = self.transport, None
         self.is_closed = True
         # This comes first, because closeSession lets other clients get the locks.
         self.lifetime.end_guarded("the client was closed")
-        if transport is not None:
+        if transport is not None or (self.states.current is SessionState.SUSPENDED and self._can_be_resumed()):
             log.info("closing session %#x", self.session_id)
-            request = Request(OpCode.CLOSE_SESSION, b"")
-            done = request.done = self._new_event()
-            transport.submit(request)
-            with anyio.move_on_after(CLOSE_TIMEOUT, shield=True):
-                await done.wait()
+            closed = self._closing = self._new_event()
+            if transport is not None:
+                transport.submit(Request(OpCode.CLOSE_SESSION, b""))
+            with anyio.move_on_after(CLOSE_TIMEOUT if transport else RECONNECT_TO_CLOSE, shield=True):
+                await closed.wait()
+            self._closing = None
         self.watches.fail(ClientClosed())
         self.states.close()
 
+    def _can_be_resumed(self) -> bool:
+        has_session = not self.options.is_status_only and not self.is_read_only
+        return has_session and anyio.current_time() < self.deadline
+
+    def _stop_closing(self) -> None:
+        if self._closing is not None:
+            self._closing.set()
+            self._closing = None
+
     def expire(self, new_error: Callable[[], SessionExpired] = SessionExpired) -> None:
         """Treat the session as expired: end its writes, watches and locks. The next connection gets a new one."""
-        log.warning("session %#x has expired, with its locks and ephemeral znodes", self.session_id)
+        if self.is_closed:
+            self._stop_closing()
+        else:
+            log.warning("session %#x has expired, with its locks and ephemeral znodes", self.session_id)
         self._last_zxid = 0
         self._held.fail_all(new_error)
         self.watches.fail(new_error())
@@ -484,7 +503,7 @@ class Session:
         Raises `AuthFailed` if a server refuses the credentials, `SessionRequiresSasl` if it requires a login, and
         `RequestTooLarge` if the credentials are above its limit.
         """
-        while not self.is_closed:
+        while not self.is_closed or self._closing is not None:
             transport = await self.connector.connect(self._connect, self._round_timeout(), self.lifetime.next_deadline)
             log.info("connected to %s: session %#x, timeout %g s", transport.address, self.session_id, self.timeout)
             connection, connected_at = transport.connection, anyio.current_time()
@@ -494,7 +513,7 @@ class Session:
                 if transport.is_left_by_plan:
                     log.info("left %s: %s", transport.address, connection.closed_because)
                 elif not self.is_closed:
-                    log.warning("lost connection of session %#x: %s", self.session_id, connection.closed_because)
+                    log.info("lost connection of session %#x: %s", self.session_id, connection.closed_because)
             finally:
                 self._on_disconnected(connection)
                 await close_now(transport.stream)
@@ -538,7 +557,7 @@ class Session:
     def _open(self, transport: Transport) -> None:
         """Queue the writes that have waited, and then let callers use the connection."""
         if self.is_closed:
-            transport.abort("closed by the client")
+            transport.submit(Request(OpCode.CLOSE_SESSION, b""))
             return
         for request in self._held.take_all():
             try:
@@ -570,6 +589,8 @@ class Session:
         self._registration.on_answered(request)
         if request.done is not None:
             request.done.set()
+        elif request.opcode == OpCode.CLOSE_SESSION:
+            self._stop_closing()
         elif request.opcode == OpCode.RECALL and self._held.needs_recall:
             self._on_recalled(transport, request)
         elif request.err:
@@ -605,5 +626,7 @@ class Session:
         lost = [request for request in unanswered if request.state is RequestState.LOST]
         self._poison_requests.on_lost(lost, connection.closed_because)
         self.states.set(SessionState.SUSPENDED)
+        if not self._can_be_resumed():
+            self._stop_closing()
         if self._observer is not None:
             self._observer.on_disconnected(connection, lost)

@@ -52,11 +52,11 @@ class Leadership(Held):
         self._queue = queue
 
     def resign(self) -> None:
-        """End the leadership: the body is cancelled, and then the next candidate leads. See `Held.release`."""
+        """End the leadership with a planned stop of the body. Then the next candidate leads. See `Held.release`."""
         self.release()
 
     async def hand_over(self, name: str) -> None:
-        """Hand the leadership to the candidate `name`: the body is cancelled, then that candidate leads.
+        """Hand the leadership to the candidate `name`: the body stops, and then that candidate leads.
 
         It ends like `resign`. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
         the successor has left the queue when the body ends, the next candidate leads.

@@ -16,6 +16,9 @@ ways to hold a grant:
     async def work(held): ...
     await lock.run(work)           # runs `work` like a block, and acquires the lock again after each loss
 
+A *planned stop* is no loss: the grant stays valid until the work has ended, for at most the client's `grace_period`.
+The end of `running`, a cancellation of `run`, and `held.release()` are planned stops. See `Held.should_stop`.
+
 Code that blocks the event loop cannot be cancelled, nor can a suspended process. Requests that such code sends
 afterwards are refused if they carry the token: `held.token` for external stores, which must remember the highest token
 seen, and `held.fence()` for transactions in coord.
@@ -30,11 +33,13 @@ from types import TracebackType
 from typing import Final, Generic, Protocol, TypeVar
 
 import anyio
+import anyio.lowlevel
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check
 from coord_client._runtime.blocks import (
     contending_for,
+    current_blocks,
     current_holder,
     entry_to_leave,
     forget_blocks,
@@ -43,10 +48,10 @@ from coord_client._runtime.blocks import (
 )
 from coord_client._runtime.event_loop import Event, new_event
 from coord_client._runtime.misuse import async_only
-from coord_client._runtime.supervision import pause_if_interrupted, require_async, run_in_block, takes_work
+from coord_client._runtime.supervision import Runner, current_runner, require_async, takes_work
 from coord_client._runtime.timeouts import within
 from coord_client._runtime.validity import ValidityScope, least_margin
-from coord_client.recipes._common.background import in_background
+from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.own_znode import Deletion, OwnZnode, Presence
 from coord_client.recipes._common.queueing import Contender
 from coord_protocol.arguments import require_seconds
@@ -70,6 +75,14 @@ def require_margin(client: BaseClient, margin: float) -> None:
         )
 
 
+def _require_free_permit(client: BaseClient, path: str, node: OwnZnode, permits: int) -> None:
+    """Raise `LocalProtocolError` if the caller would wait for itself: it has all permits of the grant of `node`."""
+    if len(client.session.lifetime.claims.get((parent_of(node.prefix_path), current_holder()), ())) >= permits:
+        raise LocalProtocolError(
+            f"{path}: this task or thread holds it already, and it is not re-entrant; release it first"
+        )
+
+
 class Claim:
     """The request of one task or thread for a grant, from the start of its wait until its release.
 
@@ -82,6 +95,7 @@ class Claim:
 
     def __init__(self, client: BaseClient, path: str, node: OwnZnode, *, margin: float = 0.0, permits: int = 1) -> None:
         require_margin(client, margin)
+        _require_free_permit(client, path, node, permits)
         self.path = path
         self.node = node
         self.lock = parent_of(node.prefix_path)
@@ -95,19 +109,15 @@ class Claim:
         self._has_block = False
         self._is_over = False
         self._key = (self.lock, self.holder)
-        own = client.session.lifetime.claims.setdefault(self._key, [])
-        if len(own) >= permits:
-            raise LocalProtocolError(
-                f"{path}: this task or thread holds it already, and it is not re-entrant; release it first"
-            )
-        own.append(self)
+        client.session.lifetime.claims.setdefault(self._key, []).append(self)
 
     def begin(self) -> None:
         """Record that the grant is won. Raises `LockLost` if it has ended already, during a pause of this process."""
         subject = f"<{self.path} held by {self.node.holder!r}, token {self.node.token}>"
         self.validity = ValidityScope(subject, self._client.session.deadline, margin=self._margin)
         self.at_end.enter_context(self._client.session.lifetime.guarding(self.validity, self.node.session_id))
-        self.at_end.callback(self.validity.give_up)
+        self.at_end.enter_context(self._client.session.stop.following(self.validity))
+        self.at_end.callback(self.validity.release)
         self.node.add_callback(self.validity.end)
         self.validity.check()
         forget_blocks([block for block in inherited_blocks(self.lock) if block.ended is not None])
@@ -118,7 +128,10 @@ class Claim:
         self._has_block = True
         try:
             with guarded(self.validity, self.lock):
-                yield
+                try:
+                    yield
+                finally:
+                    await self.validity.wait_for_interrupted_tasks()
             await self.release()
         finally:
             await self.leave()
@@ -138,14 +151,15 @@ class Claim:
             await self.node.leave(self._delete)
 
     def give_up(self, delete: Deletion | None = None) -> None:
-        """Stop the block, whose exit deletes the znode. Without a block, delete the znode in the background.
+        """Begin a planned stop of the block, whose exit deletes the znode. Without a block, start the deletion.
 
         `delete` replaces the plain deletion of the znode.
         """
         self._client.session.require_own_loop()
         self._delete = delete or self._delete
-        self.validity.give_up()
-        if not self._has_block and not self._is_over:
+        if self._has_block:
+            self.validity.stop(self._client.session.stop.grace_period)
+        elif not self._is_over:
             self._end()
             queued = self._client.session.lifetime.starting_release = new_event()
             self._client.session.start_soon(self._leave_in_background, queued)
@@ -165,7 +179,10 @@ class Claim:
 
 
 class Held:
-    """A lock, permit or leadership that this client holds. Any thread may call `check`, `remaining` and `fence`."""
+    """A lock, permit or leadership that this client holds.
+
+    Any thread may call `check`, `should_stop`, `remaining` and `fence`.
+    """
 
     def __init__(self, claim: Claim) -> None:
         node = claim.node
@@ -194,8 +211,8 @@ class Held:
     def release(self) -> None:
         """Release the lock without waiting.
 
-        The lock's block is cancelled, and its exit deletes our znode. The block raises `LockLost` only if it still
-        tries to write. After `acquire`, a background task deletes the znode.
+        For the lock's block, this is a planned stop: see `should_stop`. The block's exit deletes our znode. After
+        `acquire`, a background task deletes the znode.
         """
         self._claim.give_up()
 
@@ -208,20 +225,39 @@ class Held:
         return self._validity.deadline
 
     def remaining(self) -> float:
-        """Seconds until the deadline; 0 if the lock was lost or was released."""
+        """Seconds until the deadline, or the end of a grace period; 0 if the lock was lost or was released."""
         return self._validity.remaining()
 
     @property
     def lost(self) -> str | None:
-        """Reason why work under the lock must stop, also after `release`; None while we hold the lock."""
+        """Reason why the lock is lost or released; None while we hold the lock, also during a planned stop."""
         return self._validity.ended
 
     def check(self) -> None:
-        """Raise `LockLost` if work under the lock must stop."""
+        """Raise `LockLost` if the lock is lost or released. During a planned stop, we still hold the lock."""
         self._validity.check()
 
+    def should_stop(self) -> bool:
+        """Return whether the work should end, because a planned stop has begun, or because the lock is lost.
+
+        Work that has called this method or `wait_for_stop` handles a planned stop itself, and is not interrupted. So
+        `while not held.should_stop(): …` finishes each step that it has begun, and can then save its state. Make the
+        first call before the first step.
+
+        A planned stop interrupts other work. A task is cancelled. In a thread, `sleep` raises `ScopeEnded`, and so does
+        a call that waits for longer than a second or two.
+
+        In both cases, the lock is held until the work has ended, or is lost at the end of the client's `grace_period`.
+        A loss stops all work at once.
+        """
+        return self._validity.should_stop()
+
+    async def wait_for_stop(self, timeout: float | None = None) -> None:
+        """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
+        await self._validity.wait_for_stop(timeout)
+
     async def wait_lost(self, timeout: float | None = None) -> str:
-        """Wait until work under the lock must stop, and return the reason. Also returns when the lock is released.
+        """Wait until the lock is lost or released, and return the reason.
 
         Use this after `acquire`, and in tasks that are not cancelled with the lock's block. Raises `WaitTimeout` if
         the lock is still held after `timeout` seconds.
@@ -229,14 +265,23 @@ class Held:
         return await self._validity.wait_ended(timeout)
 
     async def sleep(self, seconds: float) -> None:
-        """Sleep for `seconds`, but raise `LockLost` as soon as work under the lock must stop.
+        """Sleep for `seconds`, or until the work should stop. Use this in place of `time.sleep` and `asyncio.sleep`.
 
-        Use this in a thread, where nothing interrupts `time.sleep`.
+        Raises `LockLost` if the lock is lost or released. In a planned stop, the call returns early to work that uses
+        `should_stop`, and interrupts other work.
         """
         require_seconds(seconds=seconds)
+        validity = self._validity
         with anyio.move_on_after(seconds):
-            await self.wait_lost()
+            await validity.wait_until(lambda: validity.is_stop_due)
+        await anyio.lowlevel.checkpoint()
         self.check()
+        if validity.interrupts_work:
+            runner = current_runner.get(None)
+            own = [block for block in current_blocks() if runner is None or block not in runner.outer]
+            if any(block.validity is validity for block in own):
+                raise validity.new_scope_ended()
+            raise LockLost(f"{validity.subject}: it is about to be released")  # no `with` would catch `ScopeEnded`
 
     def __repr__(self) -> str:
         return self._validity.subject
@@ -334,31 +379,31 @@ class Lockable(Generic[T]):
     async def run(self, work: Callable[[T], Awaitable[R]]) -> R:
         """Acquire the grant, call `work` with it, and start again whenever the grant ends. Return the result of `work`.
 
-        `work` is stopped like a `with` block if the grant is lost or given up, or if this call is cancelled. The call
-        continues through connection loss and session expiry. It also starts again if `work` raises these errors,
-        `OperationTimeout`, or `LockLost` of any grant. So `work` must be able to start again at any point, even after
-        it has returned just when the grant was lost.
+        `work` runs in a task of its own. It is stopped like a `with` block if the grant is lost. A cancellation of this
+        call is a planned stop (see `Held.should_stop`), and is raised when `work` has ended.
+
+        The call continues through connection loss and session expiry. It also starts again if `work` raises these
+        errors, `OperationTimeout`, or `LockLost` of any grant. So `work` must be able to start again at any point, even
+        after it has returned just when the grant was lost.
+
+        Work that uses `should_stop`, and returns None after `resign` or `release`, also starts again.
 
         Any other error of `work` is raised after the release. Raises `LockTimeout` and `ClientClosed`.
         """
         require_async(self.path, work)
-        while True:
-            try:
-                for result in await run_in_block(self, work, self._give_up):
-                    return result
-            except Exception as error:
-                if not await pause_if_interrupted(self.path, error):
-                    raise
+        _require_free_permit(self._client, self.path, self._contest.new_contender(self.name), self._permits)
+        return await in_foreground(self._client, self.path, partial(self._compete, work))
 
     @takes_work
     def running(self, work: Callable[[T], Awaitable[object]]) -> AbstractAsyncContextManager[None]:
         """`async with election.running(work): …`: call `run` with `work` in the background, until `work` returns.
 
         The scope begins at once, also without a connection. If `work` raises an error, the error is logged, and this
-        client competes again after a pause. The end of the scope stops `work`, waits for it, and releases the grant.
+        client competes again after a pause. The end of the scope is a planned stop: it waits for `work`, and releases
+        the grant.
         """
         require_async(self.path, work)
-        return in_background(self._client, self.path, partial(self.run, work))
+        return in_background(self._client, self.path, partial(self._compete, work))
 
     async def __aenter__(self) -> T:
         """Acquire the grant for the block. Raises the errors of `acquire`."""
@@ -374,10 +419,14 @@ class Lockable(Generic[T]):
         assert entry.block is not None
         return await entry.block.__aexit__(kind, error, trace)
 
-    def _give_up(self, held: T) -> None:
-        for entry in self._entries:
-            if entry.held is held:
-                entry.claim.give_up()
+    async def _compete(self, work: Callable[[T], Awaitable[R]], runner: Runner) -> R:
+        while True:
+            try:
+                if (result := await runner.call(lambda: self, work)) is not None:
+                    return result.value
+            except Exception as error:
+                if not await runner.pause_after_loss(error):
+                    raise
 
     async def _acquire(self, timeout: float | None) -> _Entry[T]:
         limit = within(timeout)

@@ -43,7 +43,7 @@ import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, Set
-from coord_client._runtime.blocks import contending_for
+from coord_client._runtime.blocks import contending_for, current_blocks
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever
@@ -112,10 +112,16 @@ class _Worker:
         self._queue = ContenderQueue(client, join(path, "lock"), LOCK_RULES["kazoo"])
         self.contender = self._queue.new_contender(client.name)
 
+    @property
+    def _is_stopping(self) -> bool:
+        """Whether a planned stop has begun. The period is then left to a worker that can finish its run."""
+        return not self._client.session.stop.admits_job(current_blocks())
+
     async def win(self) -> bool:
         """Acquire the lock and claim a period. Return False if this call gets no run."""
         if self._waits:
-            await retry_forever(self._wait_for_period)
+            with self._client.session.stop.waiting_for_work():
+                await retry_forever(self._wait_for_period)
             return True
         schedule = await self._read()
         # Only workers that can win join the queue. Otherwise frequent calls could keep the queue occupied for ever.
@@ -129,16 +135,17 @@ class _Worker:
             self.contender.unwatch()
             await self.contender.try_leave()
             now_ms, due_ms, _ = await self._read()
-            if now_ms < due_ms:
+            pause = LONGEST_SLEEP if self._is_stopping else min((due_ms - now_ms) / 1000, LONGEST_SLEEP)
+            if pause > 0:
                 with self._client.session.states.until_closed():
-                    await anyio.sleep(min((due_ms - now_ms) / 1000, LONGEST_SLEEP))
+                    await anyio.sleep(pause)
             elif await self._queue.wait_for_turn(self.contender) and await self._claim(await self._read()):
                 return
 
     async def _claim(self, schedule: _Schedule) -> bool:
         """Try to claim a period while we hold the lock. Return whether that has succeeded."""
         now_ms, due_ms, version = schedule
-        if now_ms < due_ms:
+        if now_ms < due_ms or self._is_stopping:
             return False
         start_ms = max(due_ms, now_ms - self._tolerance_ms)
         if self._waits and start_ms > due_ms:

@@ -1,17 +1,22 @@
 """Share partitions among workers, so that each partition has at most one owner at a time.
 
     async def consume(partition: Partition[int]) -> None:
-        ...                                     # cancelled before another worker gets the partition
+        while not partition.should_stop():
+            ...                                 # handle one record
+        ...                                     # save the offset; the next owner waits for this function
 
     async with Partitioner(client, "/orders", range(64)).running(consume):
         ...                                     # the rest of the program
 
-The shares of the workers differ by at most one partition. When a worker joins or leaves, as few partitions as possible
-move, and the other partitions keep running. Kafka's cooperative sticky assignor does the same (KIP-429).
+A worker gets only partitions of its own list, and each partition that any worker lists gets an owner. The shares are as
+even as the lists allow: with equal lists, they differ by at most one partition. When a worker joins or leaves, as few
+partitions as possible move, and the other partitions keep running. Kafka's cooperative sticky assignor does the same
+(KIP-429).
 
 The recipe has these znodes below its path:
 
     workers/…               the workers, in a queue as for a lock. The first worker writes the assignment
+    lists/…                 JSON: the partitions that a worker lists. The znode is ephemeral, and is never changed
     assignment              JSON: the partitions of each worker. It stays after the last worker has left
     owners/<partition>/…    a lock for each partition
 
@@ -19,12 +24,14 @@ Only the locks exclude a second owner. A worker releases a partition when the as
 owner waits for that release. So a stale or wrong assignment can delay a partition, but cannot give it two owners.
 
 If the session is lost, all functions are cancelled before other workers can get their partitions. The worker then joins
-again. If the workers have different lists of partitions, as during a deployment, the oldest worker's list applies.
+again. A worker that stops leaves the group at once. So the next owners already wait at the locks, and each partition
+moves as soon as its own function has ended.
 
 kazoo's `SetPartitioner` has another layout, and cannot share a path with this recipe.
 """
 
 import json
+import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
@@ -34,22 +41,32 @@ import anyio
 from anyio.abc import TaskGroup
 
 from coord_client._operations.base_client import BaseClient
+from coord_client._operations.parents import Parent
 from coord_client._operations.transaction import Check, Create, Op, Set
+from coord_client._runtime.blocks import current_blocks
+from coord_client._runtime.concurrency import for_each
+from coord_client._runtime.life_cycle import Phase
+from coord_client._runtime.logs import log
 from coord_client._runtime.retry import retry_forever
-from coord_client._runtime.supervision import keep_running, require_async, takes_work
+from coord_client._runtime.supervision import Runner, keep_running, require_async, takes_work
 from coord_client._session.watches import Change
-from coord_client.recipes._common.background import in_background
+from coord_client.recipes._assignment import assign
+from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_client.recipes.holding import Claim, Held, Lockable, require_margin
 from coord_protocol.arguments import wrong_type
-from coord_protocol.errors import BadVersion, LocalProtocolError, NodeExists, NoNode
-from coord_protocol.paths import SEQUENCE_DIGITS, is_valid_path, join, split, validate_path
+from coord_protocol.errors import BadVersion, LocalProtocolError, NodeExists, NoNode, RequestTooLarge
+from coord_protocol.paths import is_valid_path, join, split, validate_path
 
 Id = TypeVar("Id", int, str)
 
 _RULES: Final = LOCK_RULES["kazoo"]
+
+_LIST_INFIX: Final = "__list__"
+"""Stands between the worker's id and the sequence number in the name of a list. Tools do not take it for a lock."""
+_parse_list_name = re.compile(rf"([0-9a-f]{{32}}){_LIST_INFIX}(-?[0-9]+)").fullmatch
 
 
 class Partition(Held, Generic[Id]):
@@ -76,73 +93,87 @@ class Partitioner(Generic[Id]):
         """Path of the group."""
         self.name = client.name if name is None else name
         """Name of this worker, as other clients see it."""
-        self._partitions: list[Id] = _checked(path, partitions)
+        self._partitions: dict[str, Id] = _checked(path, partitions)
         self._client = client
         self._margin = margin
         self._workers = ContenderQueue(client, join(path, "workers"), _RULES)
+        self._lists = join(path, "lists")
         self._assignment = join(path, "assignment")
 
     @takes_work
     async def run(self, work: Callable[[Partition[Id]], Awaitable[object]]) -> NoReturn:
         """Join the group, and call `work` for each partition that this worker gets, until this call is cancelled.
 
-        The calls of `work` run at the same time. A call is stopped when its partition moves or is lost, like the block
-        of a lock. If `work` returns, the worker keeps the partition. If `work` raises an error, the error is logged,
-        and `work` is called again after a pause. So one bad partition does not stop the other partitions.
+        The calls of `work` run at the same time. If a partition moves, or this call is cancelled, `work` gets a planned
+        stop, in which it still owns the partition: see `Held.should_stop`. A loss stops it like the block of a lock.
 
-        Continues through connection loss and session expiry. Raises `ClientClosed` and `NoAuth`.
+        If `work` returns, the worker keeps the partition. If `work` raises an error, the error is logged, and `work` is
+        called again after a pause. So one bad partition does not stop the other partitions.
+
+        Continues through connection loss and session expiry. Raises `ClientClosed`, `NoAuth`, and `RequestTooLarge` if
+        the list of partitions does not fit into a request.
         """
         require_async(self.path, work)
-        require_margin(self._client, self._margin)  # before this worker takes partitions from the other workers
-        place = self._workers.new_contender(self.name)
-        try:
-            async with anyio.create_task_group() as tasks:
-                tasks.start_soon(_forever, partial(self._assign_when_first, place))
-                tasks.start_soon(
-                    _forever, partial(self._follow, _id_of(place), _Share(tasks, partial(self._own, work)))
-                )
-        except ExceptionGroup as group:
-            raise group.exceptions[0] from None
-        finally:
-            await place.leave()
-        raise AssertionError("the tasks do not return")
+        await in_foreground(self._client, self.path, partial(self._take_part, work))
 
     @takes_work
     def running(self, work: Callable[[Partition[Id]], Awaitable[object]]) -> AbstractAsyncContextManager[None]:
         """`async with partitioner.running(work): …`: call `run` with `work` in the background, and log its errors.
 
-        The end of the scope stops all calls of `work`, waits for them, and leaves the group.
+        The end of the scope is a planned stop: it leaves the group, and waits for all calls of `work`.
         """
         require_async(self.path, work)
-        return in_background(self._client, self.path, partial(self.run, work))
+        return in_background(self._client, self.path, partial(self._take_part, work))
 
     # All workers.
+
+    async def _take_part(self, work: Callable[[Partition[Id]], Awaitable[object]], _: Runner) -> NoReturn:
+        require_margin(self._client, self._margin)  # before this worker takes partitions from the other workers
+        try:
+            async with anyio.create_task_group() as tasks:
+                self._join(tasks, _Share(tasks, partial(self._own, work)))
+        except ExceptionGroup as group:
+            raise group.exceptions[0] from None
+        raise AssertionError("the tasks do not return")
+
+    def _join(self, tasks: TaskGroup, share: "_Share[Id]") -> None:
+        """Start the tasks of a member of the group. If they are cancelled, they leave without waiting for `share`."""
+        place = self._workers.new_contender(self.name)
+        worker = split(place.prefix_path)[1].removesuffix(_RULES.infix)  # stays the same in later sessions
+        names = _encode(list(self._partitions))
+        listed = OwnZnode(self._client, Parent(self._lists), worker + _LIST_INFIX, names, sequential=True)
+        tasks.start_soon(_forever_with, listed, partial(_publish, listed))
+        tasks.start_soon(_forever_with, place, partial(self._assign_when_first, place, {}))
+        tasks.start_soon(_forever, partial(self._follow, worker, share))
 
     async def _follow(self, worker: str, share: "_Share[Id]") -> None:
         """Adjust the running partitions to the assignment, and wait until the assignment changes."""
         assignment, _, change = await self._read_assignment()
         try:
-            share.update(assignment.get(worker, []))
+            share.update([self._partitions[name] for name in assignment.get(worker, []) if name in self._partitions])
             await change.wait()
         finally:
             change.cancel()
 
     async def _own(self, work: Callable[[Partition[Id]], Awaitable[object]], partition: Id) -> None:
         async def work_and_keep(owned: Partition[Id]) -> None:
-            await keep_running(owned.path, partial(work, owned), lambda: self._client.session.is_closed)
-            await anyio.sleep_forever()
+            validity = current_blocks()[-1].validity
+            await keep_running(owned.path, partial(work, owned), lambda: validity.phase is not Phase.HELD, owned.sleep)
+            if not owned.should_stop():
+                log.info("%s: the work has returned, and this worker keeps the partition", owned.path)
+            await owned.wait_for_stop()
 
         path = join(self.path, f"owners/{partition}")
         queue, grant = ContenderQueue(self._client, path, _RULES), partial(Partition, partition)
         lock = Lockable(self._client, path, queue, grant, name=self.name, timeout=None, margin=self._margin)
         await lock.run(work_and_keep)
 
-    async def _read_assignment(self) -> tuple[dict[str, list[Id]], int | None, Change]:
+    async def _read_assignment(self) -> tuple[dict[str, list[str]], int | None, Change]:
         """Return the assignment, the version of its znode or None, and a watch."""
         while True:
             with suppress(NoNode):
                 (data, stat), change = await self._client.get_and_watch(self._assignment)
-                return _decode(data), stat.version, change
+                return _decode_assignment(data), stat.version, change
             exists, change = await self._client.exists_and_watch(self._assignment)
             if not exists:
                 return {}, None, change
@@ -150,17 +181,20 @@ class Partitioner(Generic[Id]):
 
     # The first worker.
 
-    async def _assign_when_first(self, place: OwnZnode) -> None:
+    async def _assign_when_first(self, place: OwnZnode, known_lists: dict[str, bytes]) -> None:
         """Wait until this worker is the first. Then correct the assignment, and wait until it may be wrong again."""
         await self._workers.wait_for_turn(place)
         old, version, rewritten = await self._read_assignment()
         try:
-            names, joined_or_left = await children_and_watch(self._client, self._workers.path)
+            znodes, joined_or_left = await children_and_watch(self._client, self._lists)
             try:
-                workers = [name[:-SEQUENCE_DIGITS] for name in self._workers.in_order(names)]
-                if workers and (new := assign(self._partitions, workers, old)) != old:
-                    await self._write(place, new, version)
-                    return
+                lists = await self._read_lists(znodes, known_lists)
+                if lists and (new := assign(lists, old)) != old:
+                    try:
+                        await self._write(place, new, version)
+                        return
+                    except RequestTooLarge as error:  # if this worker left, the next worker would fail in the same way
+                        log.error("%s: the workers list too many partitions, so none moves: %s", self.path, error)
                 with anyio.CancelScope() as waiting:
                     rewritten.add_callback(lambda _: waiting.cancel())
                     await place.wait_for(joined_or_left)
@@ -169,8 +203,22 @@ class Partitioner(Generic[Id]):
         finally:
             rewritten.cancel()
 
-    async def _write(self, place: OwnZnode, assignment: Mapping[str, list[Id]], version: int | None) -> None:
-        data = json.dumps(assignment, separators=(",", ":")).encode()
+    async def _read_lists(self, znodes: Sequence[str], known: dict[str, bytes]) -> dict[str, list[str]]:
+        """Return the list of each worker, the oldest first. `known` caches the data of the `znodes` between calls."""
+
+        async def read(znode: str) -> None:
+            with suppress(NoNode):
+                known[znode] = (await self._client.get(join(self._lists, znode))).data
+
+        found = sorted((int(match[2]), match[1], match[0]) for match in map(_parse_list_name, znodes) if match)
+        for znode in known.keys() - znodes:
+            del known[znode]
+        await for_each([znode for _, _, znode in found if znode not in known], read)
+        decoded = {data: _decode_list(data) for data in set(known.values())}  # most workers have the same list
+        return {worker: decoded[known[znode]] for _, worker, znode in found if znode in known}
+
+    async def _write(self, place: OwnZnode, assignment: Mapping[str, list[str]], version: int | None) -> None:
+        data = _encode(assignment).encode()
         write: Op = Create(self._assignment, data) if version is None else Set(self._assignment, data, version)
         with suppress(NoNode, NodeExists, BadVersion):  # the caller reads everything again
             await self._client.multi([Check(place.path), write])
@@ -199,25 +247,18 @@ class _Share(Generic[Id]):
             await self._own(partition)
 
 
-def assign(partitions: Sequence[Id], workers: Sequence[str], old: Mapping[str, Sequence[Id]]) -> dict[str, list[Id]]:
-    """Return shares that differ by at most one partition, and that move as few partitions from `old` as possible.
+async def _publish(listed: OwnZnode) -> None:
+    """Create the znode with a worker's list, and delete it when another client has changed it.
 
-    >>> assign(range(5), ["a", "b", "c"], {"a": [0, 1], "b": [2, 3, 4]})
-    {'a': [0, 1], 'b': [2, 3], 'c': [4]}
+    The next call then creates a znode with another number. So the first worker needs to read each znode only once.
     """
-    free = dict.fromkeys(partitions)
-    least, larger = divmod(len(free), len(workers))
-    shares = {worker: [each for each in old.get(worker, ()) if each in free] for worker in workers}
-    sizes = {}
-    for rank, worker in enumerate(sorted(workers, key=lambda worker: -len(shares[worker]))):
-        sizes[worker] = least + (rank < larger)
-        shares[worker] = [each for each in dict.fromkeys(shares[worker]) if each in free][: sizes[worker]]
-        for partition in shares[worker]:
-            del free[partition]
-    unassigned = iter(free)
-    for worker, share in shares.items():
-        share += [next(unassigned) for _ in range(sizes[worker] - len(share))]
-    return shares
+    try:
+        await listed.ensure_created()
+    except RequestTooLarge as error:  # the error of a transaction names no znode
+        raise RequestTooLarge(listed.prefix_path, error.size, error.limit) from None
+    if listed.version == 0:
+        await listed.keep_until_changed()
+    await listed.try_leave()
 
 
 async def _forever(step: Callable[[], Awaitable[None]]) -> None:
@@ -225,27 +266,45 @@ async def _forever(step: Callable[[], Awaitable[None]]) -> None:
         await retry_forever(step)
 
 
-def _id_of(place: OwnZnode) -> str:
-    """Return the name of a worker's znode without its number. The name stays the same in later sessions."""
-    return split(place.prefix_path)[1]
-
-
-def _decode(data: bytes) -> dict[str, list[Id]]:
-    """Return an assignment. Invalid data counts as an empty assignment, which the first worker replaces."""
+async def _forever_with(znode: OwnZnode, step: Callable[[], Awaitable[None]]) -> None:
+    """Like `_forever`, and delete `znode` at the end."""
     try:
+        await _forever(step)
+    finally:
+        await znode.leave()
+
+
+def _encode(value: object) -> str:
+    return json.dumps(value, separators=(",", ":"))
+
+
+def _decode_list(data: bytes) -> list[str]:
+    """Return a worker's list. Invalid data counts as an empty list, which that worker replaces."""
+    with suppress(ValueError, RecursionError):
+        if _are_names(names := json.loads(data)):
+            return list(names)
+    return []
+
+
+def _decode_assignment(data: bytes) -> dict[str, list[str]]:
+    """Return an assignment. Invalid data counts as an empty assignment, which the first worker replaces."""
+    with suppress(ValueError, AttributeError, RecursionError):
         assignment = json.loads(data)
-        if all(type(share) is list and all(map(_is_partition, share)) for share in assignment.values()):
+        if all(map(_are_names, assignment.values())):
             return dict(assignment)
-    except (ValueError, AttributeError, RecursionError):
-        pass
     return {}
+
+
+def _are_names(value: object) -> bool:
+    return type(value) is list and all(type(name) is str for name in value)
 
 
 def _is_partition(value: object) -> bool:
     return type(value) in (int, str) and "/" not in str(value) and is_valid_path(f"/owners/{value}")
 
 
-def _checked(path: str, partitions: Iterable[Id]) -> list[Id]:
+def _checked(path: str, partitions: Iterable[Id]) -> dict[str, Id]:
+    """Return the partitions by the names of their locks. So 1 and "1" are the same partition."""
     if isinstance(partitions, str | bytes) or not isinstance(partitions, Iterable):
         raise wrong_type("partitions", partitions, "numbers or names, such as range(64)")
     by_name: dict[str, Id] = {}
@@ -255,4 +314,4 @@ def _checked(path: str, partitions: Iterable[Id]) -> list[Id]:
         if str(partition) in by_name:
             raise LocalProtocolError(f"{path}: the partition {partition!r} is listed twice; list each partition once")
         by_name[str(partition)] = partition
-    return list(by_name.values())
+    return by_name

@@ -36,17 +36,19 @@ thread that runs in a copy of the block's context, as with `asyncio.to_thread` o
 Other threads that work for the holder have only `held.check()`, and `held.wait_lost()`, which waits for the loss. The
 same is true after `lock.acquire()`, which has no block.
 
+A planned stop is no loss, and calls continue to work. The thread sees it in `held.should_stop()` and `held.sleep()`.
+
 None of these checks stops a request that was sent already, but a fencing token does: `held.fence()` in transactions,
 `held.token` for resources outside of coord. Elections and leases work in the same way.
 
 Fork: a client belongs to the process that created it. In a child process, every call raises `LocalProtocolError`, and
 nothing is sent on the connection; call `connect` again there. A server that forks its workers (gunicorn with
 `preload_app`) must open its client in the worker. `coordination()` above opens it there, unless it is called before the
-fork. If that can happen, clear its cache in `os.register_at_fork(after_in_child=…)`.
+fork. If that can happen, make `os.getpid()` the key of its cache.
 
 Exit: threads may use a client after the main thread has ended, and so may each atexit handler that was registered after
-the import of this module. Then the open clients are closed. In code that runs even later, such as a `__del__`,
-`close()` does nothing, and other calls raise `LocalProtocolError`.
+the import of this module. Then the functions of `running` get a planned stop, and the open clients are closed. In code
+that runs even later, such as a `__del__`, `close()` does nothing, and other calls raise `LocalProtocolError`.
 
 Ctrl-C interrupts a blocking call, and cancels it. Callbacks that the client calls in its event loop's thread cannot
 make calls: these raise `LocalProtocolError`. In a coroutine of another event loop, a call works, but blocks that loop.
@@ -60,8 +62,10 @@ from __future__ import annotations
 from typing import Any
 
 import coord_client
+from coord_client._runtime.validity import ScopeEnded
 from coord_client.sync._facade import ClientFacade, mirrored
-from coord_client.sync._portal import ScopeEnded, the_portal
+from coord_client.sync._portal import the_portal
+from coord_client.sync._signals import stop_on_signals as stop_on_signals
 
 __all__ = coord_client.__all__ + ["ScopeEnded"]  # noqa: RUF005  (linters understand only this form)
 

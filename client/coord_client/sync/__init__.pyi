@@ -107,13 +107,13 @@ from coord_client import (
 from coord_client._client import V
 from coord_client._operations.transaction import OpResult
 from coord_client._runtime.streams import T
+from coord_client._runtime.validity import ScopeEnded
 from coord_client._session.dialing import Dial
 from coord_client._session.host_provider import HostProvider
 from coord_client.crdt import Texts
 from coord_client.reads import Answer, ReadConsistency
 from coord_client.recipes._common.queueing import Layout
 from coord_client.renewal import Renewable
-from coord_client.sync._portal import ScopeEnded
 from coord_client.sync.recipes import Election, Held, Lock, Replicated, ReplicatedValue
 from coord_protocol.extensions import JoiningMember, SnapshotResponse
 from coord_protocol.history import HistoryHead
@@ -225,6 +225,7 @@ __all__ = [
     "Znode",
     "ZnodeEvent",
     "connect",
+    "stop_on_signals",
 ]
 
 def connect(
@@ -239,6 +240,7 @@ def connect(
     connect_timeout: float | None = None,
     look_up_timeout: float | None = None,
     retry_timeout: float | None = None,
+    grace_period: float = ...,
     drift: float = ...,
     tls: SSLContext | Renewable[SSLContext] | bool | None = None,
     prefer_near: bool = True,
@@ -252,6 +254,14 @@ def connect(
     """Open a client. `hosts` and `options` are the arguments of `coord_client.connect`.
 
     The client is closed by `close()`, at the end of `with connect(…) as client`, or at the interpreter's exit.
+    """
+
+def stop_on_signals(client: Client, *others: Client) -> AbstractContextManager[None]:
+    """`with connect(…) as client, stop_on_signals(client): …`: end the block at SIGTERM or Ctrl-C.
+
+    `coord_client.stop_on_signals` explains the stop of `client` and of the `others`. A `SystemExit` interrupts the
+    block, and the `with` swallows it. In other threads, `run` and `take` raise `SystemExit` too, which ends a thread
+    without a message.
     """
 
 class Admin:

@@ -12,13 +12,18 @@
 Objects of the API are: instances of classes defined in `coord_client`, except values; context managers and iterators
 that functions of the API return; and tuples or lists of such objects. Each facade class is generated once, from its
 async class, with the same names, docstrings and signatures.
+
+A signal handler or a time limit can raise an exception at the start of any function, and after any call of a function
+in C. The methods that take or release a grant are written so that such an exception leaves no grant held.
 """
 
 from __future__ import annotations
 
 import functools
+import weakref
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
+from contextvars import ContextVar
 from enum import Enum
 from types import GenericAlias
 from typing import Any, Final, Self
@@ -28,7 +33,9 @@ from coord_client._runtime.blocks import entry_to_leave
 from coord_client._runtime.callbacks import CallbackArgument
 from coord_client._runtime.misuse import mark_used
 from coord_client._runtime.supervision import has_work
-from coord_client.sync._portal import Portal, current_caller, the_portal
+from coord_client.recipes.election import Leadership
+from coord_client.recipes.holding import Held, Lockable
+from coord_client.sync._portal import Call, Portal, current_caller, the_portal
 from coord_client.sync._scope import Scope
 from coord_client.sync._work import in_thread
 
@@ -70,6 +77,35 @@ class Facade:
         return hash(self._target)
 
 
+class _GuardedExit:
+    """Decorator for `__exit__`: the scope is left even if an exception comes before the method's first line.
+
+    That happens each time that a time limit ends during a long last operation of the body, such as `a @ b`. A `with`
+    statement looks up `__exit__` before it calls `__enter__`, and keeps the result until the statement ends. So a weak
+    reference to that result reports the end of the statement.
+    """
+
+    _latest: Final[ContextVar[weakref.ref[functools.partial[Any]] | None]] = ContextVar("__exit__", default=None)
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self._function = function
+
+    def __get__(self, facade: Facade | None, owner: object = None) -> Callable[..., Any]:
+        if facade is None:
+            return self._function
+        bound = functools.partial(self._function, facade)
+        self._latest.set(weakref.ref(bound))
+        return bound
+
+    @classmethod
+    def guard(cls, facade: Facade, scope: Scope) -> None:
+        """Abandon `scope` at the end of the `with` statement that is entering `facade`, if it has not left `scope`."""
+        bound = latest() if (latest := cls._latest.get()) else None
+        cls._latest.set(None)
+        if bound is not None and bound.args[0] is facade:
+            scope.guard = weakref.ref(bound, lambda _: _abandon(facade, scope))
+
+
 class ClientFacade(Facade):
     """The facade of a client. The client is open as soon as it exists, so that it can be used without `with`."""
 
@@ -79,9 +115,13 @@ class ClientFacade(Facade):
     def opened(cls, manager: AbstractAsyncContextManager[Any], portal: Portal) -> Self:
         """Enter `manager` in the loop of `portal`, and return its client."""
         scope = Scope(portal, manager, is_client=True)
-        facade: Self = to_facade(scope.enter(), portal)
-        facade._scopes.append(scope)
-        return facade
+        try:
+            facade: Self = to_facade(scope.enter(), portal)
+            facade._scopes.append(scope)
+            return facade
+        except BaseException:
+            scope.abandon()
+            raise
 
     def close(self) -> None:
         """End the session; its ephemeral znodes and locks are deleted at once. Further calls do nothing.
@@ -94,8 +134,11 @@ class ClientFacade(Facade):
 
     def __enter__(self) -> Self:
         self._portal.check()
+        for scope in self._scopes:
+            _GuardedExit.guard(self, scope)
         return self
 
+    @_GuardedExit
     def __exit__(self, kind: object, error: object, trace: object) -> None:
         self.close()
 
@@ -150,6 +193,10 @@ def _make(kind: type) -> type[Facade]:
             members |= _SPECIAL[name]
         elif isinstance(member, property):
             members[name] = property(_forwarding_read(name), doc=for_threads(member.__doc__))
+        elif member is Lockable.acquire:
+            members[name] = _acquiring(member)
+        elif member in (Lockable.release, Held.release, Leadership.resign):
+            members[name] = _releasing(name, member)
         elif callable(member) and (not name.startswith("_") or name in _FORWARDED):
             members[name] = _forwarding(name, member)
         elif isinstance(member, classmethod | staticmethod):
@@ -168,14 +215,48 @@ def _forwarding(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
             convert = functools.partial(in_thread, portal=self._portal, to_facade=to_facade)
             arguments = tuple(map(convert, arguments))
             options = {option: convert(given) for option, given in options.items()}
+        call = self._portal.new_call(bound, *map(_to_async, arguments), **_options_to_async(options))
         try:
-            result = self._portal.call(bound, *map(_to_async, arguments), **_options_to_async(options))
-        except BaseException:
+            result = self._portal.submit(call)
+        except BaseException as error:
             mark_used(self._target)  # a commit does not begin if a lock around it was lost
+            if not isinstance(error, Exception):  # after a signal, the thread cannot enter a scope that it has not got
+                self._portal.post(functools.partial(call.undo, mark_used))
             raise
         return self if result is self._target else to_facade(result, self._portal)
 
     return forward
+
+
+def _acquiring(function: Callable[..., Any]) -> Callable[..., Any]:
+    @_looks_like(function)
+    def acquire(self: Facade, *arguments: Any, **options: Any) -> Any:
+        call = self._portal.new_call(self._target.acquire, *arguments, **options)
+        try:
+            return to_facade(self._portal.submit(call), self._portal)
+        except BaseException:
+            self._portal.post(functools.partial(call.undo, Held.release))
+            raise
+
+    return acquire
+
+
+def _releasing(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
+    def new_call(self: Facade, arguments: tuple[Any, ...], options: dict[str, Any]) -> Call:
+        bound = getattr(self._target, name)
+        return self._portal.new_call(bound, *map(_to_async, arguments), **_options_to_async(options))
+
+    @_looks_like(function)
+    def release(self: Facade, *arguments: Any, **options: Any) -> None:
+        call = None
+        try:
+            call = new_call(self, arguments, options)
+            self._portal.submit(call)
+        except BaseException:
+            self._portal.post((call or new_call(self, arguments, options)).begin)
+            raise
+
+    return release
 
 
 def _forwarding_read(name: str) -> Callable[[Facade], Any]:
@@ -215,15 +296,26 @@ def for_threads(doc: str | None) -> str | None:
 def _enter(self: Facade) -> Any:
     mark_used(self._target)  # the entry does not begin if a lock around it was lost
     scope = Scope(self._portal, self._target)
-    value = scope.enter()
-    self._scopes.append(scope)
-    return self if value is self._target else to_facade(value, self._portal)
+    try:
+        value = scope.enter()
+        self._scopes.append(scope)
+        _GuardedExit.guard(self, scope)
+        return self if value is self._target else to_facade(value, self._portal)
+    except BaseException:
+        _abandon(self, scope)
+        raise
 
 
 def _exit(self: Facade, kind: object, error: BaseException | None, trace: object) -> bool:
     scope = entry_to_leave(self._scopes.copy(), current_caller(), repr(self))
     self._scopes.remove(scope)
     return scope.leave(error)
+
+
+def _abandon(self: Facade, scope: Scope) -> None:
+    scope.abandon()
+    if scope in self._scopes:
+        self._scopes.remove(scope)
 
 
 def _exit_plain(self: Facade, *error: Any) -> Any:
@@ -239,7 +331,7 @@ def _next(self: Facade) -> Any:
 
 _SPECIAL: Final[dict[str, dict[str, Any]]] = {
     "__aenter__": {"__enter__": _enter},
-    "__aexit__": {"__exit__": _exit},
+    "__aexit__": {"__exit__": _GuardedExit(_exit)},
     "__exit__": {"__exit__": _exit_plain},
     "__aiter__": {"__iter__": _forwarding("__aiter__", lambda self: self)},
     "__anext__": {"__next__": _next},
@@ -264,6 +356,11 @@ def _portal_of(arguments: tuple[Any, ...], options: dict[str, Any]) -> Portal:
         if isinstance(given, Facade):
             return given._portal
     return the_portal()
+
+
+def unwrapped(*given: Any) -> tuple[Portal, list[Any]]:
+    """Return the portal of some facades, and the objects that they wrap."""
+    return _portal_of(given, {}), list(map(_to_async, given))
 
 
 def mirrored(exported: Any) -> Any:

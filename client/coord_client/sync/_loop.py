@@ -8,11 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
 from typing import Any, Protocol
+
+from coord_client.sync._threads import ThreadLatch, start_native_thread
 
 
 class Latch(Protocol):
@@ -21,7 +25,7 @@ class Latch(Protocol):
     def acquire(self) -> object:
         """Block the calling thread until the latch is released."""
 
-    def release(self) -> None:
+    def release(self) -> object:
         """Let the thread continue. The loop calls this, possibly before the thread calls `acquire`."""
 
 
@@ -41,6 +45,12 @@ class Loop(Protocol):
         """Return whether the calling thread runs the loop."""
 
 
+class _RealTimeLoop(asyncio.SelectorEventLoop):
+    """Event loop that keeps the real clock when a test replaces `time.monotonic`, as freezegun does."""
+
+    time = staticmethod(time.monotonic)
+
+
 class AsyncioLoop:
     """`Loop` in a daemon thread. Functions that are posted while the loop is busy share one wake-up."""
 
@@ -50,14 +60,15 @@ class AsyncioLoop:
         """References to the running tasks, as asyncio keeps only weak references."""
         self._last: Callable[[], Coroutine[Any, Any, None]] | None = None
         """Function that runs before the loop ends; None until `stop` is called."""
+        self._ended: ThreadLatch | None = None
+        """Latch of the thread that waits in `stop`."""
         self._turn = 0
         """Number of times that the loop has begun to read the queue."""
         self._woken_after = -1
         """A turn after which a thread has woken the loop."""
         self._wake = asyncio.Event()
         created: Future[asyncio.AbstractEventLoop] = Future()
-        self._thread = threading.Thread(target=self._run, args=(created,), name="coord_client.sync", daemon=True)
-        self._thread.start()
+        start_native_thread(partial(self._run, created), "coord_client.sync")
         self._loop = created.result()
 
     def post(self, function: Callable[[], object]) -> None:
@@ -77,28 +88,28 @@ class AsyncioLoop:
 
     def new_latch(self) -> Latch:
         """See `Loop.new_latch`."""
-        latch = threading.Lock()
-        latch.acquire()
-        return latch
+        return ThreadLatch()
 
     def is_current(self) -> bool:
         """See `Loop.is_current`."""
-        return threading.get_ident() == self._thread.ident
+        return threading.get_native_id() == self._thread  # under gevent, `get_ident` identifies a greenlet
 
     def stop(self, last: Callable[[], Coroutine[Any, Any, None]], timeout: float) -> None:
-        """Run `last` in the loop, and then cancel all tasks. Wait at most `timeout` seconds for the thread's end."""
+        """Run `last` in the loop, and then cancel all tasks. Wait at most `timeout` seconds for the loop's end."""
+        self._ended = ThreadLatch()
         self.post(lambda: setattr(self, "_last", last))
-        self._thread.join(timeout)
+        self._ended.acquire(timeout)
 
-    def _run(self, created: Future[asyncio.AbstractEventLoop]) -> None:
-        # The loop is created in this thread: on Windows, a loop that the main thread creates takes over the wake-up by
-        # signals.
-        runner = asyncio.Runner()
+    def _run(self, created: Future[asyncio.AbstractEventLoop], report_start: Callable[[], None]) -> None:
+        self._thread = threading.get_native_id()
+        runner = asyncio.Runner(loop_factory=_RealTimeLoop)  # in this thread, to which gevent binds its selector
         try:
             created.set_result(runner.get_loop())
         except Exception as error:  # for example, the process has too many open files
             created.set_exception(error)
             return
+        finally:
+            report_start()
         with runner:
             serving = runner.get_loop().create_task(self._serve())
             while not serving.done():
@@ -106,6 +117,8 @@ class AsyncioLoop:
                 # thread gets no signals, so they come from a function of the application, and concern only its client.
                 with suppress(SystemExit, KeyboardInterrupt):
                     runner.get_loop().run_until_complete(serving)
+        if self._ended is not None:
+            self._ended.release()
 
     async def _serve(self) -> None:
         """Run posted functions. This is a task, not a callback, as anyio needs a task to detect the loop."""

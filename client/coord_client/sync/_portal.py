@@ -9,12 +9,14 @@ the last thread that is not a daemon has ended, and after the atexit handlers th
 anyio's portal does the same at nearly twice the cost per call: it creates a cancel scope, a `concurrent.futures.Future`
 and a wake-up for each call.
 
-An exception in a waiting thread (Ctrl-C, or one raised by a signal handler) cancels the call in the loop, and is raised
-when the call has cleaned up. A second exception is raised at once.
+An exception in a waiting thread (Ctrl-C, or a time limit) cancels the call in the loop, and is raised when the call has
+cleaned up. A second exception is raised at once. The call may succeed all the same, so a caller that asks for a grant
+must give it back after any exception (`Call.undo`).
 
 Fork: a child process has a copy of its parent's memory, but not the thread with the loop; the sockets are shared. So
 the child does not use the parent's portal at all, nor its file descriptors: all calls raise `LocalProtocolError`, and
-the next `connect` in the child starts a new portal.
+the next `connect` in the child starts a new portal. A child is recognized by its process id, because uWSGI forks
+without Python's hooks.
 """
 
 from __future__ import annotations
@@ -24,17 +26,22 @@ import multiprocessing
 import os
 import sys
 import threading
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
 import anyio
 
 from coord_client._runtime.blocks import Block, act_for_thread, current_blocks, forget_blocks
+from coord_client._runtime.client_stop import ClientStop
 from coord_client._runtime.event_loop import Event
 from coord_client._runtime.platform import call_in_forked_children
+from coord_client._runtime.timeouts import REPLY_TIMEOUT
+from coord_client._runtime.validity import ScopeEnded
 from coord_client.sync._loop import AsyncioLoop, Loop
+from coord_client.sync._threads import ThreadLatch
 from coord_protocol.errors import LocalProtocolError
 
 STOP_TIMEOUT: Final = 3.0  # seconds to close all clients at the interpreter's exit; more than `CLOSE_TIMEOUT`
@@ -52,18 +59,6 @@ _INSIDE: Final = (
 )
 
 
-class ScopeEnded(BaseException):
-    """A `with` around this call has ended, for example because a lock was lost.
-
-    Do not catch it: the `with` replaces it by the reason, such as `LockLost`, or swallows it if the scope was ended on
-    purpose. Like other cancellations, it is not an `Exception`, so that a loop that catches errors and continues does
-    not run forever.
-    """
-
-    block: Block
-    """The block whose `with` handles this exception."""
-
-
 class Interrupted(BaseException):
     """A call was cancelled, by `Portal.interrupt` or by the end of the event loop."""
 
@@ -73,6 +68,8 @@ class OpenScope(Protocol):
 
     is_client: bool
     """Whether this is the scope of `connect`."""
+    client_stop: ClientStop | None
+    """Planned stop of the client; None for other scopes, and during the entry."""
     left: Event
     """Set to make the scope run its exit."""
     closed: Event
@@ -109,6 +106,7 @@ class Call:
         "_done",
         "_portal",
         "_start",
+        "_undo",
         "blocks",
         "caller",
         "cancel_scope",
@@ -126,7 +124,7 @@ class Call:
         """`start` is called in the loop. It finishes the call, or starts a task that does."""
         self._portal = portal
         self.caller = current_caller()
-        self.blocks = current_blocks()
+        self.blocks = tuple(block for block in current_blocks() if block not in portal.inherited)
         """Blocks of grants around the call."""
         self.freed: Sequence[Block] = ()
         """Inherited blocks from which the call has freed the thread, by taking their lock."""
@@ -135,6 +133,7 @@ class Call:
         self.leaves = leaves
         """Scope that this call leaves, if any. Such a call is started even if it is cancelled."""
         self._start = start
+        self._undo: Callable[[Any], object] | None = None
         self.cancel_scope: anyio.CancelScope | None = None
         """Cancel scope of the task's work. Unlike `Task.cancel`, the scope respects shields, which protect clean-up."""
         self.is_begun = False
@@ -159,6 +158,8 @@ class Call:
         self.result = result
         self.is_done = True
         self._done.release()
+        if self._undo is not None:
+            self._undo(result)
 
     def finish_task(self, result: object) -> None:
         """Like `finish`, in the task that has acted for the thread."""
@@ -185,18 +186,26 @@ class Call:
         for block in self.blocks:
             if block in self._portal.blocks and block.ended is not None:
                 if self.leaves is None or not self.leaves.is_client:
-                    self.ended = ScopeEnded(
-                        f"{block.validity.subject}: {block.ended}, while the thread is still in the `with` block"
-                    )
-                    self.ended.block = block
-                    self.cancel()
+                    self.cancel_for(block)
                 return
 
-    def interrupt(self) -> None:
-        """Cancel the call after Ctrl-C, possibly before the call has reached the loop."""
-        if self.leaves is not None:
-            self.begin()
+    def cancel_for(self, block: Block) -> None:
+        """Cancel the call, so that it raises the `ScopeEnded` of `block`."""
+        self.ended = block.validity.new_scope_ended()
         self.cancel()
+
+    def interrupt(self) -> None:
+        """Cancel the call after an exception in its thread. The call still begins, because it may release a grant."""
+        self.begin()
+        self.cancel()
+
+    def undo(self, function: Callable[[Any], object]) -> None:
+        """Cancel the call, whose thread will not take the result. Call `function` with a result, now or later."""
+        if not self.is_done:
+            self._undo = function
+            self.cancel()
+        elif self.error is None:
+            function(self.result)
 
     def wait(self) -> None:
         """Wait until the call is done. Only the thread that made the call may wait."""
@@ -220,14 +229,15 @@ class Call:
 class Portal:
     """Runs the calls of threads in an event loop, see the module's docstring."""
 
-    def __init__(self, loop: Loop) -> None:
+    def __init__(self, loop: Loop, inherited: Collection[Block] = ()) -> None:
         self.loop = loop
+        self.inherited = inherited
+        """Blocks that were open in the parent process at the fork. Their grants belong to the parent."""
         self.scopes: dict[OpenScope, None] = {}
         """All open scopes, in the order of entry."""
         self.blocks: set[Block] = set()
         """Blocks of grants that threads have entered and not left yet."""
-        self._refusal: str | None = None
-        """Reason why calls are refused; None while they are accepted."""
+        self._process = os.getpid()
         self._is_stopped = False
         self._calls: dict[Call, None] = {}
         """Calls that threads wait for. The threads add and remove them."""
@@ -236,6 +246,10 @@ class Portal:
 
     def call(self, function: Callable[..., Any], *args: Any, **options: Any) -> Any:
         """Call a function in the loop, and wait for its result. An awaitable result is awaited in the loop."""
+        return self.submit(self.new_call(function, *args, **options))
+
+    def new_call(self, function: Callable[..., Any], /, *args: Any, **options: Any) -> Call:
+        """Return a call of `function` by the current thread, which is not submitted yet."""
 
         def start(call: Call) -> None:
             result = function(*args, **options)
@@ -245,7 +259,7 @@ class Portal:
                 # A cancelled call runs until its first wait, as on trio. So `finally: lock.release()` has its effect.
                 self.loop.spawn(call.run, result)
 
-        return self.submit(Call(self, start))
+        return Call(self, start)
 
     def submit(self, call: Call) -> Any:
         """Submit a call of the current thread, and wait for its result."""
@@ -264,16 +278,22 @@ class Portal:
             self._calls.pop(call, None)
             del call  # its error's traceback refers to this frame
 
+    def post(self, function: Callable[[], object]) -> None:
+        """Let the loop call `function`, without waiting. Does nothing if the loop has ended, or belongs to a parent."""
+        if self.is_usable:
+            self.loop.post(function)
+
     def check(self) -> None:
         """Raise `LocalProtocolError` if this thread cannot use the portal.
 
         At the interpreter's exit, daemon threads may still run: these threads get `SystemExit`, which ends them without
         a message.
         """
-        if self._is_stopped and threading.current_thread() is not threading.main_thread():
-            raise SystemExit(_STOPPED)
-        if self._refusal is not None:
-            raise LocalProtocolError(self._refusal)
+        if os.getpid() != self._process:
+            raise LocalProtocolError(_FORKED.format(self._process))
+        if self._is_stopped:
+            is_main = threading.current_thread() is threading.main_thread()
+            raise LocalProtocolError(_STOPPED) if is_main else SystemExit(_STOPPED)
         if self.loop.is_current():
             raise LocalProtocolError(_INSIDE)
 
@@ -286,7 +306,7 @@ class Portal:
     @property
     def is_usable(self) -> bool:
         """Whether calls are accepted: False in a child process after a fork, and at the interpreter's exit."""
-        return self._refusal is None
+        return not self._is_stopped and os.getpid() == self._process
 
     def _submit_and_wait(self, call: Call) -> None:
         try:
@@ -301,17 +321,59 @@ class Portal:
 
     # In the loop.
 
-    def cancel_calls_of_ended_blocks(self) -> None:
-        """Cancel the running calls from blocks whose grants have ended. Later calls check their blocks themselves."""
-        for call in self._calls.copy():
-            if call.is_begun and not call.is_done:
-                call.cancel_if_block_ended()
+    @contextmanager
+    def following(self, block: Block) -> Iterator[None]:
+        """Within the `with` statement, cancel the calls from a thread's block as its grant demands."""
+        self.blocks.add(block)
+        try:
+            # In a task, so that a call whose reply has arrived together with the event still returns its result.
+            with block.validity.observing(lambda: self.loop.spawn(self._stop_calls, block)):
+                yield
+        finally:
+            self.blocks.remove(block)
 
-    # Exit and fork.
+    async def _stop_calls(self, block: Block) -> None:
+        """Cancel the running calls from a block whose grant has ended. Later calls check their blocks themselves.
+
+        In a planned stop, cancel only calls that wait for other clients, until the thread has got one `ScopeEnded`.
+        Other requests may save the thread's last step. They end much sooner than such waits.
+        """
+        for call in (waiting := self._running_calls(block)):
+            call.cancel_if_block_ended()
+        while self._is_interrupted(block):
+            await anyio.sleep(REPLY_TIMEOUT)
+            overdue, waiting = waiting, self._running_calls(block)
+            if self._is_interrupted(block):
+                for call in waiting:
+                    if call in overdue and call.leaves is None:
+                        call.cancel_for(block)
+
+    def _is_interrupted(self, block: Block) -> bool:
+        return block in self.blocks and block.validity.interrupts_work and not block.validity.has_raised_stop
+
+    def _running_calls(self, block: Block) -> list[Call]:
+        return [call for call in self._calls.copy() if call.is_begun and not call.is_done and block in call.blocks]
+
+    # Exit.
+
+    def finish_runners(self) -> None:
+        """At the interpreter's exit, give the functions of `running` a planned stop, in which they can make calls."""
+        stops = [scope.client_stop for scope in self.scopes.copy() if scope.client_stop and scope.client_stop.runners]
+        finished = ThreadLatch()
+
+        async def finish() -> None:
+            for stop in stops:
+                stop.begin()
+            for stop in stops:
+                await stop.finish()
+            finished.release()
+
+        if stops:
+            self.loop.post(lambda: self.loop.spawn(finish))
+            finished.acquire(max(stop.longest_time for stop in stops))
 
     def stop(self) -> None:
         """Refuse all calls, at the interpreter's exit."""
-        self._refusal = _STOPPED
         self._is_stopped = True
 
     async def close_scopes(self) -> None:
@@ -325,30 +387,38 @@ class Portal:
         for scope in self.scopes:
             scope.left.set()
 
-    def abandon(self, process: int) -> None:
-        """Refuse all calls in a child process, after a fork of `process`."""
-        self._refusal = _FORKED.format(process)
+
+@dataclass(slots=True)
+class _Process:
+    """The portal of one process."""
+
+    starting: threading.RLock = field(default_factory=threading.RLock)
+    """Reentrant, as a signal handler may connect, too. A child cannot use its parent's lock, which may be held."""
+    portal: Portal | None = None
+    loop: AsyncioLoop = field(init=False)
 
 
-_portal: Portal | None = None
-_loop: AsyncioLoop  # the loop of `_portal`
-_process = os.getpid()
-_starting = threading.RLock()  # reentrant, as a signal handler may call it, too
-_abandoned: list[Portal] = []  # kept, as their garbage collection would close sockets of the parent
+_processes: dict[int, _Process] = {}
+"""This process and its ancestors, by process id. Collecting an ancestor's portal would close the ancestor's sockets."""
+
+
+def _this_process() -> _Process:
+    return _processes.setdefault(os.getpid(), _Process())
 
 
 def the_portal() -> Portal:
     """Return the portal of this process, and start it if necessary."""
-    global _loop, _portal  # noqa: PLW0603  (one per process is the point)
-    with _starting:
-        if _portal is None:
+    process = _this_process()
+    with process.starting:
+        if process.portal is None:
             if sys.is_finalizing():  # a new thread would never run
                 raise LocalProtocolError(_STOPPED)
-            _loop = AsyncioLoop()
-            _portal = Portal(_loop)
+            inherited = {block for each in _processes.values() if each.portal for block in each.portal.blocks}
+            process.loop = AsyncioLoop()
+            process.portal = Portal(process.loop, inherited)
             if (finalizers := sys.modules.get("multiprocessing.util")) is not None:
                 finalizers.Finalize(None, _stop_forked_process, exitpriority=0)
-        return _portal
+        return process.portal
 
 
 def _stop_forked_process() -> None:
@@ -370,20 +440,20 @@ def _stop_forked_process() -> None:
 def _stop() -> None:
     """Close all clients, and stop the portal if it runs."""
     # From Python 3.13 on, a process of `multiprocessing` calls this in two threads. Both must wait for the clients.
-    with _starting:
-        if _portal is not None and _portal.is_usable:
-            _portal.stop()
-            _loop.stop(_portal.close_scopes, 2 * STOP_TIMEOUT)
+    process = _this_process()
+    if process.portal is not None and process.portal.is_usable:
+        with suppress(KeyboardInterrupt):
+            process.portal.finish_runners()
+    with process.starting:
+        if (portal := process.portal) is not None and portal.is_usable:
+            portal.stop()
+            process.loop.stop(portal.close_scopes, 2 * STOP_TIMEOUT)
 
 
 def _after_fork_in_child() -> None:
-    global _portal, _process, _starting  # noqa: PLW0603  (as above)
-    if _portal is not None:
-        _portal.abandon(_process)
-        _abandoned.append(_portal)
-    _portal = None
-    _process = os.getpid()
-    _starting = threading.RLock()  # the old lock may be held by a thread that does not exist in the child
+    """Keep the portal of an ancestor that has exited under another key, if this process has got the ancestor's id."""
+    if (ancestor := _processes.pop(os.getpid(), None)) is not None:
+        _processes[-id(ancestor)] = ancestor
 
 
 call_in_forked_children(_after_fork_in_child)

@@ -9,14 +9,16 @@ still runs.
 
 from __future__ import annotations
 
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any
 
 import anyio
 
-from coord_client._runtime.blocks import Block, act_for_thread, current_blocks
+from coord_client._runtime.blocks import Block, act_for_thread, current_blocks, forget_blocks
+from coord_client._runtime.client_stop import ClientStop
 from coord_client._runtime.event_loop import Event, new_event
-from coord_client.sync._portal import Call, Portal, ScopeEnded, current_caller
+from coord_client._runtime.validity import ScopeEnded
+from coord_client.sync._portal import Call, Interrupted, Portal, current_caller
 
 
 class Scope:
@@ -32,8 +34,11 @@ class Scope:
 
     def __init__(self, portal: Portal, manager: AbstractAsyncContextManager[Any], *, is_client: bool = False) -> None:
         self.is_client = is_client
+        self.client_stop: ClientStop | None = None
         self.holder: object = current_caller()
         """Thread that enters the scope."""
+        self.guard: object = None
+        """Weak reference whose callback calls `abandon`, until the thread has left the scope."""
         self._portal = portal
         self._cancel_scope: anyio.CancelScope | None = None
         self._manager = manager
@@ -48,17 +53,20 @@ class Scope:
     # For threads.
 
     def enter(self) -> Any:
-        """Enter the context and return its value."""
-        entering = Call(self._portal, self._start)
-        try:
-            value = self._portal.submit(entering)
-            if self._block is not None:
-                self._block.__enter__()
-            return value
-        except BaseException:
-            if entering.is_done and entering.error is None:  # Ctrl-C came after the entry, but before this line
-                self._portal.loop.post(self.left.set)
-            raise
+        """Enter the context and return its value. After an exception, the caller must call `abandon`."""
+        value = self._portal.submit(Call(self._portal, self._start))
+        if self._block is not None:
+            self._block.__enter__()
+        return value
+
+    def abandon(self) -> None:
+        """Leave the context without waiting, because an exception has interrupted the entry or the exit.
+
+        The context sees an error, so that it does not consume an item whose body has not run.
+        """
+        if self._block is not None:
+            forget_blocks([self._block])
+        self._portal.post(self._on_abandoned)
 
     def leave(self, error: BaseException | None) -> bool:
         """Leave the context, with the error of the body, if any. Return True if the context swallows the error.
@@ -67,6 +75,15 @@ class Scope:
         portal closes all contexts. In the loop's thread, where the garbage collector may close a generator or call
         `__del__`, the call returns before the exit has run.
         """
+        try:
+            return self._request_exit(error)
+        except BaseException:
+            self.abandon()
+            raise
+        finally:
+            self.guard = None
+
+    def _request_exit(self, error: BaseException | None) -> bool:
         if self._block is not None:
             self._block.__exit__()
         if not self._portal.is_usable:
@@ -75,7 +92,7 @@ class Scope:
             self._error = error
             self._portal.loop.post(self.left.set)
             return False
-        is_ours = isinstance(error, ScopeEnded) and error.block is self._block
+        is_ours = isinstance(error, ScopeEnded) and self._block is not None and error.validity is self._block.validity
         leaving = Call(self._portal, lambda call: self._leave(call, None if is_ours else error), leaves=self)
         is_swallowed: bool = self._portal.submit(leaving)
         return is_ours or is_swallowed
@@ -88,6 +105,11 @@ class Scope:
         self.left, self.closed = new_event(), new_event()
         self._portal.scopes[self] = None
         self._portal.loop.spawn(self._run, entering)
+
+    def _on_abandoned(self) -> None:
+        if self in self._portal.scopes and self._leaving is None:
+            self._error = Interrupted()
+            self.left.set()
 
     def _leave(self, leaving: Call, error: BaseException | None) -> None:
         if self not in self._portal.scopes:
@@ -115,11 +137,13 @@ class Scope:
                 if added:
                     (block,) = added
                     self._block = Block(block.validity, block.lock)
-                    self._portal.blocks.add(self._block)
-                entering.finish_task(value)
-                await self._wait_until_left()
-                if self._block is not None:
-                    self._portal.blocks.remove(self._block)
+                if self.is_client:
+                    self.client_stop = value.session.stop
+                with nullcontext() if self._block is None else self._portal.following(self._block):
+                    entering.finish_task(value)
+                    await self._wait_until_left()
+                if self.is_client and self._leaving is not None:
+                    act_for_thread(self._leaving.caller, self._leaving.blocks)  # a job may close its own client
                 self._outcome = await self._exit(self._error)
         del self._portal.scopes[self]
         self.closed.set()
@@ -129,7 +153,7 @@ class Scope:
     async def _wait_until_left(self) -> None:
         """Wait until the thread leaves; a client's context also ends when it is cancelled.
 
-        The end of a grant cancels this task, because the task is in the grant's block.
+        The stop of a grant cancels this task, because the task is in the grant's block.
         """
         was_cancelled = False
         while True:
@@ -142,7 +166,6 @@ class Scope:
                     self._error = cancelled
                     return
                 was_cancelled = True
-                self._portal.cancel_calls_of_ended_blocks()
 
     async def _exit(self, error: BaseException | None) -> bool | BaseException:
         """Leave the context manager. Return whether it swallowed the error, or the new error that it raised."""

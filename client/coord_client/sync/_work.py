@@ -1,69 +1,171 @@
-"""Run a plain function of the application in its own thread, where the async API expects an async function.
+"""Run a plain function of the application in a thread, where the async API expects an async function.
 
 The thread is inside of the grant's block, as if it had entered a `with` (`coord_client.sync._scope`). The grant is not
-released until the function has ended.
+released until the function has ended, or has outlasted the grace period of a planned stop.
+
+A `Runner` keeps its thread for all calls, so that the function can keep a connection in a `threading.local`.
 """
 
+from __future__ import annotations
+
 import inspect
-import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from typing import Any
+from contextlib import suppress
+from functools import partial
+from typing import Any, NamedTuple
 
 import anyio
 
-from coord_client._runtime.blocks import Block, current_blocks
+from coord_client._runtime.blocks import Block, act_inside_of, current_blocks
 from coord_client._runtime.event_loop import Event, new_event
-from coord_client.sync._portal import Portal, ScopeEnded
+from coord_client._runtime.life_cycle import Phase
+from coord_client._runtime.logs import log
+from coord_client._runtime.supervision import Runner, current_runner
+from coord_client._runtime.validity import CLEAN_UP_TIME, ScopeEnded, ValidityScope
+from coord_client.sync._portal import Portal
+from coord_client.sync._threads import ThreadLatch, thread_starter
 from coord_protocol.arguments import wrong_type
 
 
 def in_thread(work: Any, portal: Portal, to_facade: Callable[[Any, Portal], Any]) -> Callable[[Any], Awaitable[Any]]:
-    """Return an async function that calls `work` with the facade of its argument, in a new thread."""
+    """Return an async function that calls `work` with the facade of its argument, in the thread of its runner."""
     if not callable(work) or inspect.iscoroutinefunction(work):
         raise wrong_type("work", work, "a plain function; for an `async def` function, use coord_client")
+    start_thread = thread_starter()
+    threads: dict[Runner, _WorkThread] = {}
+
+    def thread_of(runner: Runner) -> _WorkThread:
+        if runner not in threads:
+            name = f"coord_client.sync {runner.path}"
+            threads[runner] = _WorkThread(portal, lambda function: start_thread(function, name))
+            runner.at_end.callback(lambda: threads.pop(runner).close())
+        return threads[runner]
 
     async def run(grant: Any) -> Any:
-        held = current_blocks()[-1]
-        block, outcome, ended = Block(held.validity, held.lock), Future[Any](), new_event()
+        runner, held, outcome = current_runner.get(), current_blocks()[-1], Future[Any]()
+        block, validity = Block(held.validity, held.lock), held.validity
 
-        def main() -> None:
+        def call() -> None:
+            act_inside_of(runner.outer)
             try:
                 with block:
-                    outcome.set_result(work(to_facade(grant, portal)))
+                    outcome.set_result(_finished(work(to_facade(grant, portal)), grant.path))
             except BaseException as error:
                 outcome.set_exception(error)
-            if portal.is_usable:
-                portal.loop.post(ended.set)
 
-        portal.blocks.add(block)
-        try:
-            threading.Thread(target=main, name=f"coord_client.sync {grant.path}", daemon=True).start()
-            cancelled = await _wait_for_thread(ended, block, portal)
-        finally:
-            portal.blocks.remove(block)
-        error = outcome.exception()
-        has_stopped = error is not None and (isinstance(error, ScopeEnded) or held.validity.is_reported_by(error))
-        if cancelled is not None and (error is None or has_stopped):
-            raise cancelled
-        if has_stopped:
-            await anyio.sleep_forever()  # the grant has ended, so its cancellation follows
-        if error is not None and not isinstance(error, Exception):  # `SystemExit` would end the event loop
-            raise RuntimeError(f"{grant.path}: the work has raised {error!r}") from error
+        with portal.following(block):
+            await _wait_for_thread(thread_of(runner).submit(call), validity)
+        if not outcome.done():
+            log.error(
+                "%s: its thread still runs after the grace period, and is abandoned in %r", validity.subject, work
+            )
+            raise validity.new_scope_ended()
+        if (error := outcome.exception()) is not None:
+            raise _for_event_loop(error, validity)
         return outcome.result()
 
     return run
 
 
-async def _wait_for_thread(ended: Event, block: Block, portal: Portal) -> BaseException | None:
-    """Wait for `ended`. After a cancellation, tell the thread to stop, still wait, and return the cancellation."""
-    cancelled: BaseException | None = None
-    while True:
-        try:
-            with anyio.CancelScope(shield=cancelled is not None):
+def _finished(result: object, path: str) -> object:
+    """Return the result of `work`. Raise `TypeError` if `work` has only wrapped an async function, and done nothing."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError(f"{path}: work has returned a coroutine; for an `async def` function, use coord_client")
+    return result
+
+
+def _for_event_loop(error: BaseException, validity: ValidityScope) -> BaseException:
+    """Return the exception that async work would have raised in place of a thread's `error`."""
+    is_dismissed = isinstance(error, SystemExit) and validity.phase is not Phase.HELD and not validity.is_job
+    if is_dismissed or validity.is_reported_by(error):
+        return validity.new_scope_ended()
+    if isinstance(error, Exception):
+        return error
+    if isinstance(error, ScopeEnded):  # of a grant around the runner
+        replacement: Exception = error.validity.error_class(str(error))
+    else:  # `SystemExit` would end the event loop
+        replacement = RuntimeError(f"{validity.subject}: the work has raised {error!r}")
+    replacement.__cause__ = error
+    return replacement
+
+
+async def _wait_for_thread(ended: Event, validity: ValidityScope) -> None:
+    """Wait for `ended`, or until the time for a planned stop is over. Ignore the cancellations by the grant."""
+
+    def set_deadline() -> None:
+        scope.deadline = validity.grace_ends_at + CLEAN_UP_TIME
+
+    with validity.observing(set_deadline):
+        while True:
+            with suppress(anyio.get_cancelled_exc_class()), anyio.CancelScope(shield=True) as scope:
+                set_deadline()
                 await ended.wait()
-            return cancelled
-        except anyio.get_cancelled_exc_class() as error:
-            cancelled = cancelled or error
-            block.validity.give_up()
-            portal.cancel_calls_of_ended_blocks()
+                return
+            if scope.cancel_called:
+                return
+
+
+class _WorkThread:
+    """A thread that calls one function after the other. All methods but `_serve` run in the loop."""
+
+    def __init__(self, portal: Portal, start: Callable[[Callable[[], object]], object]) -> None:
+        self._portal = portal
+        self._start = start
+        self._idle: _Slot | None = None
+        """Slot at which the thread waits; None while it is busy, and before its start."""
+        self._is_closed = False
+
+    def submit(self, function: Callable[[], None]) -> Event:
+        """Call `function` in the thread, and return the event of its end. An abandoned thread is replaced."""
+        call = _Call(function, new_event())
+        slot, self._idle = self._idle, None
+        if slot is None:
+            self._start(partial(self._serve, call))
+        else:
+            slot.fill(call)
+        return call.ended
+
+    def close(self) -> None:
+        """Let the thread end after its current function."""
+        self._is_closed = True
+        if self._idle is not None:
+            self._idle.fill(None)
+
+    def _serve(self, call: _Call | None) -> None:
+        while call is not None:
+            call.function()
+            if not self._portal.is_usable:
+                return
+            slot = _Slot()
+            self._portal.loop.post(partial(self._on_idle, slot, call.ended))
+            call = slot.take()
+
+    def _on_idle(self, slot: _Slot, ended: Event) -> None:
+        if self._is_closed or self._idle is not None:
+            slot.fill(None)
+        else:
+            self._idle = slot
+        ended.set()
+
+
+class _Call(NamedTuple):
+    function: Callable[[], None]
+    ended: Event
+
+
+class _Slot:
+    """Passes the next call from the loop to the thread that has created the slot. None ends the thread."""
+
+    def __init__(self) -> None:
+        self._filled = ThreadLatch()
+        self._call: _Call | None = None
+
+    def fill(self, call: _Call | None) -> None:
+        self._call = call
+        self._filled.release()
+
+    def take(self) -> _Call | None:
+        self._filled.acquire()
+        return self._call

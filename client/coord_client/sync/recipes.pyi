@@ -187,7 +187,9 @@ class Election(_Lockable[Leadership]):
         a short time may be skipped. Continues through connection loss and session expiry."""
 
 class Held:
-    """A lock, permit or leadership that this client holds. Any thread may call `check`, `remaining` and `fence`."""
+    """A lock, permit or leadership that this client holds.
+
+    Any thread may call `check`, `should_stop`, `remaining` and `fence`."""
 
     path: str
     name: str
@@ -204,8 +206,8 @@ class Held:
     def release(self) -> None:
         """Release the lock without waiting.
 
-        The lock's block is cancelled, and its exit deletes our znode. The block raises `LockLost` only if it still
-        tries to write. After `acquire`, a background task deletes the znode."""
+        For the lock's block, this is a planned stop: see `should_stop`. The block's exit deletes our znode. After
+        `acquire`, a background task deletes the znode."""
 
     @property
     def deadline(self) -> float:
@@ -214,25 +216,42 @@ class Held:
         Each answered ping extends the deadline. The lock ends earlier if another client deletes our znode."""
 
     def remaining(self) -> float:
-        """Seconds until the deadline; 0 if the lock was lost or was released."""
+        """Seconds until the deadline, or the end of a grace period; 0 if the lock was lost or was released."""
 
     @property
     def lost(self) -> str | None:
-        """Reason why work under the lock must stop, also after `release`; None while we hold the lock."""
+        """Reason why the lock is lost or released; None while we hold the lock, also during a planned stop."""
 
     def check(self) -> None:
-        """Raise `LockLost` if work under the lock must stop."""
+        """Raise `LockLost` if the lock is lost or released. During a planned stop, we still hold the lock."""
+
+    def should_stop(self) -> bool:
+        """Return whether the work should end, because a planned stop has begun, or because the lock is lost.
+
+        Work that has called this method or `wait_for_stop` handles a planned stop itself, and is not interrupted. So
+        `while not held.should_stop(): …` finishes each step that it has begun, and can then save its state. Make the
+        first call before the first step.
+
+        A planned stop interrupts other work. A task is cancelled. In a thread, `sleep` raises `ScopeEnded`, and so does
+        a call that waits for longer than a second or two.
+
+        In both cases, the lock is held until the work has ended, or is lost at the end of the client's `grace_period`.
+        A loss stops all work at once."""
+
+    def wait_for_stop(self, timeout: float | None = None) -> None:
+        """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
 
     def wait_lost(self, timeout: float | None = None) -> str:
-        """Wait until work under the lock must stop, and return the reason. Also returns when the lock is released.
+        """Wait until the lock is lost or released, and return the reason.
 
         Use this after `acquire`, and in tasks that are not cancelled with the lock's block. Raises `WaitTimeout` if
         the lock is still held after `timeout` seconds."""
 
     def sleep(self, seconds: float) -> None:
-        """Sleep for `seconds`, but raise `LockLost` as soon as work under the lock must stop.
+        """Sleep for `seconds`, or until the work should stop. Use this in place of `time.sleep` and `asyncio.sleep`.
 
-        Use this in a thread, where nothing interrupts `time.sleep`."""
+        Raises `LockLost` if the lock is lost or released. In a planned stop, the call returns early to work that uses
+        `should_stop`, and interrupts other work."""
 
 class Item(Generic[V]):
     """An item that this client holds."""
@@ -253,7 +272,16 @@ class Item(Generic[V]):
         """Whether the item was consumed, requeued or given back."""
 
     def check(self) -> None:
-        """Raise `LockLost` if work on the item must stop. Use it in code that cancellation does not reach."""
+        """Raise `LockLost` if we no longer hold the item. Use it in code that cancellation does not reach."""
+
+    def should_stop(self) -> bool:
+        """Return whether a planned stop has begun, or we no longer hold the item.
+
+        A planned stop interrupts no job, and waits for the client's `grace_period`. A job that would take longer can
+        save its progress and call `give_back`. A job that returns counts as finished, and its item is consumed."""
+
+    def wait_for_stop(self, timeout: float | None = None) -> None:
+        """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
 
     def fence(self) -> Check:
         """Return a check that fails if we no longer hold the item; see `Held.fence`."""
@@ -270,9 +298,10 @@ class Item(Generic[V]):
         A dead letter returns to the queue from which it came. Raises `LockLost` if we no longer held the item."""
 
     def give_back(self) -> None:
-        """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`.
+        """Return the item to the queue: the body is cancelled, and then the item is free.
 
-        The take counts like a failed attempt. After the end of the body, the call does nothing."""
+        The take counts like a failed attempt, except in a planned stop. After the end of the body, the call does
+        nothing."""
 
 class Leadership(Held):
     """The leadership of an election: a `Held` that the leader can end with `resign` or `hand_over`.
@@ -280,10 +309,10 @@ class Leadership(Held):
     The token is higher than the token of every earlier leader. Refuse requests that carry an older token."""
 
     def resign(self) -> None:
-        """End the leadership: the body is cancelled, and then the next candidate leads. See `Held.release`."""
+        """End the leadership with a planned stop of the body. Then the next candidate leads. See `Held.release`."""
 
     def hand_over(self, name: str) -> None:
-        """Hand the leadership to the candidate `name`: the body is cancelled, then that candidate leads.
+        """Hand the leadership to the candidate `name`: the body stops, and then that candidate leads.
 
         It ends like `resign`. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
         the successor has left the queue when the body ends, the next candidate leads."""
@@ -391,16 +420,19 @@ class Partitioner(Generic[Id]):
     def run(self, work: Callable[[Partition[Id]], object]) -> NoReturn:
         """Join the group, and call `work` for each partition that this worker gets, until this call is cancelled.
 
-        The calls of `work` run at the same time. A call is stopped when its partition moves or is lost, like the block
-        of a lock. If `work` returns, the worker keeps the partition. If `work` raises an error, the error is logged,
-        and `work` is called again after a pause. So one bad partition does not stop the other partitions.
+        The calls of `work` run at the same time. If a partition moves, or this call is cancelled, `work` gets a planned
+        stop, in which it still owns the partition: see `Held.should_stop`. A loss stops it like the block of a lock.
 
-        Continues through connection loss and session expiry. Raises `ClientClosed` and `NoAuth`."""
+        If `work` returns, the worker keeps the partition. If `work` raises an error, the error is logged, and `work` is
+        called again after a pause. So one bad partition does not stop the other partitions.
+
+        Continues through connection loss and session expiry. Raises `ClientClosed`, `NoAuth`, and `RequestTooLarge` if
+        the list of partitions does not fit into a request."""
 
     def running(self, work: Callable[[Partition[Id]], object]) -> AbstractContextManager[None]:
         """`with partitioner.running(work): …`: call `run` with `work` in the background, and log its errors.
 
-        The end of the scope stops all calls of `work`, waits for them, and leaves the group."""
+        The end of the scope is a planned stop: it leaves the group, and waits for all calls of `work`."""
 
 class Party:
     """A group that clients join and watch; see the module docstring.
@@ -462,6 +494,7 @@ class Queue(Generic[V]):
         max_attempts: int | None = ...,
         retry_delay: float = ...,
     ) -> None: ...
+    @property
     def dead_letters(self) -> Queue[V]:
         """The items that had their last attempt, as a queue without a limit of attempts. See `Item.requeue`."""
 
@@ -489,13 +522,16 @@ class Queue(Generic[V]):
     def run(self, work: Callable[[Item[V]], object]) -> NoReturn:
         """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
 
+        A cancellation is a planned stop: `work` finishes its item, and no further item is taken. If `work` has not
+        ended after the client's `grace_period`, it is cancelled, and the item returns to the queue.
+
         An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
         expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent all takes."""
 
     def running(self, work: Callable[[Item[V]], object]) -> AbstractContextManager[None]:
         """`with queue.running(work): …`: call `run` with `work` in the background, and log its errors.
 
-        The end of the scope stops `work`, and waits for it. The item returns to the queue, unless it was consumed."""
+        The end of the scope is a planned stop: it waits until `work` has finished its item."""
 
     def take(self, *, timeout: float | None = None) -> AbstractContextManager[Item[V]]:
         """`with queue.take() as item: …`: take the first item that is free and due.
@@ -504,6 +540,8 @@ class Queue(Generic[V]):
         call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
         `LockLost` if we no longer hold the item. An item that this client may not read raises `NoAuth`, and counts as
         a failed attempt.
+
+        A planned stop of the client, or of a grant around the call, waits for the body. Later calls get no item.
 
         If the call is just taking an item when its timeout ends, it waits up to one more second for the server."""
 
@@ -814,10 +852,14 @@ class _Lockable(Generic[T]):
     def run(self, work: Callable[[T], R]) -> R:
         """Acquire the grant, call `work` with it, and start again whenever the grant ends. Return the result of `work`.
 
-        `work` is stopped like a `with` block if the grant is lost or given up, or if this call is cancelled. The call
-        continues through connection loss and session expiry. It also starts again if `work` raises these errors,
-        `OperationTimeout`, or `LockLost` of any grant. So `work` must be able to start again at any point, even after
-        it has returned just when the grant was lost.
+        `work` runs in a task of its own. It is stopped like a `with` block if the grant is lost. A cancellation of this
+        call is a planned stop (see `Held.should_stop`), and is raised when `work` has ended.
+
+        The call continues through connection loss and session expiry. It also starts again if `work` raises these
+        errors, `OperationTimeout`, or `LockLost` of any grant. So `work` must be able to start again at any point, even
+        after it has returned just when the grant was lost.
+
+        Work that uses `should_stop`, and returns None after `resign` or `release`, also starts again.
 
         Any other error of `work` is raised after the release. Raises `LockTimeout` and `ClientClosed`."""
 
@@ -825,7 +867,8 @@ class _Lockable(Generic[T]):
         """`with election.running(work): …`: call `run` with `work` in the background, until `work` returns.
 
         The scope begins at once, also without a connection. If `work` raises an error, the error is logged, and this
-        client competes again after a pause. The end of the scope stops `work`, waits for it, and releases the grant."""
+        client competes again after a pause. The end of the scope is a planned stop: it waits for `work`, and releases
+        the grant."""
 
     def __enter__(self) -> T:
         """Acquire the grant for the block. Raises the errors of `acquire`."""

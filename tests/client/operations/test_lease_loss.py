@@ -179,7 +179,7 @@ async def test_uncancelled_code_can_check_or_wait_for_loss() -> None:
             tasks.start_soon(watch_over, left)
             await anyio.sleep(1.0)
 
-    assert [reason for reason, _ in losses] == ["the lease could not be confirmed in time", "it was given up"]
+    assert [reason for reason, _ in losses] == ["the lease could not be confirmed in time", "it was released"]
     assert losses[0][1] == pytest.approx(started + 9.0 * 0.9)
 
 

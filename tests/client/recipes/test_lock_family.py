@@ -143,7 +143,7 @@ async def test_holder_has_the_common_attributes(server: InlineServer, case: Case
             assert held.token == stat.czxid
             assert held.remaining() > 0
             await client.transaction(held.fence()).create("/fenced").commit()
-        assert held.lost == "it was given up"
+        assert held.lost == "it was released"
 
 
 @for_every_lock

@@ -1,5 +1,6 @@
 """Partitions are shared evenly, have one owner, and move only if they must."""
 
+import json
 from collections import Counter
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -7,13 +8,11 @@ from typing import Any
 
 import anyio
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 import coord
 from coord_client import Client, LocalProtocolError
 from coord_client.recipes import Partition, Partitioner
-from coord_client.recipes.partitioner import assign
+from coord_protocol.errors import RequestTooLarge
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import Action, InlineServer
@@ -45,7 +44,7 @@ class Group:
             self.stops += 1
 
     @asynccontextmanager
-    async def worker(self, name: str, partitions: Iterable[int] = range(12)) -> AsyncIterator[Client]:
+    async def worker(self, name: str, partitions: Iterable[Any] = range(12)) -> AsyncIterator[Client]:
         async with (
             client_of(self.server, name=name) as client,
             Partitioner(client, PATH, partitions).running(self.work),
@@ -57,6 +56,16 @@ class Group:
     @property
     def shares(self) -> dict[str, int]:
         return dict(Counter(self.owners.values()))
+
+
+def long_names(prefix: str, count: int) -> list[str]:
+    """Return names of 1,000 characters. A request has room for about 1,045 of them."""
+    return [f"{prefix}{number:0999}" for number in range(count)]
+
+
+def by_worker(**shares: Iterable[int]) -> dict[object, str]:
+    """Return the owner of each partition, as in `Group.owners`."""
+    return {partition: worker for worker, share in shares.items() for partition in share}
 
 
 @pytest.mark.parametrize("extensions", [True, False], ids=["coord", "ZooKeeper"])
@@ -114,7 +123,8 @@ async def test_margin_stops_a_partition_that_much_earlier(autojump_clock: object
 
 async def test_worker_that_is_no_longer_the_first_writes_no_assignment(autojump_clock: object) -> None:
     def remove_the_worker(opcode: OpCode, _: object) -> Action:
-        if opcode == OpCode.MULTI and (workers := server.children(f"{PATH}/workers")) and not removed:
+        workers, lists = server.children(f"{PATH}/workers"), server.children(f"{PATH}/lists")
+        if opcode == OpCode.MULTI and workers and lists and not removed:
             removed.append(workers[0])
             server.remove(f"{PATH}/workers/{workers[0]}")
         elif removed and not assignments:
@@ -130,20 +140,137 @@ async def test_worker_that_is_no_longer_the_first_writes_no_assignment(autojump_
 
 
 @on_both_backends
-async def test_list_of_the_oldest_worker_applies() -> None:
+async def test_each_listed_partition_is_served_by_a_worker_that_lists_it() -> None:
     group = Group(InlineServer())
     async with AsyncExitStack() as old:
         await old.enter_async_context(group.worker("old", range(4)))
-        async with group.worker("new", range(1, 7)):
-            assert group.shares == {"old": 2, "new": 2}
+        async with group.worker("new", range(2, 8)):
+            assert (group.owners, group.stops) == (by_worker(old=range(4), new=range(4, 8)), 0)
 
             await old.aclose()
             await anyio.sleep(1)
+            assert group.owners == by_worker(new=range(2, 8))
 
-            assert group.owners == dict.fromkeys(range(1, 7), "new")
+            async with group.worker("restarted", range(4)):
+                assert group.owners == by_worker(restarted=range(4), new=range(4, 8))
 
 
-@pytest.mark.parametrize("damage", [None, b"[1]", b"\xff", b'{"x": [[]]}', b'{"x": [0, 0]}'])
+async def test_number_and_its_name_are_one_partition(autojump_clock: object) -> None:
+    group = Group(server := InlineServer())
+    async with group.worker("numbers", [1, 2]), group.worker("names", ["1", "2"]):
+        assert group.owners == {1: "numbers", "2": "names"}
+        assert [len(server.children(f"{PATH}/owners/{number}")) for number in (1, 2)] == [1, 1]
+
+
+async def test_worker_ignores_assigned_partitions_that_it_has_not_listed(autojump_clock: object) -> None:
+    group = Group(server := InlineServer())
+    async with group.worker("first", ["a"]), group.worker("second", ["b"]) as client:
+        shares = json.loads((await client.get(f"{PATH}/assignment")).data)
+        server.cut_off.add("first")  # so that it does not correct the assignment
+
+        wrong = {worker: ["b", "unknown", "c/d"] if share == ["b"] else share for worker, share in shares.items()}
+        await client.set(f"{PATH}/assignment", json.dumps(wrong).encode())
+        await anyio.sleep(1)
+
+        assert (group.owners, group.stops) == ({"a": "first", "b": "second"}, 0)
+        server.heal()
+
+
+@pytest.mark.parametrize("extensions", [True, False], ids=["coord", "ZooKeeper"])
+@pytest.mark.parametrize("damage", [None, b"[1]", b"\xff", b"{}", b'["other"]'])
+async def test_damaged_list_is_replaced(damage: bytes | None, autojump_clock: object, *, extensions: bool) -> None:
+    """The worker "b" is cut off during the damage, so that a new first worker reads the damaged list."""
+    group = Group(server := InlineServer(extensions=extensions))
+    async with AsyncExitStack() as first:
+        await first.enter_async_context(group.worker("first", []))
+        async with group.worker("a", range(2)) as client:
+            before = server.children(f"{PATH}/lists")
+            async with group.worker("b", range(2, 4)):
+                (znode,) = (f"{PATH}/lists/{each}" for each in server.children(f"{PATH}/lists") if each not in before)
+                server.cut_off.add("b")
+                await (client.delete(znode) if damage is None else client.set(znode, damage))
+                await first.aclose()
+                await anyio.sleep(1)
+                assert b'"2"' not in (await client.get(f"{PATH}/assignment")).data
+
+                server.heal()
+                await anyio.sleep(20)
+
+                assert group.owners == by_worker(a=range(2), b=range(2, 4))
+                assert len(server.children(f"{PATH}/lists")) == 2
+
+
+async def test_other_znodes_among_the_lists_are_ignored(autojump_clock: object) -> None:
+    group = Group(InlineServer())
+    async with group.worker("a") as client:
+        await client.create(f"{PATH}/lists/copy", b'["0", "1"]')
+        await anyio.sleep(1)
+
+        assert (group.shares, group.stops) == ({"a": 12}, 0)
+
+
+async def test_worker_whose_list_is_too_large_does_not_disturb_the_group(autojump_clock: object) -> None:
+    group = Group(server := InlineServer())
+    async with group.worker("a") as client:
+        with pytest.raises(RequestTooLarge, match=f"{PATH}/lists"):
+            await Partitioner(client, PATH, long_names("x", 1100)).run(group.work)
+        await anyio.sleep(1)
+
+        assert (group.shares, group.stops, len(server.children(f"{PATH}/workers"))) == ({"a": 12}, 0, 1)
+
+
+async def test_assignment_that_is_too_large_is_logged_and_stops_no_partition(
+    autojump_clock: object, caplog: pytest.LogCaptureFixture
+) -> None:
+    group = Group(InlineServer())
+    async with group.worker("a", long_names("x", 12)):
+        async with group.worker("large", long_names("y", 1040)):
+            assert (group.shares, group.stops) == ({"a": 12}, 0)
+            assert caplog.text.count("the workers list too many partitions") == 1
+
+        async with group.worker("b", long_names("x", 12)):
+            assert group.shares == {"a": 6, "b": 6}
+
+
+@pytest.mark.parametrize("stopping", ["a", "b"], ids=["first worker", "other worker"])
+async def test_slow_partition_of_a_stopping_worker_delays_no_other_partition(
+    stopping: str, autojump_clock: object
+) -> None:
+    owners, slow = dict[int, str](), set[int]()
+
+    async def work(partition: Partition[int]) -> None:
+        owners[partition.id] = partition.name
+        try:
+            await anyio.sleep_forever()
+        finally:
+            with anyio.CancelScope(shield=True):
+                await anyio.sleep(3 if partition.id in slow else 0)
+
+    async def serve(name: str) -> None:
+        async with client_of(server, name=name) as client, Partitioner(client, PATH, range(6)).running(work):
+            await stops[name].wait()
+
+    server, stops = InlineServer(), {name: anyio.Event() for name in "ab"}
+    async with anyio.create_task_group() as tasks:
+        for name in stops:
+            tasks.start_soon(serve, name)
+            await anyio.sleep(1)
+        late = next(partition for partition, owner in owners.items() if owner == stopping)
+        slow.add(late)
+
+        stops[stopping].set()
+        await anyio.sleep(1)
+
+        assert [partition for partition, owner in owners.items() if owner == stopping] == [late]
+        assert len(server.children(f"{PATH}/owners/{late}")) == 2, "the next owner waits at the lock"
+        assert len(server.children(f"{PATH}/workers")) == 1
+        await anyio.sleep(3)
+        assert stopping not in owners.values()
+        for stop in stops.values():
+            stop.set()
+
+
+@pytest.mark.parametrize("damage", [None, b"[1]", b"\xff", b'{"x": [[]]}', b'{"x": ["0", "0"]}'])
 async def test_damaged_assignment_is_replaced(damage: bytes | None, autojump_clock: object) -> None:
     group = Group(InlineServer())
     async with group.worker("a") as client, group.worker("b"):
@@ -185,32 +312,40 @@ async def test_invalid_partitions_are_refused(partitions: Any) -> None:
             Partitioner(client, PATH, partitions)
 
 
-@given(st.integers(0, 40), st.lists(st.sets(st.sampled_from("abcdefg"), min_size=1), min_size=1, max_size=6))
-def test_assignments_are_even_and_move_the_fewest_partitions(count: int, groups: list[set[str]]) -> None:
-    old: dict[str, list[int]] = {}
-    for workers in map(sorted, groups):
-        new = assign(range(count), workers, old)
-
-        sizes = sorted(map(len, new.values()), reverse=True)
-        assert sorted(each for share in new.values() for each in share) == list(range(count))
-        assert sizes[0] - sizes[-1] <= 1
-        most_kept = sum(map(min, sizes, sorted((len(old.get(each, ())) for each in workers), reverse=True)))
-        assert sum(len(set(new[each]) & set(old.get(each, ()))) for each in workers) == most_kept
-        assert assign(range(count), workers, new) == new
-        old = new
-
-
 @pytest.mark.slow
 async def test_new_worker_among_a_hundred_interrupts_about_ten_of_a_thousand_partitions(autojump_clock: object) -> None:
     group = Group(InlineServer())
-    async with AsyncExitStack() as stack:
-        for number in range(100):
-            await stack.enter_async_context(group.worker(f"w{number}", range(1000)))
+
+    async def serve(name: str) -> None:
+        async with group.worker(name, range(1000)):
+            await anyio.sleep_forever()
+
+    async with anyio.create_task_group() as tasks:
+        for number in range(100):  # all at once, because each single join or leave moves partitions
+            tasks.start_soon(serve, f"w{number}")
+        await anyio.sleep(2)
         group.stops = 0
 
-        await stack.enter_async_context(group.worker("new", range(1000)))
+        tasks.start_soon(serve, "new")
+        await anyio.sleep(2)
 
-        assert (group.stops, len(group.owners)) == (9, 1000)
+        assert (group.stops, len(group.owners), group.violations) == (9, 1000, [])
+        tasks.cancel_scope.cancel()
+
+
+async def test_history_takes_no_list_for_a_lock() -> None:
+    async def work(partition: Partition[int]) -> None:
+        await partition.wait_for_stop()
+
+    async with coord.simulated() as world:
+        client = await world.connect(name="worker")
+        async with Partitioner(client, PATH, [0]).running(work):
+            await anyio.sleep(1)
+
+        tenures = (await client.history.holders(PATH, recursive=True)).items
+
+        assert {each.path for each in tenures if each.kind == "lock"} == {f"{PATH}/workers", f"{PATH}/owners/0"}
+        assert {each.name for each in tenures} == {"worker"}
 
 
 async def test_worker_with_an_invalid_margin_does_not_join() -> None:

@@ -126,22 +126,6 @@ async def test_running_logs_errors_and_pauses_longer_each_time(
     assert caplog.text.count("KeyError: 'bug'") == len(times)
 
 
-async def test_end_of_the_scope_stops_the_work_as_a_loss_does(autojump_clock: object) -> None:
-    steps = []
-
-    async def work(held: Held) -> None:
-        with anyio.CancelScope(shield=True):  # as during the wait for a thread
-            steps.append(await held.wait_lost())
-
-    server = InlineServer()
-    async with client_of(server) as client:
-        async with client.lock(PATH).running(work):
-            await anyio.sleep(1)
-
-        assert server.children(PATH) == []
-        assert steps == ["it was given up"]
-
-
 @on_asyncio
 async def test_clean_up_gets_time_and_foreign_cancellation_is_an_error() -> None:
     steps = []

@@ -48,7 +48,7 @@ async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
         client.replicated_value("/total", Total) as total,
     ):
         await totals.set("a", Total(1))
-        await Queue(client, "/queue").put(b"")
+        await Queue(client, "/queue").put_all([b"", b""])
         writes: list[Callable[[], Awaitable[object]]] = [
             lambda: totals.update(add(1)),
             lambda: totals.set("a", Total(2)),
@@ -61,16 +61,16 @@ async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
             Queue(client, "/queue").take().__aenter__,
             client.lock("/other").acquire,
         ]
-        async with client.lock("/lock") as held:
+        async with Queue(client, "/queue").take() as item:
             with anyio.CancelScope(shield=True):
-                held.release()
+                item.give_back()
                 with suppress(anyio.get_cancelled_exc_class()):
                     await anyio.sleep(1.0)
                 zxid = server.zxid
                 for write in writes:
                     with pytest.raises(LockLost, match="writes from its `with` block are refused"):
                         await write()
-                assert await client.exists(held.znode)
+                assert await client.exists(item.path)
                 assert await totals.update(lambda draft: draft["a"]) == Total(1)
                 await total.sync()
                 assert server.zxid == zxid

@@ -65,7 +65,7 @@ async def test_clean_up_of_any_grant_runs_until_the_deadline(caplog: pytest.LogC
 
 
 @pytest.mark.parametrize(("margin", "seconds"), [(0, 1), (3, 3)])
-@pytest.mark.parametrize("end", ["deletion", "release", "pause"])
+@pytest.mark.parametrize("end", ["deletion", "pause"])
 @on_asyncio
 async def test_clean_up_gets_its_time_after_an_unforeseen_end(end: str, margin: int, seconds: int) -> None:
     server = InlineServer()
@@ -74,8 +74,6 @@ async def test_clean_up_gets_its_time_after_an_unforeseen_end(end: str, margin: 
             async with client.lock("/lock", margin=margin) as held:
                 if end == "deletion":
                     server.remove(held.znode)
-                elif end == "release":
-                    held.release()
                 else:
                     block(20.0)
                 ended_at = anyio.current_time()
@@ -142,11 +140,13 @@ async def test_overdue_block_is_logged_and_disturbs_no_other_task(caplog: pytest
     created: list[asyncio.Task[Any]] = []
     asyncio.get_running_loop().set_task_factory(factory)
     other = asyncio.create_task(start_tasks())
-    async with client_of(InlineServer()) as client, client.lock("/lock") as held:
-        held.release()
-        while not other.done():
-            with suppress(asyncio.CancelledError):
-                await asyncio.wait([other])
+    server = InlineServer()
+    with pytest.raises(LockLost):  # noqa: PT012
+        async with client_of(server) as client, client.lock("/lock") as held:
+            server.remove(held.znode)
+            while not other.done():
+                with suppress(asyncio.CancelledError):
+                    await asyncio.wait([other])
 
     await other
     assert errors_about("/lock", caplog) == 1

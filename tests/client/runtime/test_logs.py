@@ -29,7 +29,8 @@ async def test_outage_is_logged_without_a_line_for_each_attempt(caplog: pytest.L
 
     expected = [
         rf"INFO connected to \S+: {session}, timeout 10 s",
-        rf"WARNING lost connection of {session}: the server was silent.*",
+        rf"INFO lost connection of {session}: the server was silent.*",
+        r"WARNING no connection for 2 s: last connection: the server was silent.*",
         r"WARNING cannot connect to \S+: the connection failed: no answer in time(\n.*connection refused)?",
         rf"WARNING {session} has expired.*",
         r"WARNING cannot connect to \S+: the session has expired",
@@ -37,6 +38,22 @@ async def test_outage_is_logged_without_a_line_for_each_attempt(caplog: pytest.L
     ]
     assert re.fullmatch("\n".join(expected), "\n".join(lines)), lines
     assert not [line for line in lines_of(caplog)[len(lines) :] if "WARNING" in line]
+
+
+async def test_short_outages_cause_no_warning(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("INFO", "coord_client")
+    async with coord.simulated(seed=1, servers=1) as world:
+        await world.connect()
+        for _ in range(2):
+            world.kill(1)
+            await trio.sleep(0.3)
+            world.start(1)
+            await trio.sleep(5)
+
+    lines = "\n".join(lines_of(caplog))
+    assert lines.count("INFO lost connection") == 2
+    assert "INFO cannot connect" in lines
+    assert "WARNING" not in lines
 
 
 async def test_config_cache_logs_unparsable_version_without_its_data(caplog: pytest.LogCaptureFixture) -> None:

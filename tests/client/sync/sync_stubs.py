@@ -215,10 +215,11 @@ class Stubs:
                 exported = getattr(module, name)
                 if isinstance(exported, type) and _facade.is_of_api(exported):
                     self._add(exported, target, name)
-                elif name != "connect":
+                elif name not in ("connect", "stop_on_signals"):
                     self._by_target[target].import_value(name, module.__name__, name)
-        main.import_value("ScopeEnded", "coord_client.sync._portal", "ScopeEnded")
+        main.import_value("ScopeEnded", "coord_client._runtime.validity", "ScopeEnded")
         main.add(self._connect(main))
+        main.add(self._stop_on_signals(main))
         while self._to_write:
             kind = self._to_write.pop(0)
             target, name = self._names[kind]
@@ -232,6 +233,12 @@ class Stubs:
         made.returns = ast.Name("Client")
         made.decorator_list = []
         made.body = _body(coord_client.sync.connect.__doc__)
+        return made
+
+    def _stop_on_signals(self, main: Stub) -> ast.stmt:
+        source = source_of("coord_client._signals")
+        made = _function(source.declaration("stop_on_signals"), source, main)
+        made.body = _body(coord_client.sync.stop_on_signals.__doc__)
         return made
 
 
@@ -327,6 +334,7 @@ def _type_of_value(value: ast.expr, types: dict[str, ast.expr | None]) -> ast.ex
 def _function(original: Function, source: Source, stub: Stub) -> ast.FunctionDef:
     decorators = [ast.unparse(each) for each in original.decorator_list]
     is_scope = not {"asynccontextmanager", "contextmanager", "scope_function"}.isdisjoint(decorators)
+    decorators = ["property" if each == "cached_property" else each for each in decorators]
     kept = [each for each in decorators if each in {"overload", "property", "staticmethod", "classmethod"}]
     if "overload" in kept:
         stub.import_value("overload", "typing", "overload")

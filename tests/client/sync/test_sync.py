@@ -162,7 +162,7 @@ def test_lost_lock_blocks_client_calls_of_its_thread(client: Client) -> None:
 
     def work() -> None:
         with client.lock("/lock") as held, ThreadPoolExecutor(1) as threads:
-            client.delete(held.znode)
+            threads.submit(client.delete, held.znode).result(WAIT_TIMEOUT)
             threads.submit(send_late, held).result(WAIT_TIMEOUT)
             log.append("computed")
             client.get("/")

@@ -3,12 +3,14 @@
 import sys
 import threading
 import time
+from contextlib import suppress
+from contextvars import Context
 
 import pytest
 
-from coord_client.sync import connect
-from coord_client.sync.recipes import Held, Leadership, Partition, Partitioner
-from tests.waiting import wait_until
+from coord_client.sync import LockLost, WaitTimeout, connect
+from coord_client.sync.recipes import Held, Item, Leadership, Partition, Partitioner, Queue
+from tests.waiting import WAIT_TIMEOUT, wait_until
 
 pytestmark = pytest.mark.e2e
 
@@ -35,7 +37,7 @@ def test_end_of_the_scope_waits_for_the_thread_before_the_release(coord_address:
 
     def work(held: Held) -> None:
         started.set()
-        while not held.lost:  # the caller stops the function, and no call of the client interrupts it
+        while not held.should_stop():
             time.sleep(0.01)
 
     def slow_to_stop(held: Held) -> None:
@@ -87,3 +89,114 @@ def test_threads_of_moved_partitions_end(coord_address: str) -> None:
                 wait_until(lambda: owned == {("a", 0), ("a", 1), ("b", 2), ("b", 3)})
 
         assert owned == set()
+
+
+def test_consumer_keeps_one_thread_until_it_stops(coord_address: str) -> None:
+    threads = list[threading.Thread]()
+    with connect(coord_address) as client:
+        jobs = Queue(client, "/jobs")
+        jobs.put_all([b""] * 20)
+
+        with jobs.running(lambda _: threads.append(threading.current_thread())):
+            wait_until(lambda: not jobs.size())
+
+        assert len(set(threads)) == 1
+        wait_until(lambda: not threads[0].is_alive())
+
+
+@pytest.mark.ci
+def test_planned_stop_interrupts_one_long_wait_and_no_request(coord_address: str) -> None:
+    def follow(held: Held) -> None:
+        with client.watch("/config") as events:
+            try:
+                began.set()
+                is_leaving.wait()
+                time.sleep(0.1)
+                client.transaction(held.fence()).create("/step").commit()
+                next(events)
+            finally:
+                with pytest.raises(WaitTimeout):
+                    events.next(timeout=2.5)
+                client.transaction(held.fence()).create("/saved").commit()
+
+    began, is_leaving = threading.Event(), threading.Event()
+    with connect(coord_address) as client:
+        with client.lock("/lock").running(follow):
+            began.wait()
+            is_leaving.set()
+
+        assert {"step", "saved"} <= set(client.get_children("/"))
+
+
+@pytest.mark.ci
+def test_thread_that_outlasts_the_grace_period_is_abandoned(
+    coord_address: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    def hang(item: Item[bytes]) -> None:
+        began.set()
+        may_end.wait(WAIT_TIMEOUT)
+
+    began, may_end = threading.Event(), threading.Event()
+    with connect(coord_address, grace_period=0.1) as client:
+        jobs = Queue(client, "/jobs")
+        jobs.put(b"")
+        with jobs.running(hang):
+            began.wait()
+        may_end.set()
+
+        with jobs.take(timeout=5) as item:
+            assert item.attempt == 2
+    assert "is abandoned" in caplog.text
+
+
+def test_job_that_closes_its_client_waits_for_the_other_jobs(coord_address: str) -> None:
+    both, closed = threading.Barrier(2), threading.Event()
+
+    def work(item: Item[bytes]) -> None:
+        both.wait(WAIT_TIMEOUT)
+        if item.value == b"close":
+            client.close()
+            closed.set()
+        else:
+            item.wait_for_stop()
+
+    client = connect(coord_address, grace_period=600)
+    jobs = Queue(client, "/jobs")
+    jobs.put_all([b"close", b"other"])
+    with jobs.running(work), jobs.running(work):
+        assert closed.wait(WAIT_TIMEOUT)
+
+    with connect(coord_address) as other:
+        assert Queue(other, "/jobs").size() == 1
+
+
+def test_job_cannot_write_after_the_loss_of_a_lock_around_its_consumer(coord_address: str) -> None:
+    began, ended = threading.Event(), threading.Event()
+
+    def work(_: Item[bytes]) -> None:
+        began.set()
+        try:
+            wait_until(lambda: Context().run(getattr, held, "lost"))
+            client.create("/late")
+        finally:
+            ended.set()
+
+    with connect(coord_address) as client:
+        Queue(client, "/jobs").put(b"")
+        with suppress(LockLost), client.lock("/lock") as held, Queue(client, "/jobs").running(work):
+            began.wait(WAIT_TIMEOUT)
+            Context().run(client.delete, held.znode)
+            ended.wait(WAIT_TIMEOUT)
+
+        assert not client.exists("/late")
+        assert Queue(client, "/jobs").size() == 1
+
+
+def test_job_that_only_returns_a_coroutine_is_not_consumed(coord_address: str) -> None:
+    async def send(item: Item[bytes]) -> None: ...
+
+    with connect(coord_address) as client:
+        jobs = Queue(client, "/jobs", max_attempts=1)
+        jobs.put(b"")
+        with jobs.running(lambda item: send(item)), jobs.dead_letters.take(timeout=10) as dead:  # noqa: PLW0108
+            assert "has returned a coroutine" in str(dead.last_error)

@@ -1,15 +1,18 @@
-"""Run a function in the background while a scope is open."""
+"""Functions that run in other tasks than their callers: the tasks of recipes, and the loops of `run` and `running`."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
+from typing import TypeVar
 
 import anyio
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.misuse import checked_scope
-from coord_client._runtime.supervision import keep_running
+from coord_client._runtime.supervision import Runner, keep_running
 from coord_protocol.errors import ClientClosed
+
+T = TypeVar("T")
 
 
 @asynccontextmanager
@@ -40,9 +43,37 @@ async def running(client: BaseClient, work: Callable[[], Awaitable[None]]) -> As
             await ended.wait()
 
 
+async def in_foreground(client: BaseClient, path: str, loop: Callable[[Runner], Awaitable[T]]) -> T:
+    """Carry out a recipe's method `run`. If the whole client stops, raise `ClientClosed` once it is closed."""
+    client.session.require_own_loop()
+    if (result := await Runner(path, client.session.stop).supervise(loop)) is not None:
+        return result.value
+    with client.session.states.until_closed(), client.session.stop.waiting_for_work():
+        await anyio.sleep_forever()
+    raise AssertionError("only an exception ends the wait")
+
+
 def in_background(
-    client: BaseClient, path: str, function: Callable[[], Awaitable[object]]
+    client: BaseClient, path: str, loop: Callable[[Runner], Awaitable[object]]
 ) -> AbstractAsyncContextManager[None]:
-    """Return the scope of a recipe's method `running`. It calls `function` again after each error."""
-    supervised = partial(keep_running, path, function, lambda: client.session.is_closed)
-    return checked_scope("running", running(client, supervised))
+    """Return the scope of a recipe's method `running`. It calls `loop` again after each error."""
+
+    async def repeat(runner: Runner) -> None:
+        await keep_running(path, partial(loop, runner), lambda: runner.is_stopping)
+
+    async def run(runner: Runner) -> None:
+        with suppress(anyio.get_cancelled_exc_class()):  # asyncio's cancellation would end all tasks of the client
+            await runner.run(repeat)
+
+    @asynccontextmanager
+    async def scope() -> AsyncIterator[None]:
+        if client.session.is_closed:
+            raise ClientClosed(definite=True)
+        runner = Runner(path, client.session.stop)
+        client.session.start_soon(run, runner)
+        try:
+            yield
+        finally:
+            await runner.stop_and_wait()
+
+    return checked_scope("running", scope())

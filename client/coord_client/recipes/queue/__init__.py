@@ -14,9 +14,9 @@ last attempt. No two consumers hold an item at the same time. The body is cancel
 before our session can have expired, or when another client deletes our claim. Writes to znodes happen exactly once if
 they are in the same transaction as the deletion of the item: `await item.consume(Set(…), …)`.
 
-Attempts: each take counts as an attempt, also if its consumer dies. Only a take that ends before its body does not
-count. After a failed attempt, the item is not due for a growing delay, and other items are taken meanwhile. After the
-last attempt, the item moves to the dead letters, with its last error.
+Attempts: each take counts as an attempt, also if its consumer dies. Only a take that ends before its body, or that is
+given back in a planned stop, does not count. After a failed attempt, the item is not due for a growing delay, and other
+items are taken meanwhile. After the last attempt, the item moves to the dead letters, with its last error.
 
 Failing consumers: if different items fail in a row, the cause may be the consumer. So a `Queue` object then pauses
 before its next take, and healthy consumers get the items. It pauses only briefly for items that have no attempt yet.

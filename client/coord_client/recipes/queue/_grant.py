@@ -6,6 +6,7 @@ from typing import Final
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, Op, commit
+from coord_client._runtime.life_cycle import Phase
 from coord_client._runtime.validity import ValidityScope, least_margin
 from coord_client._session.watches import WatchEvent
 from coord_client.recipes.queue._claims import ItemClaim, settlement
@@ -32,7 +33,10 @@ class ItemState(Enum):
     """The item has left its directory."""
 
     GIVEN_BACK = auto()
-    """The body is cancelled, and its end returns the item to the queue."""
+    """The body is cancelled, and its end returns the item to the queue as after a failed attempt."""
+
+    HANDED_OVER = auto()
+    """The item is given back in a planned stop. The attempt does not count, as the item has not failed."""
 
 
 class ItemGrant:
@@ -44,19 +48,19 @@ class ItemGrant:
         self._client = client
         self._item = parent_of(claim.path)
         session = client.session
-        self.validity = ValidityScope(self._item, session.deadline, margin=least_margin(session.timeout))
+        self.validity = ValidityScope(self._item, session.deadline, margin=least_margin(session.timeout), is_job=True)
         claim.change.add_callback(self._on_claim_changed)
 
     @property
     def is_over(self) -> bool:
-        return self.state in (ItemState.SETTLED, ItemState.GIVEN_BACK)
+        return self.state in (ItemState.SETTLED, ItemState.GIVEN_BACK, ItemState.HANDED_OVER)
 
     def give_back(self) -> None:
         self._client.session.require_own_loop()
-        if not self.validity.is_given_up:
+        if self.validity.phase is not Phase.RELEASED:
             if self.state is not ItemState.SETTLED:
-                self.state = ItemState.GIVEN_BACK
-            self.validity.give_up()
+                self.state = ItemState.HANDED_OVER if self.validity.phase is Phase.STOPPING else ItemState.GIVEN_BACK
+            self.validity.release()
 
     async def settle(self, how: Settlement, operations: Sequence[Op]) -> None:
         """Remove the item from its directory, in one transaction with `operations`: see `Item.consume`."""

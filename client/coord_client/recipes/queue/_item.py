@@ -53,9 +53,24 @@ class Item(Generic[V]):
         return self._grant.is_over
 
     def check(self) -> None:
-        """Raise `LockLost` if work on the item must stop. Use it in code that cancellation does not reach."""
+        """Raise `LockLost` if we no longer hold the item. Use it in code that cancellation does not reach."""
         if (reason := self._grant.validity.ended) is not None:
             raise self._grant.loss_error(reason)
+
+    def should_stop(self) -> bool:
+        """Return whether a planned stop has begun, or we no longer hold the item.
+
+        A planned stop interrupts no job, and waits for the client's `grace_period`. A job that would take longer can
+        save its progress and call `give_back`. A job that returns counts as finished, and its item is consumed.
+        """
+        return self._grant.validity.should_stop()
+
+    async def wait_for_stop(self, timeout: float | None = None) -> None:
+        """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
+        await self._grant.validity.wait_for_stop(timeout)
+
+    def __repr__(self) -> str:
+        return f"<{self.path}, attempt {self.attempt}>"
 
     def fence(self) -> Check:
         """Return a check that fails if we no longer hold the item; see `Held.fence`."""
@@ -77,8 +92,9 @@ class Item(Generic[V]):
         await self._grant.settle(Settlement.TO_ITEMS, [])
 
     def give_back(self) -> None:
-        """Return the item to the queue: the body is cancelled, and then the item is free. See `Held.release`.
+        """Return the item to the queue: the body is cancelled, and then the item is free.
 
-        The take counts like a failed attempt. After the end of the body, the call does nothing.
+        The take counts like a failed attempt, except in a planned stop. After the end of the body, the call does
+        nothing.
         """
         self._grant.give_back()

@@ -9,22 +9,18 @@ from traceback import format_exception_only
 from typing import Any, Final, Generic, NoReturn, TypeVar, overload
 
 import anyio
+import anyio.lowlevel
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, commit, fencing
-from coord_client._runtime.blocks import SHORTEST_CLEAN_UP, ended_block, guarded
+from coord_client._runtime.blocks import SHORTEST_CLEAN_UP, current_blocks, ended_block, guarded
+from coord_client._runtime.event_loop import is_cancelled_by_asyncio
 from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY, retry_forever
-from coord_client._runtime.supervision import (
-    is_own_cancellation,
-    pause_if_interrupted,
-    require_async,
-    run_in_block,
-    takes_work,
-)
+from coord_client._runtime.supervision import Runner, is_own_cancellation, require_async, takes_work
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
-from coord_client.recipes._common.background import in_background
+from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.codec import BYTES, Codec
 from coord_client.recipes.queue._claims import Claims, ItemClaim
@@ -152,42 +148,23 @@ class Queue(Generic[V]):
     async def run(self, work: Callable[[Item[V]], Awaitable[object]]) -> NoReturn:
         """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
 
+        A cancellation is a planned stop: `work` finishes its item, and no further item is taken. If `work` has not
+        ended after the client's `grace_period`, it is cancelled, and the item returns to the queue.
+
         An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
         expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent all takes.
         """
         require_async(self.path, work)
-        taken: list[Item[V]] = []
-
-        async def note_and_work(item: Item[V]) -> None:
-            taken.append(item)
-            await work(item)
-
-        while True:
-            taken.clear()
-            try:
-                await run_in_block(self.take(), note_and_work, Item.give_back)
-            except (Exception, anyio.get_cancelled_exc_class()) as error:
-                if is_own_cancellation(error):
-                    raise
-                if await pause_if_interrupted(self.path, error):
-                    continue
-                if self._client.session.is_closed or ended_block() is not None:
-                    raise
-                if taken:
-                    log.exception("%s: attempt %d has failed", taken[0].path, taken[0].attempt)
-                elif isinstance(error, NoAuth) and parent_of(error.path) == self._claims.directory:
-                    log.error("%s", error)
-                else:
-                    raise
+        await in_foreground(self._client, self.path, partial(self._consume, work))
 
     @takes_work
     def running(self, work: Callable[[Item[V]], Awaitable[object]]) -> AbstractAsyncContextManager[None]:
         """`async with queue.running(work): …`: call `run` with `work` in the background, and log its errors.
 
-        The end of the scope stops `work`, and waits for it. The item returns to the queue, unless it was consumed.
+        The end of the scope is a planned stop: it waits until `work` has finished its item.
         """
         require_async(self.path, work)
-        return in_background(self._client, self.path, partial(self.run, work))
+        return in_background(self._client, self.path, partial(self._consume, work))
 
     @scope_function
     async def take(self, *, timeout: float | None = None) -> AsyncIterator[Item[V]]:
@@ -198,32 +175,65 @@ class Queue(Generic[V]):
         `LockLost` if we no longer hold the item. An item that this client may not read raises `NoAuth`, and counts as
         a failed attempt.
 
+        A planned stop of the client, or of a grant around the call, waits for the body. Later calls get no item.
+
         If the call is just taking an item when its timeout ends, it waits up to one more second for the server.
         """
         claim = await self._next_claim(timeout)
-        grant = ItemGrant(self._client, claim)
+        session, grant = self._client.session, ItemGrant(self._client, claim)
         item = Item(grant, self._codec)
         validity, verdict = grant.validity, Verdict(Settlement.UNDO)
         try:
-            with self._client.session.lifetime.guarding(validity, claim.session_id), guarded(validity):
-                verdict = self._policy.verdict(item.attempt, "")
-                try:
-                    yield item
-                except Exception as error:
-                    if validity.ended is None and not item.is_over:
-                        verdict = self._on_failure(claim, error)
-                    raise
-            if grant.state is ItemState.GIVEN_BACK:
-                verdict = self._on_failure(claim, None)
-            elif not item.is_over:
-                await item.consume()
+            await anyio.lowlevel.checkpoint_if_cancelled()  # a cancellation before the body costs no attempt
+            with session.stop.following(validity):
+                with session.lifetime.guarding(validity, claim.session_id), guarded(validity):
+                    verdict = self._policy.verdict(item.attempt, "")
+                    try:
+                        yield item
+                    except Exception as error:
+                        if validity.ended is None and not item.is_over:
+                            verdict = self._on_failure(claim, error)
+                        raise
+                if grant.state is ItemState.GIVEN_BACK:
+                    verdict = self._on_failure(claim, None)
+                elif grant.state is ItemState.HANDED_OVER:
+                    verdict = Verdict(Settlement.UNDO)
+                elif session.stop.are_all_tasks_cancelled and is_cancelled_by_asyncio():
+                    raise anyio.get_cancelled_exc_class()  # the body has swallowed it, and so is not finished
+                elif not item.is_over:
+                    await item.consume()
         finally:
-            validity.give_up()
+            validity.release()
             claim.change.cancel()
             if grant.state is ItemState.SETTLED:
                 self._health.on_success()
             else:
                 await clean_up(self._client, partial(self._return, claim, verdict))
+
+    async def _consume(self, work: Callable[[Item[V]], Awaitable[object]], runner: Runner) -> NoReturn:
+        taken: list[Item[V]] = []
+
+        async def note_and_work(item: Item[V]) -> None:
+            taken.append(item)
+            await work(item)
+
+        while True:
+            taken.clear()
+            try:
+                await runner.call(self.take, note_and_work)
+            except (Exception, anyio.get_cancelled_exc_class()) as error:
+                if is_own_cancellation(error):
+                    raise
+                if await runner.pause_after_loss(error):
+                    continue
+                if self._client.session.is_closed or ended_block() is not None:
+                    raise
+                if taken:
+                    log.exception("%s: attempt %d has failed", taken[0].path, taken[0].attempt)
+                elif isinstance(error, NoAuth) and parent_of(error.path) == self._claims.directory:
+                    log.error("%s", error)
+                else:
+                    raise
 
     async def _next_claim(self, timeout: float | None) -> ItemClaim:
         """Claim an item that this client can read, and that has an attempt left. Raises `WaitTimeout` and `NoAuth`."""
@@ -231,8 +241,14 @@ class Queue(Generic[V]):
         end_of_wait = now + seconds
         end_of_reply = end_of_wait + (REPLY_TIMEOUT - SHORTEST_CLEAN_UP if timeout else 0)
         find = partial(retry_forever, partial(self._claim_after_pause, end_of_wait))
-        with anyio.CancelScope(deadline=end_of_reply):
+        with anyio.CancelScope(deadline=end_of_reply), self._client.session.stop.waiting_for_work():
             while claim := await (self._claim_now() if timeout == 0 else find()):
+                if not self._client.session.stop.admits_job(current_blocks()):
+                    claim.change.cancel()
+                    await clean_up(self._client, partial(self._return, claim, Verdict(Settlement.UNDO)))
+                    with self._client.session.states.until_closed():
+                        await anyio.sleep_until(now if timeout == 0 else end_of_wait)
+                    break
                 if self._policy.is_exhausted_by(claim.attempt - 1):
                     claim.change.cancel()
                     await clean_up(self._client, partial(self._return, claim, Verdict(Settlement.TO_DEAD)))

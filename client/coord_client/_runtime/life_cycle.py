@@ -1,0 +1,94 @@
+"""The life cycle of a grant: a lock, a permit, a leadership, a partition, a job or a lease. No I/O.
+
+    HELD ──► STOPPING ──► RELEASED      the work has ended, and the holder frees the grant
+      │         │
+      └─────────┴───────► LOST          another client may get the grant, so the work must stop at once
+
+A *planned stop*, as in a deployment, leads to STOPPING. The grant stays valid there, so that the work can finish a step
+and save its state. A grace period bounds that time. Kafka's consumers distinguish revoked from lost partitions in the
+same way (KIP-429). A grant that is released without a planned stop skips STOPPING.
+"""
+
+from dataclasses import dataclass
+from enum import Enum, auto
+from math import inf
+from typing import Final
+
+_WAS_RELEASED: Final = "it was released"
+_GRACE_IS_OVER: Final = (
+    "the work has not ended within the grace period, and may be repeated; "
+    "end the work when should_stop() is true, or raise the grace_period of connect"
+)
+
+
+class Phase(Enum):
+    """Phase of a grant; see the module's docstring. RELEASED and LOST are final."""
+
+    HELD = auto()
+    STOPPING = auto()
+    RELEASED = auto()
+    LOST = auto()
+
+
+@dataclass(slots=True)
+class LifeCycle:
+    """Decides the phase of one grant. A time that has passed counts as a loss, even if no timer has reported it.
+
+    >>> life = LifeCycle(confirmed_until=10, unconfirmed="no answer")
+    >>> life.stop(grace_ends_at=8)
+    >>> life.phase(now=7).name, life.phase(now=8).name
+    ('STOPPING', 'LOST')
+    """
+
+    confirmed_until: float
+    """Time at which the grant is lost, unless a server confirms it before."""
+    unconfirmed: str
+    """Reason for that loss."""
+    grace_ends_at: float = inf
+    """Time at which a planned stop becomes a loss; inf without a planned stop."""
+    _end: tuple[Phase, str] | None = None
+    """Final phase and its reason, if they are recorded."""
+
+    @property
+    def lost_at(self) -> float:
+        """Time at which the grant is lost if nothing else happens."""
+        return min(self.confirmed_until, self.grace_ends_at)
+
+    def phase(self, now: float) -> Phase:
+        if end := self._end_at(now):
+            return end[0]
+        return Phase.HELD if self.grace_ends_at == inf else Phase.STOPPING
+
+    def reason(self, now: float) -> str | None:
+        """Return why the grant has ended; None while it is valid."""
+        end = self._end_at(now)
+        return end[1] if end else None
+
+    def confirm(self, until: float, now: float) -> None:
+        """Extend the grant. A late confirmation does not undo a loss, as the work may have been cancelled by then."""
+        self._end = self._end_at(now)
+        if self._end is None:
+            self.confirmed_until = until
+
+    def stop(self, grace_ends_at: float) -> None:
+        """Begin a planned stop. A further call can only shorten the grace period."""
+        self.grace_ends_at = min(self.grace_ends_at, grace_ends_at)
+
+    def release(self, now: float) -> None:
+        self._end = self._end_at(now) or (Phase.RELEASED, _WAS_RELEASED)
+
+    def lose(self, reason: str, now: float) -> None:
+        """Record a loss. A time that has passed counts as an earlier reason, and the first reason is kept.
+
+        After a pause of this process, the consequences of an expiry, such as a deleted znode, may be reported first.
+        """
+        self._end = self._end_at(now) or (Phase.LOST, reason)
+
+    def time_out(self) -> None:
+        """Record that `lost_at` has come. asyncio may run a timer shortly before its time."""
+        self._end = self._end_at(self.lost_at)
+
+    def _end_at(self, now: float) -> tuple[Phase, str] | None:
+        if self._end is None and now >= self.lost_at:
+            return Phase.LOST, _GRACE_IS_OVER if self.grace_ends_at < self.confirmed_until else self.unconfirmed
+        return self._end

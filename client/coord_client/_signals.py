@@ -1,0 +1,140 @@
+"""`stop_on_signals`: turn SIGTERM and Ctrl-C into a planned stop. `coord_client.sync._signals` uses it for threads."""
+
+import asyncio
+import os
+import signal
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from functools import partial
+
+import anyio
+
+from coord_client._client import Client
+from coord_client._runtime.cancellation import NEVER
+from coord_client._runtime.event_loop import running_trio
+from coord_client._runtime.life_cycle import Phase
+from coord_client._runtime.logs import log
+from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.validity import ValidityScope
+from coord_protocol.arguments import require_type
+from coord_protocol.errors import LocalProtocolError
+
+
+@scope_function
+async def stop_on_signals(client: Client, *others: Client) -> AsyncIterator[None]:
+    """`async with connect(…) as client, stop_on_signals(client): …`: end the block at SIGTERM or Ctrl-C.
+
+    The signal begins a planned stop of `client` and of the `others`. The functions of all calls of `run` and `running`
+    stop at the same time, and no queue gives out a further item. The client waits for its open jobs, and for all work
+    that uses `should_stop`. Then the block is interrupted as by Ctrl-C, and the `with` statement ends without an error.
+
+    The clients' `grace_period` bounds the stop. After it, the grants are lost, and the block is interrupted again. A
+    second Ctrl-C ends that period, and a second SIGTERM does nothing.
+
+    The scope replaces the handlers of both signals, and restores them at its end. Do not use it under a server that
+    handles signals itself, such as uvicorn. Raises `LocalProtocolError` outside of the main thread.
+    """
+    block = ValidityScope("stop_on_signals", anyio.current_time() + NEVER)  # stops like the block of a grant
+
+    def interrupt() -> None:
+        if block.phase is Phase.HELD:
+            block.stop(NEVER)
+        else:
+            block.end("the grace period is over")
+
+    shutdown = Shutdown([client, *others], interrupt)
+    with block.cancelling(), closing(shutdown), handling_signals(_in_task(shutdown.on_signal)):
+        yield
+
+
+class Shutdown:
+    """The planned stop of some clients after a signal. It runs in their event loop.
+
+    It calls `interrupt` when their work has ended. The block may swallow that interruption, or hang in its clean-up. So
+    the end of the grace period, and each further Ctrl-C, call `interrupt` again.
+    """
+
+    def __init__(self, clients: Sequence[Client], interrupt: Callable[[], object]) -> None:
+        for client in clients:
+            require_type("client", client, Client)
+            client.session.require_own_loop()
+        self._sessions = [client.session for client in clients]
+        self._interrupt: Callable[[], object] | None = interrupt
+        self._is_begun = False
+        self._has_interrupted = False
+
+    def close(self) -> None:
+        """Record that the block has ended, and needs no interruption."""
+        self._interrupt = None
+
+    def on_signal(self, number: signal.Signals) -> None:
+        if not self._is_begun:
+            self._is_begun = True
+            log.info("%s: stopping", number.name)
+            self._begin()
+        elif number is signal.SIGINT:
+            for session in self._sessions:
+                for grant in session.stop.grants:
+                    grant.stop(grace_period=0)
+            if self._has_interrupted:
+                self._interrupt_block()
+
+    def _begin(self) -> None:
+        stops = [session.stop for session in self._sessions]
+        for stop in stops:
+            stop.begin()
+        grants = [each for stop in stops for each in stop.grants if each.handles_stop and each.phase is Phase.STOPPING]
+        ends_at = anyio.current_time() + max(stop.longest_time for stop in stops)
+
+        async def interrupt_after_work() -> None:
+            try:
+                for grant in grants:
+                    await grant.wait_ended()
+            finally:  # also if the client is closed meanwhile
+                self._interrupt_block()
+            await anyio.sleep_until(ends_at)
+            self._interrupt_block()
+
+        if waiter := next((session for session in self._sessions if not session.is_closed), None):
+            waiter.start_soon(interrupt_after_work)
+        else:
+            self._interrupt_block()
+
+    def _interrupt_block(self) -> None:
+        self._has_interrupted = True
+        if self._interrupt is not None:
+            self._interrupt()
+
+
+@contextmanager
+def handling_signals(handle: Callable[[signal.Signals], object]) -> Iterator[None]:
+    """Within the `with` block, call `handle` for SIGTERM and SIGINT. It runs in the main thread, at any point."""
+    if threading.current_thread() is not threading.main_thread():
+        raise LocalProtocolError("only the main thread gets signals; use stop_on_signals in the main thread")
+    process = os.getpid()
+
+    def on_signal(number: int, _: object) -> None:
+        if os.getpid() == process:
+            handle(signal.Signals(number))
+        else:  # a forked child has inherited this handler, and its parent must be able to terminate it
+            restoring.close()
+            signal.raise_signal(number)
+
+    with ExitStack() as restoring:
+        for number in (signal.SIGTERM, signal.SIGINT):
+            previous = signal.signal(number, on_signal)
+            restoring.callback(signal.signal, number, signal.SIG_DFL if previous is None else previous)
+        yield
+
+
+def _in_task(handle: Callable[[signal.Signals], None]) -> Callable[[signal.Signals], object]:
+    """Return a function that a signal handler may call. It runs `handle` in a task of the current event loop."""
+    if trio := running_trio():
+        return partial(trio.lowlevel.current_trio_token().run_sync_soon, handle)
+    loop = asyncio.get_running_loop()
+
+    async def call(number: signal.Signals) -> None:  # not a callback, as anyio needs a task to detect the loop
+        handle(number)
+
+    return lambda number: asyncio.run_coroutine_threadsafe(call(number), loop)

@@ -1,0 +1,405 @@
+"""Details of planned stops, in virtual time. `tests/client/test_planned_stops.py` has the table of all grants."""
+
+import asyncio
+import time
+from contextlib import AsyncExitStack, suppress
+from functools import partial
+
+import anyio
+import pytest
+
+from coord_client import Client, ClientClosed, LocalProtocolError, LockLost, SessionState, WaitTimeout, connect
+from coord_client.recipes import Held, Item, Leadership, Partition, Partitioner, Queue
+from coord_protocol.requests import OpCode
+from tests.client.backends import on_asyncio, on_both_backends
+from tests.client.inline_server import Action, InlineServer, Once
+from tests.client.opening import client_of
+from tests.waiting import until
+
+
+async def take_seconds(done: list[bytes], item: Item[bytes]) -> None:
+    await anyio.sleep(float(item.value))
+    done.append(item.value)
+
+
+@on_both_backends
+async def test_consumer_finishes_its_job_and_takes_no_further_job() -> None:
+    done = list[bytes]()
+    async with client_of(InlineServer()) as client:
+        jobs = Queue(client, "/jobs")
+        await jobs.put_all([b"20", b"1"])
+
+        async with jobs.running(partial(take_seconds, done)):
+            await anyio.sleep(1)
+
+        assert done == [b"20"]
+        async with jobs.take(timeout=0) as item:
+            assert (item.value, item.attempt) == (b"1", 1)
+        assert await jobs.size() == 0
+
+
+@on_both_backends
+async def test_default_grace_period_ends_the_worker_within_30_seconds() -> None:
+    """Kubernetes kills the process after 30 s. The job ignores its cancellation once, as a slow clean-up would."""
+
+    async def hang(_: Item[bytes]) -> None:
+        try:
+            await anyio.sleep(3600)
+        finally:
+            await anyio.sleep(3600)
+
+    server = InlineServer()
+    async with client_of(server) as client:
+        await Queue(client, "/jobs").put(b"")
+        async with Queue(client, "/jobs").running(hang):
+            await anyio.sleep(1)
+            stopped_at = anyio.current_time()
+
+    assert 25 <= anyio.current_time() - stopped_at < 27
+    async with client_of(server) as client, Queue(client, "/jobs").take(timeout=0) as item:
+        assert item.attempt == 2
+
+
+@on_both_backends
+async def test_closing_the_client_stops_all_consumers_at_the_same_time() -> None:
+    server, done = InlineServer(), list[bytes]()
+    async with AsyncExitStack() as never_left, client_of(server) as client:
+        await Queue(client, "/jobs").put_all([b"10"] * 5)
+        for _ in range(3):
+            await never_left.enter_async_context(Queue(client, "/jobs").running(partial(take_seconds, done)))
+        await anyio.sleep(1)
+
+    assert len(done) == 3
+    assert len(server.children("/jobs/items")) == 2
+    assert not server.sessions
+
+
+@on_both_backends
+async def test_run_raises_when_its_client_is_closed() -> None:
+    async def consume() -> None:
+        with pytest.raises(ClientClosed):
+            await jobs.run(partial(take_seconds, done))
+
+    done = list[bytes]()
+    async with anyio.create_task_group() as tasks, client_of(InlineServer()) as client:
+        jobs = Queue(client, "/jobs")
+        await jobs.put(b"5")
+        tasks.start_soon(consume)
+        await anyio.sleep(1)
+
+    assert done == [b"5"]
+
+
+@on_both_backends
+async def test_job_can_use_run_and_take_while_its_client_stops() -> None:
+    async def step(_: Held) -> None:
+        await anyio.sleep(3)
+        steps.append("locked")
+
+    async def job(_: Item[bytes]) -> None:
+        await client.lock("/lock").run(step)
+        await client.lock("/lock").run(step)
+        async with Queue(client, "/parts").take(timeout=1):
+            steps.append("taken")
+
+    steps = list[str]()
+    async with AsyncExitStack() as never_left, client_of(InlineServer()) as client:
+        await Queue(client, "/jobs").put(b"")
+        await Queue(client, "/parts").put(b"")
+        await never_left.enter_async_context(Queue(client, "/jobs").running(job))
+        await anyio.sleep(1)
+
+    assert steps == ["locked", "locked", "taken"]
+
+
+@pytest.mark.parametrize("is_stopping", [False, True])
+@pytest.mark.parametrize("method", ["run", "running"])
+def test_loss_of_an_outer_grant_leaves_a_job_no_grace_period(method: str, is_stopping: bool) -> None:
+    async def lead(client: Client, jobs: Queue[bytes], terms: list[Leadership]) -> None:
+        with pytest.raises(LockLost):  # noqa: PT012
+            async with client.election("/leader") as leadership:
+                terms.append(leadership)
+                if method == "run":
+                    await jobs.run(partial(take_seconds, []))
+                async with jobs.running(partial(take_seconds, [])):
+                    await anyio.sleep_forever()
+
+    async def main() -> None:
+        server, terms = InlineServer(), list[Leadership]()
+        async with client_of(server) as client:
+            jobs = Queue(client, "/jobs")
+            await jobs.put(b"20")
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(lead, client, jobs, terms)
+                await anyio.sleep(1)
+                if is_stopping:
+                    terms[0].resign()
+                    await anyio.sleep(1)
+                server.remove(terms[0].znode)
+                lost_at = anyio.current_time()
+
+            assert anyio.current_time() == pytest.approx(lost_at, abs=0.1)
+            assert await jobs.size() == 1
+
+    for backend in ("trio", "asyncio"):
+        on_both_backends(main)(backend)
+
+
+@on_both_backends
+async def test_stop_of_a_leader_waits_for_the_items_that_it_has_taken() -> None:
+    async def consume() -> None:
+        while True:
+            async with jobs.take() as item:
+                await take_seconds(done, item)
+                seen.append(item.should_stop())
+
+    async def lead(_: Leadership) -> None:
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(consume)
+            tasks.start_soon(consume)
+
+    done, seen = list[bytes](), list[bool]()
+    async with client_of(InlineServer()) as client:
+        jobs = Queue(client, "/jobs")
+        await jobs.put_all([b"3", b"5", b"7"])
+
+        async with client.election("/leader").running(lead):
+            await anyio.sleep(1)
+
+        assert (done, seen) == ([b"3", b"5"], [True, True])
+        async with jobs.take(timeout=0) as item:
+            assert (item.value, item.attempt) == (b"7", 1)
+
+
+@on_asyncio
+async def test_job_that_has_handled_the_error_of_a_task_group_is_finished() -> None:
+    """Before Python 3.13, the task then counts as cancelled."""
+
+    async def fail() -> None:
+        raise KeyError("handled")
+
+    async def job(_: Item[bytes]) -> None:
+        with suppress(ExceptionGroup):
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(fail())
+        await asyncio.sleep(2)
+
+    async with client_of(InlineServer()) as client:
+        jobs = Queue(client, "/jobs")
+        await jobs.put_all([b"", b""])
+        with suppress(TimeoutError):
+            await asyncio.wait_for(jobs.run(job), 3)
+
+        assert await jobs.size() == 0
+
+
+@on_both_backends
+async def test_result_of_work_that_has_released_its_lock_is_returned() -> None:
+    async def work(held: Held) -> int:
+        held.should_stop()
+        held.release()
+        return 7
+
+    async with client_of(InlineServer()) as client:
+        with anyio.fail_after(1):
+            assert await client.lock("/lock").run(work) == 7
+
+
+@on_both_backends
+async def test_long_job_gives_its_item_back_when_it_should_stop() -> None:
+    async def export(item: Item[bytes]) -> None:
+        while not item.should_stop():
+            await anyio.sleep(1)
+        await client.transaction(item.fence()).create("/progress").commit()
+        item.give_back()
+
+    async with client_of(InlineServer()) as client:
+        jobs = Queue(client, "/jobs")
+        await jobs.put(b"")
+        async with jobs.running(export):
+            await anyio.sleep(100)
+
+        assert await client.exists("/progress")
+        async with jobs.take(timeout=0) as item:
+            assert item.attempt == 1
+
+
+@on_both_backends
+async def test_work_that_asks_finishes_its_step_and_keeps_a_valid_grant() -> None:
+    async def consume(partition: Partition[int]) -> None:
+        while not partition.should_stop():
+            await anyio.sleep(7)
+            steps.append("record")
+            await partition.sleep(600)
+        partition.check()
+        assert partition.lost is None
+        steps.append(round(partition.remaining()))
+
+    steps = list[object]()
+    async with client_of(InlineServer(), timeout=60) as client, Partitioner(client, "/group", [0]).running(consume):
+        await anyio.sleep(2)
+
+    assert steps == ["record", 20]
+
+
+@on_both_backends
+async def test_function_that_ends_for_a_resignation_competes_again() -> None:
+    async def lead(leadership: Leadership) -> str | None:
+        terms.append(leadership)
+        if len(terms) == 1:
+            with pytest.raises(WaitTimeout):
+                await leadership.wait_for_stop(timeout=1)
+            leadership.resign()
+            await leadership.wait_for_stop()
+            return None
+        return f"term {len(terms)}"
+
+    terms = list[Leadership]()
+    async with client_of(InlineServer()) as client:
+        assert await client.election("/leader").run(lead) == "term 2"
+
+
+@on_asyncio
+async def test_partition_that_fails_in_its_stop_is_not_started_again(caplog: pytest.LogCaptureFixture) -> None:
+    async def fail(partition: Partition[int]) -> None:
+        calls.append(partition.id)
+        if partition.id == 0:
+            await partition.wait_for_stop()
+        partition.should_stop()
+        raise KeyError("bug")
+
+    calls = list[int]()
+    async with client_of(InlineServer()) as client:
+        async with Partitioner(client, "/group", [0, 1]).running(fail):
+            await anyio.sleep(0.5)  # partition 1 is in the pause after its error
+            stopped_at = anyio.current_time()
+
+        assert anyio.current_time() == pytest.approx(stopped_at, abs=0.01)
+    assert sorted(calls) == [0, 1]
+    assert caplog.text.count("has failed during its stop") == 1
+
+
+@on_both_backends
+async def test_partition_that_comes_back_during_its_stop_waits_for_its_old_function() -> None:
+    async def consume(partition: Partition[int]) -> None:
+        if partition.id == 1:
+            events.append("begins")
+            await partition.wait_for_stop()
+            await anyio.sleep(5)
+            events.append("ends")
+
+    server, events = InlineServer(), list[str]()
+    async with client_of(server) as a, client_of(server) as b, Partitioner(a, "/group", [0, 1]).running(consume):
+        await anyio.sleep(1)
+        async with Partitioner(b, "/group", [0, 1]).running(consume):
+            await anyio.sleep(1)
+        await anyio.sleep(10)
+
+        assert events == ["begins", "ends", "begins"]
+
+
+@on_both_backends
+async def test_run_refuses_a_lock_that_its_caller_holds() -> None:
+    async with client_of(InlineServer()) as client, client.lock("/lock"):
+        with pytest.raises(LocalProtocolError, match="holds it already"):
+            await client.lock("/lock").run(Held.wait_for_stop)
+
+
+@on_asyncio
+async def test_clean_up_of_gathered_tasks_has_a_valid_grant() -> None:
+    """`gather` raises as soon as its first task has ended, while the other tasks still clean up."""
+
+    async def consume(held: Held, seconds: int) -> None:
+        try:
+            await asyncio.sleep(600)
+        finally:
+            await asyncio.sleep(seconds)
+            await client.transaction(held.fence()).create(f"/saved-{seconds}").commit()
+
+    async def work(held: Held) -> None:
+        await asyncio.gather(consume(held, 0), consume(held, 5))
+
+    server = InlineServer()
+    async with client_of(server) as client:
+        async with client.lock("/lock").running(work):
+            await asyncio.sleep(1)
+
+        assert await client.exists("/saved-5")
+
+
+@on_asyncio
+async def test_repeated_cancellations_of_the_caller_do_not_reach_the_job() -> None:
+    async def serve(is_background: bool) -> None:
+        if is_background:
+            async with jobs.running(partial(take_seconds, done)):
+                await asyncio.sleep(600)
+        await jobs.run(partial(take_seconds, done))
+
+    async with client_of(InlineServer()) as client:
+        jobs = Queue(client, "/jobs")
+        for is_background in (False, True):
+            done = list[bytes]()
+            await jobs.put(b"10")
+            task = asyncio.create_task(serve(is_background))
+            while await asyncio.sleep(1, True) and task.cancel():
+                pass
+
+            assert task.cancelled()
+            assert (done, await jobs.size()) == ([b"10"], 0)
+
+
+@pytest.mark.parametrize("backend", ["trio", "asyncio"])
+@pytest.mark.e2e
+def test_stop_waits_for_the_thread_that_the_function_waits_for(backend: str, coord_address: str) -> None:
+    """The function does not ask whether it should stop, so it is cancelled, but only between two batches."""
+
+    def batch() -> None:
+        events.append("begins")
+        time.sleep(0.1)
+        events.append("ends")
+
+    async def work(_: Held) -> None:
+        try:
+            while True:
+                await anyio.to_thread.run_sync(batch)
+        finally:
+            events.append("cleans up")
+
+    async def main() -> None:
+        async with connect(coord_address, grace_period=5) as client, client.lock("/lock").running(work):
+            await until(lambda: events)
+
+    events = list[str]()
+    anyio.run(main, backend=backend)
+
+    assert events[-2:] == ["ends", "cleans up"]
+    assert len(events) < 20
+
+
+@pytest.mark.parametrize("fault", ["before", "during"])
+@pytest.mark.parametrize("backend", ["trio", "asyncio"])
+def test_client_reconnects_to_close_its_session(fault: str, backend: str) -> None:
+    """The client's server restarts in the same deployment."""
+
+    async def main() -> None:
+        async with client_of(server) as client:
+            await client.create("/member", ephemeral=True)
+            if fault == "during":
+                server.on_request = Once(Action.CUT_BEFORE, OpCode.CLOSE_SESSION)
+            else:
+                server.is_reachable = False
+                server.cut_all()
+                await until(lambda: client.state is SessionState.SUSPENDED)
+                server.is_reachable = True
+
+    server = InlineServer()
+    anyio.run(main, backend=backend)
+
+    assert not server.sessions
+
+
+@pytest.mark.parametrize("grace_period", [-1, float("inf"), float("nan")])
+async def test_invalid_grace_period_is_refused(grace_period: float) -> None:
+    with pytest.raises(LocalProtocolError, match="grace_period"):
+        async with connect("a:1", grace_period=grace_period):
+            pass

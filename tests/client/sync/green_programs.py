@@ -1,0 +1,94 @@
+"""Programs for `test_sync_patched`. Each runs in its own process, which gevent has patched, and gets `host:port`."""
+
+import threading
+import time
+from contextlib import suppress
+
+from coord_client.sync import connect
+from coord_client.sync.recipes import Item, Queue
+from tests.waiting import wait_until
+
+
+def serves_django(server: str) -> None:
+    """Run all checks in one process, because Django's import takes long."""
+    from django.conf import settings
+
+    settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}})
+    server = server.replace("127.0.0.1", "localhost")
+    _queries_everywhere(server)
+    _lets_other_greenlets_run(server)
+    _holds_nothing_after_a_timeout(server)
+
+
+def _query() -> None:
+    from django.db import connection
+
+    connection.cursor().execute("SELECT 1")
+
+
+def _queries_everywhere(server: str) -> None:
+    """A job runs in the application's native thread, so that it can use the application's sockets."""
+    threads: list[int] = []
+
+    def job(item: Item[bytes]) -> None:
+        _query()
+        threads.append(threading.get_native_id())
+
+    with connect(server) as client, Queue(client, "/jobs").running(job):
+        _query()
+        Queue(client, "/jobs").put(b"")
+        assert wait_until(lambda: threads, timeout=10) == [threading.get_native_id()]
+    _query()
+
+
+def _lets_other_greenlets_run(server: str) -> None:
+    import gevent
+
+    def add_one() -> None:
+        with client.lock("/lock", timeout=10):
+            number = int(client.get("/sum").data)
+            time.sleep(0.001)
+            client.set("/sum", b"%d" % (number + 1))
+
+    with connect(server) as client:
+        client.create("/sum", b"0")
+        gevent.joinall([gevent.spawn(add_one) for _ in range(20)], raise_error=True)
+        assert client.get("/sum").data == b"20"
+
+
+def _holds_nothing_after_a_timeout(server: str) -> None:
+    """One timeout ends a wait. The other comes when the lock is granted, but before the greenlet has run again."""
+    import gevent
+    from gevent.monkey import get_original
+
+    def job() -> None:
+        with suppress(gevent.Timeout):
+            lock.acquire()
+            raise AssertionError("the timeout has not arrived")
+
+    with connect(server) as client:
+        lock = client.lock("/lock", timeout=10)
+        with lock:
+            gevent.spawn(gevent.with_timeout, 0.05, job).get()
+
+        late = gevent.spawn(job)
+        gevent.sleep(0)
+        get_original("time", "sleep")(0.2)
+        late.kill(gevent.Timeout())
+        late.get()
+
+        with lock:
+            assert len(client.get_children("/lock")) == 1
+
+
+def exits_during_a_job(server: str) -> None:
+    begun = threading.Event()
+
+    def job(item: Item[bytes]) -> None:
+        begun.set()
+        time.sleep(0.2)
+
+    jobs = Queue(connect(server), "/jobs")
+    jobs.put(b"")
+    jobs.running(job).__enter__()
+    begun.wait(10)

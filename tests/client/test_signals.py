@@ -1,0 +1,394 @@
+"""`stop_on_signals`, and the exit of a worker's process."""
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
+from textwrap import dedent
+from typing import Any
+
+import anyio
+import pytest
+import trio
+
+import coord_client
+from coord_client import LocalProtocolError, recipes
+from coord_client.sync import Client, connect, stop_on_signals
+from coord_client.sync.recipes import Item, Queue
+from tests.waiting import WAIT_TIMEOUT, until
+
+pytestmark = pytest.mark.e2e
+
+Run = Callable[[Callable[[], Awaitable[None]]], None]
+on_each_loop = pytest.mark.parametrize("run", [trio.run, lambda main: asyncio.run(main())], ids=["trio", "asyncio"])
+
+
+def send(number: signal.Signals) -> None:
+    os.kill(os.getpid(), number)
+
+
+@pytest.fixture
+def client(coord_address: str) -> Iterator[Client]:
+    """A client for threads. The queue `/jobs` has three items."""
+    with connect(coord_address) as opened:
+        Queue(opened, "/jobs").put_all([b"a", b"b", b"c"])
+        yield opened
+
+
+def attempts_left(client: Client) -> list[tuple[bytes, int]]:
+    left = []
+    while Queue(client, "/jobs").size():
+        with Queue(client, "/jobs").take(timeout=5) as item:
+            left.append((item.value, item.attempt))
+    return left
+
+
+@on_each_loop
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+def test_loop_around_take_finishes_its_item(
+    run: Run, number: signal.Signals, client: Client, coord_address: str
+) -> None:
+    async def main() -> None:
+        async with coord_client.connect(coord_address) as worker, coord_client.stop_on_signals(worker):
+            for _ in range(3):
+                async with recipes.Queue(worker, "/jobs").take() as item:
+                    send(number)
+                    await item.wait_for_stop()
+                    send(signal.SIGTERM)  # as from a wrapper such as `uv run`
+                    await anyio.sleep(0.05)
+
+    run(main)
+
+    assert attempts_left(client) == [(b"b", 1), (b"c", 1)]
+
+
+def test_loop_around_take_in_the_main_thread_finishes_its_item(client: Client, coord_address: str) -> None:
+    with connect(coord_address) as worker, stop_on_signals(worker):
+        for _ in range(3):
+            with Queue(worker, "/jobs").take():
+                send(signal.SIGTERM)
+                time.sleep(0.05)
+
+    assert attempts_left(client) == [(b"b", 1), (b"c", 1)]
+
+
+def test_threads_that_wait_for_work_end_so_that_they_can_be_joined(client: Client, coord_address: str) -> None:
+    def take() -> None:
+        with Queue(worker, "/empty").take():
+            pass
+
+    def work(item: Item[bytes]) -> None:
+        send(signal.SIGTERM)
+        item.wait_for_stop()
+
+    with connect(coord_address) as worker, ThreadPoolExecutor(2) as pool, stop_on_signals(worker):
+        # The pool begins the third call only after the signal.
+        calls: list[Future[Any]] = [
+            pool.submit(take),
+            *(pool.submit(Queue(worker, "/jobs").run, work) for _ in range(2)),
+        ]
+        time.sleep(WAIT_TIMEOUT)
+
+    assert all(isinstance(call.exception(), SystemExit) for call in calls)
+    assert attempts_left(client) == [(b"b", 1), (b"c", 1)]
+
+
+def test_signal_ends_a_sleep_of_the_main_thread(client: Client) -> None:
+    began = time.monotonic()
+    with stop_on_signals(client):
+        threading.Timer(0.05, send, [signal.SIGTERM]).start()
+        time.sleep(WAIT_TIMEOUT)
+
+    assert time.monotonic() - began < WAIT_TIMEOUT / 2
+
+
+@on_each_loop
+def test_all_functions_of_all_clients_stop_at_the_same_time(run: Run, client: Client, coord_address: str) -> None:
+    async def work(item: recipes.Item[bytes]) -> None:
+        busy.append(item)
+        await until(lambda: len(busy) == 2 and all(each.should_stop() for each in busy))
+
+    async def main() -> None:
+        async with (
+            coord_client.connect(coord_address, grace_period=5) as one,
+            coord_client.connect(coord_address, grace_period=5) as other,
+            coord_client.stop_on_signals(one, other),
+            recipes.Queue(one, "/jobs").running(work),
+            recipes.Queue(other, "/jobs").running(work),
+        ):
+            await until(lambda: len(busy) == 2)
+            send(signal.SIGTERM)
+            await anyio.sleep_forever()
+
+    busy = list[recipes.Item[bytes]]()
+    run(main)
+
+    assert attempts_left(client) == [(b"c", 1)]
+
+
+@on_each_loop
+def test_code_after_an_interrupted_lock_does_not_run(run: Run, coord_address: str) -> None:
+    async def main() -> None:
+        async with coord_client.connect(coord_address) as worker, coord_client.stop_on_signals(worker):
+            async with worker.lock("/lock") as held:
+                try:
+                    send(signal.SIGTERM)
+                    await anyio.sleep_forever()
+                finally:
+                    steps.append(f"cleans up, lost: {held.lost}")
+            steps.append("takes the work for finished")
+
+    steps = list[str]()
+    run(main)
+
+    assert steps == ["cleans up, lost: None"]
+
+
+@on_each_loop
+def test_second_ctrl_c_ends_the_grace_period(run: Run, client: Client, coord_address: str) -> None:
+    async def hang(item: recipes.Item[bytes]) -> None:
+        send(signal.SIGINT)
+        await item.wait_for_stop()
+        send(signal.SIGINT)
+        await anyio.sleep_forever()
+
+    async def main() -> None:
+        async with coord_client.connect(coord_address, grace_period=600) as worker:
+            with anyio.fail_after(WAIT_TIMEOUT):
+                async with coord_client.stop_on_signals(worker):
+                    await recipes.Queue(worker, "/jobs").run(hang)
+
+    run(main)
+
+    assert sorted(attempts_left(client)) == [(b"a", 2), (b"b", 1), (b"c", 1)]
+
+
+@on_each_loop
+def test_signal_does_not_reach_the_grants_inside_of_a_job(run: Run, client: Client, coord_address: str) -> None:
+    async def step(held: recipes.Held) -> None:
+        send(signal.SIGTERM)
+        held.should_stop()
+        await items[0].wait_for_stop()
+        seen.append(held.should_stop())
+
+    async def main() -> None:
+        async def job(item: recipes.Item[bytes]) -> None:
+            items.append(item)
+            await worker.lock("/lock").run(step)
+            async with worker.lock("/lock") as held:
+                await step(held)
+
+        async with coord_client.connect(coord_address) as worker, coord_client.stop_on_signals(worker):
+            await recipes.Queue(worker, "/jobs").run(job)
+
+    items, seen = list[recipes.Item[bytes]](), list[bool]()
+    run(main)
+
+    assert seen == [False, False]
+    assert attempts_left(client) == [(b"b", 1), (b"c", 1)]
+
+
+@on_each_loop
+def test_clean_up_can_run_a_function_under_a_lock(run: Run, coord_address: str) -> None:
+    async def save(_: recipes.Held) -> None:
+        await anyio.sleep(0.01)
+        steps.append("saved")
+
+    async def main() -> None:
+        async with coord_client.connect(coord_address) as worker:
+            async with coord_client.stop_on_signals(worker):
+                send(signal.SIGTERM)
+                await anyio.sleep_forever()
+            with anyio.fail_after(WAIT_TIMEOUT):
+                await worker.lock("/lock").run(save)
+
+    steps = list[str]()
+    run(main)
+
+    assert steps == ["saved"]
+
+
+def test_lock_that_is_won_after_the_signal_should_stop(client: Client, coord_address: str) -> None:
+    def stand_by() -> bool:
+        with worker.lock("/lock") as held:
+            return held.should_stop()
+
+    with connect(coord_address) as worker, ThreadPoolExecutor() as pool:
+        with client.lock("/lock"), stop_on_signals(worker):
+            standby = pool.submit(stand_by)
+            send(signal.SIGTERM)
+            time.sleep(WAIT_TIMEOUT)
+
+        assert standby.result()
+
+
+def test_stop_of_a_leader_that_consumes_in_a_thread_prints_nothing(client: Client, coord_address: str) -> None:
+    run_program(
+        """
+        import os, signal, sys, threading, time
+        from coord_client.sync import connect, stop_on_signals
+        from coord_client.sync.recipes import Queue
+
+        def job(item):
+            os.kill(os.getpid(), signal.SIGTERM)
+            item.wait_for_stop()
+
+        with connect(sys.argv[1]) as client, stop_on_signals(client):
+            thread = threading.Thread(target=Queue(client, "/empty").run, args=[job])
+            thread.start()
+            try:
+                client.election("/leader").run(lambda _: Queue(client, "/jobs").run(job))
+            finally:
+                thread.join()
+        """,
+        coord_address,
+    )
+
+    assert attempts_left(client) == [(b"b", 1), (b"c", 1)]
+
+
+@pytest.mark.parametrize("then", ["ctrl-c", pytest.param("end of the grace period", marks=pytest.mark.ci)])
+def test_block_that_swallows_its_interruption_is_interrupted_again(then: str, coord_address: str) -> None:
+    grace_period = 600 if then == "ctrl-c" else 0
+
+    def swallow() -> None:
+        swallowed.append(True)
+        if then == "ctrl-c":
+            send(signal.SIGINT)
+
+    async def main() -> None:
+        async with (
+            coord_client.connect(coord_address, grace_period=grace_period) as worker,
+            coord_client.stop_on_signals(worker),
+        ):
+            with suppress(asyncio.CancelledError):
+                send(signal.SIGTERM)
+                await asyncio.sleep(WAIT_TIMEOUT)
+            swallow()
+            await asyncio.sleep(WAIT_TIMEOUT)
+            pytest.fail("no second interruption")
+
+    swallowed = list[bool]()
+    asyncio.run(main())
+    with connect(coord_address, grace_period=grace_period) as worker, stop_on_signals(worker):
+        with suppress(SystemExit):
+            send(signal.SIGTERM)
+            time.sleep(WAIT_TIMEOUT)
+        swallow()
+        time.sleep(WAIT_TIMEOUT)
+        pytest.fail("no second interruption")
+
+    assert len(swallowed) == 2
+
+
+def test_stopping_client_leaves_a_period_to_other_workers(client: Client, coord_address: str) -> None:
+    with connect(coord_address) as worker:
+        with stop_on_signals(worker):
+            send(signal.SIGTERM)
+            time.sleep(WAIT_TIMEOUT)
+        with worker.once_per("/report", 60) as run:
+            assert run is None
+
+    with client.once_per("/report", 60) as run:
+        assert run is not None
+
+
+def test_forked_child_can_be_terminated(coord_address: str) -> None:
+    run_program(
+        """
+        import os, signal, sys, time, warnings
+        from coord_client.sync import connect, stop_on_signals
+
+        warnings.simplefilter("ignore")  # about a fork with threads
+        with connect(sys.argv[1]) as client, stop_on_signals(client):
+            if (child := os.fork()) == 0:
+                os.kill(os.getpid(), signal.SIGTERM)
+                time.sleep(10)
+                os._exit(0)
+            assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == -signal.SIGTERM
+        """,
+        coord_address,
+    )
+
+
+def test_handlers_exist_only_within_the_scope(coord_address: str) -> None:
+    def handlers() -> list[object]:
+        return [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)]
+
+    before = handlers()
+    with connect(coord_address) as worker, worker.lock("/lock").running(lambda held: held.wait_for_stop()):
+        assert handlers() == before
+        with stop_on_signals(worker):
+            assert handlers() != before
+        assert handlers() == before
+
+        with ThreadPoolExecutor() as pool, pytest.raises(LocalProtocolError, match="in the main thread"):
+            pool.submit(stop_on_signals(worker).__enter__).result()
+
+
+def run_program(source: str, address: str) -> None:
+    ended = subprocess.run(
+        [sys.executable, "-c", dedent(source), address],
+        capture_output=True,
+        text=True,
+        timeout=WAIT_TIMEOUT,
+        check=False,
+    )
+    assert (ended.returncode, ended.stderr) == (0, "")
+
+
+def test_exit_of_the_interpreter_finishes_the_job(client: Client, coord_address: str) -> None:
+    run_program(
+        """
+        import sys, threading
+        from coord_client.sync import connect
+        from coord_client.sync.recipes import Queue
+
+        def work(item):
+            began.set()
+            item.wait_for_stop()
+            client.create("/done")
+
+        began, client = threading.Event(), connect(sys.argv[1])
+        (scope := Queue(client, "/jobs").running(work)).__enter__()
+        began.wait()
+        """,
+        coord_address,
+    )
+
+    assert client.exists("/done")
+    assert attempts_left(client) == [(b"b", 1), (b"c", 1)]
+
+
+def test_exit_on_asyncio_closes_the_session_and_keeps_the_interrupted_job(client: Client, coord_address: str) -> None:
+    """`asyncio.run` cancels all tasks: the connection's, and the job's, which swallows the cancellation."""
+    run_program(
+        """
+        import asyncio, contextlib, sys
+        from coord_client import connect
+        from coord_client.recipes import Queue
+
+        async def work(item):
+            asyncio.get_running_loop().call_later(0.01, sys.exit, 0)
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.sleep(600)
+
+        async def main():
+            async with connect(sys.argv[1], session_timeout=40) as client, client.election("/leader"):
+                await client.create("/member", ephemeral=True)
+                await Queue(client, "/jobs").run(work)
+
+        asyncio.run(main())
+        """,
+        coord_address,
+    )
+
+    assert client.election("/leader").leader() is None
+    assert not client.exists("/member")
+    assert sorted(attempts_left(client)) == [(b"a", 2), (b"b", 1), (b"c", 1)]
