@@ -1,4 +1,4 @@
-"""`coord demo`: three servers and four workers survive three leader failures, and each job is done exactly once."""
+"""`coord demo`: three servers and four workers do each job once, through a deployment and three leader failures."""
 
 import tempfile
 from collections.abc import Callable
@@ -13,6 +13,7 @@ import trio
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
 from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.demo.worker_pool import (
+    JOBS,
     LEADER,
     RESULTS,
     SESSION_TIMEOUT,
@@ -26,9 +27,11 @@ from coord.cli.demo.worker_pool import (
 from coord.testing.local.cluster import LocalCluster, MemberEnded, NoLeader, running
 from coord.testing.local.ports import NoFreePorts
 from coord_client import Client, connect
+from coord_client.recipes import Queue
 from coord_protocol.errors import ConnectionLost
 
-JOB_COUNT: Final = 120
+JOB_COUNT: Final = 150
+JOBS_BETWEEN_STEPS: Final = 4  # jobs that the workers do before the next failure
 WORKERS: Final = ("w1", "w2", "w3", "w4")
 DEMO_TIMEOUT: Final = 100.0  # seconds; the demo takes a quarter of this on an idle machine
 POLL_INTERVAL: Final = 0.01  # seconds between two checks of the workers' reports
@@ -36,10 +39,11 @@ POLL_INTERVAL: Final = 0.01  # seconds between two checks of the workers' report
 
 @click.command(name="demo")
 def demo() -> None:
-    """Watch a cluster and a pool of workers survive the failures of their leaders.
+    """Watch a cluster and a pool of workers survive a deployment, and the failures of their leaders.
 
-    Starts three servers and four workers (examples/worker_pool.py) on this machine, kills and stops the leaders, and
-    counts the jobs that were done. Takes half a minute. Exits with 1 if any job was not done exactly once.
+    Starts three servers and four workers (examples/worker_pool.py) on this machine, and restarts them all in turn. Then
+    kills and stops the leaders, and counts the jobs that were done. Takes half a minute. Exits with 1 if the deployment
+    has repeated a job, or if any job was not done exactly once.
     """
     with (
         tempfile.TemporaryDirectory(prefix="coord-demo-", ignore_cleanup_errors=True) as directory,
@@ -82,15 +86,17 @@ class Demo:
         self._print(f"{len(jobs)} jobs for {len(WORKERS)} workers, which elect a leader")
         for name in WORKERS:
             await pool.start(name)
-        await _until(lambda: pool.token > 0)
+        await _until(lambda: pool.token > 0 and len(pool.started) == len(WORKERS))
         self._print(f"{pool.leader} leads the pool, with token {pool.token}")
 
-        await self._until_done(0.1)
+        await self._deploy()
+
+        await self._let_workers_work()
         killed = await self._end_leading_worker("kill -9", SIGKILL)
         await pool.start(killed)
         self._print(f"{killed} is started again")
 
-        await self._until_done(0.3)
+        await self._let_workers_work()
         old_leader = await self._client.election(LEADER).leader()
         assert old_leader is not None, "a pool with workers has a leader"
         suspended = await self._end_leading_worker("kill -STOP", SIGSTOP)
@@ -100,11 +106,39 @@ class Demo:
             raise Failure(f"a late write with token {old_leader.token} was accepted", ExitCode.NO)
         self._print(f"a late write with the old token {old_leader.token} was refused")
 
-        await self._until_done(0.6)
+        await self._let_workers_work()
         await self._kill_leading_server()
         if faulty := await faulty_jobs(self._client, jobs):
             raise Failure(f"jobs that were not done exactly once: {', '.join(faulty)}", ExitCode.NO)
         click.echo(f"{len(jobs)} jobs, {len(jobs)} results, none twice: each was done exactly once.")
+
+    async def _deploy(self) -> None:
+        """Restart all workers and all servers in turn. Raises `Failure` if a job begins twice."""
+        self._print("a deployment restarts all workers and all servers in turn, with SIGTERM")
+        longest = max([await self._restart_worker(name) for name in WORKERS])
+        for member in self._cluster.members:
+            await self._cluster.stop(member)
+            await self._cluster.start(member)
+            self._print(f"member {member} is restarted")
+        begun = self._pool.begun
+        if repeated := [job for job, count in begun.items() if count > 1]:
+            raise Failure(f"jobs that the deployment has repeated: {', '.join(repeated)}", ExitCode.NO)
+        self._print(f"deployed: {len(begun)} jobs began, none twice; longest time without a leader: {longest:.2f} s")
+
+    async def _restart_worker(self, name: str) -> float:
+        """Restart a worker. Return the seconds from the signal until another worker leads; 0 if it did not lead."""
+        pool, token, stopped_at = self._pool, self._pool.token, trio.current_time()
+        without_leader = 0.0
+        pool.stop(name)
+        if name == pool.leader:
+            await _until(lambda: pool.token > token)
+            without_leader = trio.current_time() - stopped_at
+            self._print(f"{pool.leader} leads the pool, {without_leader:.2f} s after the signal to {name}")
+        await pool.processes[name].wait()
+        await pool.start(name)
+        await _until(lambda: name in pool.started)
+        self._print(f"{name} is restarted")
+        return without_leader
 
     async def _end_leading_worker(self, how: str, signal: Signals) -> str:
         """Send a signal to the worker that leads the pool, and wait until another worker leads. Return the old leader's
@@ -136,8 +170,10 @@ class Demo:
         await self._cluster.start(leader)
         self._print(f"member {leader} is back")
 
-    async def _until_done(self, share: float) -> None:
-        await _until(lambda: self._pool.done >= share * JOB_COUNT)
+    async def _let_workers_work(self) -> None:
+        goal = self._pool.done + JOBS_BETWEEN_STEPS
+        while self._pool.done < goal and await Queue(self._client, JOBS).size():
+            await trio.sleep(POLL_INTERVAL)
 
     def _print_failover(self, what: str, failed_at: float) -> None:
         self._print(f"{what}, {trio.current_time() - failed_at:.2f} s after the failure")

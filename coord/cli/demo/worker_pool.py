@@ -24,7 +24,7 @@ LEADER: Final = "/pool/leader"
 
 
 class WorkerEnded(Exception):
-    """A worker ended although it was not killed. The message has its last output."""
+    """A worker ended although it was not killed, or failed in a planned stop. The message has its last output."""
 
 
 def pool_program() -> Path:
@@ -48,6 +48,11 @@ class WorkerPool:
         self.token = 0
         self.done = 0
         """Number of jobs that the workers have reported as done."""
+        self.begun: Counter[str] = Counter()
+        """Number of times that a worker has begun each job."""
+        self.started: set[str] = set()
+        """Names of the workers that have connected, and have not been told to stop."""
+        self._stopped: set[trio.Process] = set()
         self._servers = servers
         self._listeners = listeners
 
@@ -58,17 +63,27 @@ class WorkerPool:
         self.processes[name] = process
         self._listeners.start_soon(self._listen, process)
 
+    def stop(self, name: str) -> None:
+        """Send SIGTERM to a worker that has started. The worker must then exit with 0."""
+        self.started.remove(name)
+        self._stopped.add(self.processes[name])
+        self.processes[name].terminate()
+
     async def _listen(self, process: trio.Process) -> None:
         assert process.stdout is not None, "the worker was started with a pipe for its output"
         last: deque[str] = deque(maxlen=LINES_KEPT)
         async for line in lines_of(process.stdout):
             last.append(line)
             match line.split():
+                case [name, "has", "started"]:
+                    self.started.add(name)
+                case [_, "begins", job]:
+                    self.begun[job] += 1
                 case [_, "done", _]:
                     self.done += 1
                 case [name, "leads", "with", "token", token]:
                     self.leader, self.token = name, int(token)
-        if await process.wait() != -signal.SIGKILL:
+        if await process.wait() != (0 if process in self._stopped else -signal.SIGKILL):
             raise WorkerEnded("\n".join([f"a worker ended with {process.returncode}:", *last]))
 
 

@@ -1,23 +1,28 @@
-"""`coord demo` shows three failovers, and leaves nothing behind."""
+"""`coord demo` shows a deployment and three failovers, and leaves nothing behind."""
 
 import re
 from pathlib import Path
 
 import pytest
 
+from coord.cli.demo.worker_pool import SESSION_TIMEOUT
 from tests.cli.processes import coord
 
 
 @pytest.mark.e2e
-async def test_demo_survives_three_leader_failures(tmp_path: Path) -> None:
+async def test_demo_survives_a_deployment_and_three_leader_failures(tmp_path: Path) -> None:
     async with coord("demo", directory=tmp_path) as demo:
         status = await demo.wait()
 
         printed = "\n".join(demo.printed)
         assert status == 0, printed
-        assert "120 jobs, 120 results, none twice: each was done exactly once." in printed
+        assert "150 jobs, 150 results, none twice: each was done exactly once." in printed
         for part in ("kill -9 w", "kill -STOP w", "was refused", "kill -9 member", "is back"):
             assert part in printed
+        assert len(re.findall(r" (w|member )\d is restarted$", printed, re.MULTILINE)) == 7
+        deployed = re.search(r"jobs began, none twice; longest time without a leader: (\S+) s", printed)
+        assert deployed is not None
+        assert float(deployed[1]) < SESSION_TIMEOUT / 2, "the next leader does not wait for an expiry"
         assert len(re.findall(r", \d+\.\d\d s after the failure$", printed, re.MULTILINE)) == 3
         assert demo.processes_left() == []
         assert list(tmp_path.iterdir()) == []
