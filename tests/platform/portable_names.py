@@ -7,7 +7,8 @@ ON_WINDOWS = {
         cpu_count devnull dup2 environ execvp execvpe fsdecode fsencode fspath fstat ftruncate get_terminal_size getcwd
         getpid getppid isatty kill listdir lseek mkdir name open path read rename scandir stat strerror unlink
         urandom waitpid waitstatus_to_exitcode write""",
-    "signal": "SIGINT SIGTERM SIG_DFL SIG_IGN Signals default_int_handler getsignal set_wakeup_fd signal strsignal",
+    "signal": """SIGINT SIGTERM SIG_DFL SIG_IGN Signals default_int_handler getsignal raise_signal set_wakeup_fd signal
+        strsignal""",
     "socket": """AF_INET AF_INET6 SOCK_DGRAM SOCK_STREAM SOL_SOCKET SO_ERROR create_connection create_server getaddrinfo
         EAI_NONAME gaierror gethostname socket socketpair""",
     "sys": """__stderr__ _getframe argv exc_info excepthook executable exit getsizeof is_finalizing maxsize modules path
