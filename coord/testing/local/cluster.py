@@ -28,7 +28,7 @@ from coord.testing.local.ports import LOOPBACK, free_ports
 from coord.testing.local.processes import end, open_process
 from coord_client import connect
 from coord_client._admin.four_letter_words import monitor
-from coord_protocol.errors import OperationTimeout
+from coord_protocol.errors import ConnectionLost, OperationTimeout, SessionRequiresSasl
 
 NOT_INHERITED: Final = dict.fromkeys({*VARIABLES, "NOTIFY_SOCKET"} - {"COORD_SUPER_DIGEST"}, "")
 """Environment variables that are emptied for the members. In this process's environment, they are meant for another
@@ -75,11 +75,14 @@ def _coord_serve(member: int) -> Sequence[str]:
     return [sys.executable, "-m", "coord", "serve"]
 
 
-async def _knows_leader(address: str) -> bool:
-    """Return whether the server answers and knows a leader. Opens no session."""
-    with trio.move_on_after(PROBE_TIMEOUT):
-        async with connect(address, status_only=True) as probe:
-            return (await probe.admin.status()).leader is not None
+async def _may_serve(address: str) -> bool:
+    """Return whether the server answers, and knows a leader or refuses to say so. Opens no session."""
+    with trio.move_on_after(PROBE_TIMEOUT), suppress(ConnectionLost):
+        try:
+            async with connect(address, status_only=True) as probe:
+                return (await probe.admin.status()).leader is not None
+        except SessionRequiresSasl:
+            return True
     return False
 
 
@@ -193,7 +196,7 @@ class LocalCluster:
             while process.poll() is None:
                 # A handshake that times out may leave a session behind until it expires. So the short attempts open no
                 # session, and the attempt that opens a session has long timeouts.
-                if await _knows_leader(address):
+                if await _may_serve(address):
                     with suppress(OperationTimeout):
                         async with connect(address, session_timeout=START_TIMEOUT, connect_timeout=START_TIMEOUT):
                             return
