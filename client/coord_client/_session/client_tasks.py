@@ -118,8 +118,12 @@ class _TopTask:
         with self._session_scope:
             while True:
                 try:
-                    return await self._session.run()
+                    await self._session.run()
+                    return
                 except Exception as error:
+                    if self._session.is_closed:  # a failed attempt to close the session must not fail the program
+                        log.info("the session could not be closed, and expires later: %r", error)
+                        return
                     self._session.states.set(SessionState.LOST)  # SUSPENDED would say that the client still tries
                     self._session.lifetime.end_guarded(f"the client was closed after an error: {error}")
                     raise

@@ -441,7 +441,7 @@ class Session:
         self.states.close()
 
     def _can_be_resumed(self) -> bool:
-        has_session = not self.options.is_status_only and not self.is_read_only
+        has_session = self.connections > 0 and not self.options.is_status_only and not self.is_read_only
         return has_session and anyio.current_time() < self.deadline
 
     def _stop_closing(self) -> None:

@@ -8,11 +8,21 @@ from functools import partial
 import anyio
 import pytest
 
-from coord_client import Client, ClientClosed, LocalProtocolError, LockLost, SessionState, WaitTimeout, connect
+from coord_client import (
+    AuthFailed,
+    Client,
+    ClientClosed,
+    LocalProtocolError,
+    LockLost,
+    SessionState,
+    WaitTimeout,
+    connect,
+)
 from coord_client.recipes import Held, Item, Leadership, Partition, Partitioner, Queue
+from coord_protocol.address import Address
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
-from tests.client.inline_server import Action, InlineServer, Once
+from tests.client.inline_server import Action, InlineServer, Link, Once
 from tests.client.opening import client_of
 from tests.waiting import until
 
@@ -396,6 +406,20 @@ def test_client_reconnects_to_close_its_session(fault: str, backend: str) -> Non
     anyio.run(main, backend=backend)
 
     assert not server.sessions
+
+
+@on_both_backends
+async def test_refusal_of_the_connection_for_the_close_is_no_error() -> None:
+    async def dial(address: Address) -> Link:
+        if server.dialled:
+            raise AuthFailed(detail="the password has changed")
+        return await server.dial(address)
+
+    server = InlineServer()
+    async with connect("a:1", dial=dial):
+        server.on_request = Once(Action.CUT_BEFORE, OpCode.CLOSE_SESSION)
+
+    assert server.sessions
 
 
 @pytest.mark.parametrize("grace_period", [-1, float("inf"), float("nan")])
