@@ -1,8 +1,30 @@
 """The differences between two values of a znode, as lines for users."""
 
 from collections.abc import Iterator
-from difflib import unified_diff
-from itertools import islice
+from difflib import Match, SequenceMatcher
+from itertools import accumulate
+from typing import Final
+
+MAX_COMPARISONS: Final = 1_000_000
+"""Comparisons of lines in one diff: about 0.2 s. The parts that remain are shown as removed and added as a whole."""
+
+
+class _BoundedMatcher(SequenceMatcher[str]):
+    """A matcher with a limit of work. difflib's time is cubic for texts with repeated lines."""
+
+    def __init__(self, old: list[str], new: list[str]) -> None:
+        super().__init__(None, old, new)
+        places: dict[str, list[int]] = self.b2j  # type: ignore[attr-defined]  # documented, but not in the stubs
+        self._costs = [0, *accumulate(1 + len(places.get(line, ())) for line in old)]
+        """Comparisons that a search needs for the lines of `old` before each index."""
+        self._left = MAX_COMPARISONS
+
+    def find_longest_match(self, alo: int = 0, ahi: int | None = None, blo: int = 0, bhi: int | None = None) -> Match:
+        cost = self._costs[-1 if ahi is None else ahi] - self._costs[alo]
+        if cost > self._left:
+            return Match(alo, blo, 0)
+        self._left -= cost
+        return super().find_longest_match(alo, ahi, blo, bhi)
 
 
 def diff_lines(old: bytes, new: bytes) -> Iterator[str]:
@@ -18,5 +40,10 @@ def diff_lines(old: bytes, new: bytes) -> Iterator[str]:
     except UnicodeDecodeError:
         yield f"binary data: {len(old):,} bytes -> {len(new):,} bytes"
         return
-    for line in islice(unified_diff(old_lines, new_lines), 3, None):  # the first three lines are headers
-        yield "..." if line.startswith("@@") else line
+    for number, group in enumerate(_BoundedMatcher(old_lines, new_lines).get_grouped_opcodes()):
+        if number:
+            yield "..."
+        for kind, old_start, old_end, new_start, new_end in group:
+            yield from (f"{' ' if kind == 'equal' else '-'}{line}" for line in old_lines[old_start:old_end])
+            if kind != "equal":
+                yield from (f"+{line}" for line in new_lines[new_start:new_end])
