@@ -70,6 +70,7 @@ class Handshake:
         await transport.do_handshake(cancel_others)
         answer = connection.handshake
         if isinstance(answer, Expired):
+            self._skip_stray_server(NO_CLUSTER if answer.server is None else answer.server.cluster)
             if answer.server is not None:
                 self._require_past(transport, answer.server.cluster, answer.server.zxid)
             session.expire()
@@ -99,6 +100,15 @@ class Handshake:
             transport.connection.close("the server requires a login")
 
     # The past
+
+    def _skip_stray_server(self, cluster: int) -> None:
+        """Raise `ConnectionLost` if a server of another cluster has answered, while the session can be alive.
+
+        That server cannot know the session. Only after the session's deadline does it count as a replacement.
+        """
+        session = self._session
+        if session.past.cluster not in (None, cluster) and anyio.current_time() < session.deadline:
+            raise ConnectionLost("it belongs to another cluster than the session; check the list of servers")
 
     def _compare_past(self, transport: Transport, answer: Connected) -> None:
         session, server = self._session, answer.server

@@ -2,7 +2,8 @@
 
 A restore, a recovery, and a start on empty directories each make a cluster with a new id. A repair or a rolled back
 disk keeps the id, but takes the zxids back. The session compares both numbers before it uses a connection. If they do
-not continue its `Past`, it marks that past as lost, expires, and begins a new past.
+not continue its `Past`, it marks that past as lost, expires, and begins a new past. A server of another cluster
+may be only a stray server, so the client skips it until the session's deadline.
 
 So code that gives up at `SessionExpired` needs nothing more. Code that carries knowledge from one session to the next
 keeps the `Past` in which it has gained that knowledge, and sends its requests within `Past.pinned`.

@@ -22,6 +22,8 @@ from tests.client.inline_server import Action, InlineServer, Link, Once
 from tests.client.opening import calm, client_of
 from tests.client.records import KEY, REPLICAS, Total, add, amount_in
 
+NOTICED_AFTER = 15  # seconds; a client accepts another cluster only after its session timeout
+
 at_coord = pytest.mark.parametrize("change", ["new cluster", "rollback"])
 everywhere = pytest.mark.parametrize("change", ["new cluster", "rollback", "zookeeper"])
 
@@ -87,7 +89,7 @@ async def test_caches_return_to_the_saved_values(change: str, autojump_clock: Mo
         await client.create("/app/later")
         async with TreeCache(client, "/app") as tree, ConfigCache(client, "/app/key") as config:
             site.replace()
-            await anyio.sleep(10)
+            await anyio.sleep(NOTICED_AFTER)
 
             assert config.value == b"saved"
             assert (tree.is_live, list(tree)) == (True, ["/app", "/app/key"])
@@ -177,7 +179,7 @@ async def test_idle_replicas_return_to_the_saved_records(change: str, autojump_c
         await anext(changes)
 
         site.replace()
-        await anyio.sleep(10)
+        await anyio.sleep(NOTICED_AFTER)
 
         assert (totals.is_live, dict(totals.items())) == (True, {KEY: Total(1)})
         assert (total.is_live, total.value) == (True, Total(1))
@@ -232,13 +234,33 @@ async def test_expiry_alone_keeps_the_past(change: str, autojump_clock: MockCloc
         reader = log.follow(2)
 
         site.old.expire(client.session_id)
-        await anyio.sleep(10)
+        await anyio.sleep(NOTICED_AFTER)
 
         await client.sync(at_least=token)
         assert not past.is_lost
         if change != "zookeeper":
             await log.append(b"next")
             assert await anext(reader) == (2, b"next")
+
+
+@pytest.mark.parametrize("is_zookeeper", [False, True])
+async def test_stray_server_does_not_end_a_session(is_zookeeper: bool, autojump_clock: MockClock) -> None:
+    servers = {"a": InlineServer(), "b": InlineServer(extensions=not is_zookeeper)}
+    servers["b"].replace_cluster_id()
+    hosts = calm(Address("a", 1), Address("b", 1))
+
+    async with (
+        connect("a:1", host_provider=hosts, dial=lambda at: servers[at.host].dial(at), prefer_near=False) as client,
+        client.lock("/lock") as held,
+    ):
+        servers["a"].is_reachable = False
+        servers["a"].cut_all()
+        await anyio.sleep(3)
+        servers["a"].is_reachable = True
+        await anyio.sleep(20)
+
+        assert servers["b"].dialled
+        assert await client.exists(held.znode)
 
 
 async def test_client_with_hosts_of_two_clusters_settles_for_one(autojump_clock: MockClock) -> None:
@@ -248,7 +270,7 @@ async def test_client_with_hosts_of_two_clusters_settles_for_one(autojump_clock:
 
     async with connect("a:1", host_provider=hosts, dial=lambda address: servers[address.host].dial(address)) as client:
         servers["a"].cut_all()
-        await anyio.sleep(10)
+        await anyio.sleep(NOTICED_AFTER)
 
         await client.sync()
 
