@@ -140,6 +140,7 @@ class _Cluster:
         """The new voters and the former voters. A quorum is a majority of both."""
         self.voters = voters.union(self.newest.outgoing_voters)
         self.recovering = {status.member for status in statuses if status.has_lost_data} & self.voters
+        self.hung = {status.member for status in statuses if status.hung_disk_s} & self.voters
         reports = [report for status in statuses for report in status.members.items()]
         self.linked = {number for number, known in reports if known.is_linked}
         refusing = {number for number, known in reports if known.link_problem in _ANSWERS_OF_MEMBERS}
@@ -198,13 +199,15 @@ class _Cluster:
 
 def _with_leader(cluster: _Cluster) -> Diagnosis:
     following = set(filter(cluster.follows_leader, cluster.voters))
-    tolerated = max(cluster.margin(following - cluster.recovering), 0)
+    tolerated = max(cluster.margin(following - cluster.recovering - cluster.hung), 0)
     failures = f"{tolerated or 'no'} further failure{'s' * (tolerated > 1)}"
     remedies = []
     if stopped := cluster.voters - cluster.running:
         remedies.append(f"start {_named(stopped)}; `coord member replace` replaces a member that is permanently lost")
     if cut_off := (cluster.voters & cluster.running) - following:
         remedies.append(f"the leader does not hear from {_named(cut_off)}: check the network, the process and its log")
+    if cluster.hung:
+        remedies.append(f"the disk of {_named(cluster.hung)} hangs: check the volume, and stop no other member")
     if cluster.recovering:
         remedies.append(f"stop no other member until the leader has restored {_named(cluster.recovering)}")
     details = (*cluster.describe_links(), *cluster.describe_votes()) if remedies else ()

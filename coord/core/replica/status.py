@@ -32,6 +32,15 @@ from coord_protocol.status import (
 MAX_SUBTREES: Final[Annotated[int, Limit(smallest=1)]] = 20
 """Number of subtrees in a status. There may be thousands of policies, and monitoring asks each second."""
 
+MAX_DISK_SILENCE: Final = 10.0  # seconds; far longer than a sync of a slow disk
+
+
+def hung_disk_seconds(raft: Raft, now: float) -> float:
+    """Return for how long a member's disk has hung, or 0. Such a member applies what the others commit, and so looks
+    healthy, but it cannot be part of a quorum."""
+    silence = raft.disk_silence(now)
+    return round(silence, 3) if silence > MAX_DISK_SILENCE else 0.0
+
 
 def role_of(raft: Raft) -> Role:
     """Return the role of a member as operators see it."""
@@ -98,6 +107,7 @@ class StatusCollector:
             requests=RequestCounts(received=received, sent=sent, outstanding=len(context.command_queue.receivers)),
             latency=context.write_latency.statistics(),
             disk=context.log_writes.statistics(),
+            hung_disk_s=hung_disk_seconds(raft, context.clock.now),
             certificates=context.environment.certificates(),
             version=__version__,
             feature_level=FeatureLevelStatus(

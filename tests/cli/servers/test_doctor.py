@@ -25,7 +25,7 @@ from coord_client.sync import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import NoAuth
 from coord_protocol.policies import POLICY_PATH
-from coord_protocol.status import DurationStatistics, Role
+from coord_protocol.status import DurationStatistics, HistoryStatus, Role
 from tests import statuses
 from tests.certificates import Authority
 from tests.cli.commands import Shell
@@ -194,8 +194,20 @@ def probe(member: int, *, skew: float = 0.0, **changes: Any) -> Probe:
     )
 
 
+def history_of(*, hours: int, share: float) -> HistoryStatus:
+    """A history that reaches back `hours`, and has this share of its limit."""
+    return HistoryStatus(since_ms=statuses.LEADER.wall_ms - hours * 3_600_000, bytes=int(share * 1000), max_bytes=1000)
+
+
+def test_member_whose_disk_hangs_is_bad() -> None:
+    findings = check_servers([probe(1), probe(2), probe(3, hung_disk_s=25.0)])
+
+    assert {each.check: each.verdict for each in findings}["disk of m3:1"] is Verdict.BAD
+
+
 def test_healthy_cluster_has_no_findings() -> None:
-    findings = list(check_servers([probe(1), probe(2), probe(3)]))
+    young, full = history_of(hours=3, share=0.1), history_of(hours=30, share=0.95)
+    findings = list(check_servers([probe(1), probe(2, history=young), probe(3, history=full)]))
 
     assert {finding.verdict for finding in findings} == {Verdict.OK}
     assert {"leader", "quorum", "cluster", "voters", "lag", "clocks", "versions"} <= {
@@ -211,6 +223,7 @@ def test_healthy_cluster_has_no_findings() -> None:
         (probe(3, applied_index=10), "lag", Verdict.WARN),
         (probe(3, skew=-5.0), "clocks", Verdict.WARN),
         (probe(3, disk=DurationStatistics(p50_ms=20.0, p99_ms=30.0)), "disk of m3:1", Verdict.WARN),
+        (probe(3, history=history_of(hours=3, share=0.95)), "history of m3:1", Verdict.WARN),
         (probe(3, disk=DurationStatistics()), "disk of m3:1", Verdict.UNKNOWN),
         (Probe(Address("m3", 1), bad("server m3:1", "no connection", "start it")), "server m3:1", Verdict.BAD),
     ],

@@ -78,6 +78,7 @@ def test_outage_is_explained(answers: list[ServerStatus], summary: str, words: s
         ([status(1, {2: LINKED, 3: FROZEN}, 1)], 0, "does not hear from member 3"),
         ([status(1, {2: LINKED, 3: LINKED, 4: LINKED, 5: DOWN}, 1)], 1, "start member 5"),
         ([status(1, {2: LINKED, 3: LINKED}, 1), status(2, {}, 1, has_lost_data=True)], 0, "restored member 2"),
+        ([status(1, {2: LINKED, 3: LINKED}, 1), status(2, {}, 1, hung_disk_s=25.0)], 0, "disk of member 2 hangs"),
     ],
 )
 def test_only_intact_voters_that_follow_the_leader_add_tolerance(

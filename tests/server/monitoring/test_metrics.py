@@ -145,7 +145,8 @@ def test_server_whose_disk_hangs_is_not_ready() -> None:
     world.now += 11
     replica.advance_time(world.now, 0)
     replica.apply(replica.take_ready())
-    assert "a write has waited" in why_not_ready(replica)
+    assert "the disk has confirmed no write for 11 s" in why_not_ready(replica)
+    assert replica.status().hung_disk_s == pytest.approx(11)
 
     world.settle()
     assert why_not_ready(replica) == ""

@@ -34,6 +34,7 @@ from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, NoAuth
 from coord_protocol.status import PINGS_KEPT, Part, Role, ServerStatus
 
+SHORTEST_HISTORY_HOURS: Final = 24  # an operator must be able to look at last night
 PROBE_TIMEOUT: Final = 2.0  # seconds; timeout of each step in probing one server
 ROUND_TRIPS: Final = 7
 PING_PAUSE: Final = 0.02  # seconds between two requests for the status, each of which makes the server ping its peers
@@ -321,6 +322,7 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
         yield warn(f"{each.table} {where}", each.text, each.remedy)
     if probe.status is not None:
         yield _check_disk(f"disk {where}", probe.status)
+        yield from _check_history(f"history {where}", probe.status)
     opened, limit = (int(probe.mntr.get(f"zk_{name}_file_descriptor_count", 0)) for name in ("open", "max"))
     if limit > 0 and opened > limit * NEARLY_FULL:
         yield bad(
@@ -334,11 +336,28 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
 
 def _check_disk(check: str, status: ServerStatus) -> Finding:
     """Show the syncs of a member. `check_timing` judges whether its slow syncs fit the settings."""
+    if status.hung_disk_s:
+        message = (
+            f"member {status.member} has synced nothing for {status.hung_disk_s:.0f} s, and so is no part of a quorum"
+        )
+        return bad(check, message, "check its volume, and stop no other member")
     if status.disk.p50_ms is None:
         return unknown(check, "no data: it has not synced anything yet")
     [syncs] = syncs_of([status])
     message = f"a sync of member {syncs.member} takes {syncs.median_ms:.2f} ms, a slow sync {syncs.slow_ms:.2f} ms"
     return evaluate_median_sync(check, message, syncs.median_ms)
+
+
+def _check_history(check: str, status: ServerStatus) -> Iterator[Finding]:
+    """Warn if the limit of size has cut the history short. A young or erased history is short without a fault."""
+    history = status.history
+    hours = (status.wall_ms - history.since_ms) / 3_600_000
+    if history.since_ms and hours < SHORTEST_HISTORY_HOURS and history.bytes > history.max_bytes * NEARLY_FULL:
+        yield warn(
+            check,
+            f"it reaches back only {hours:.1f} hours, because it has nearly its {history.max_bytes:,} bytes",
+            "raise history.max_bytes, or write large values less often",
+        )
 
 
 def _check_clocks(probes: Sequence[Probe]) -> Iterator[Finding]:
