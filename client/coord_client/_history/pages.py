@@ -1,14 +1,9 @@
-"""Read past changes in pages, from the newest to the oldest.
-
-Members can differ in how far their histories reach, for example after one of them was replaced. A position is valid at
-all members. So a query that meets a gap continues at another member.
-"""
+"""Read past changes in pages, from the newest to the oldest. A position is valid at all members."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
-from functools import partial
 from math import inf
 from typing import Final, NamedTuple
 
@@ -16,8 +11,8 @@ import anyio
 
 from coord_client._history.results import EPOCH, MILLISECOND, Gap, Moment, PastChange, PastZnode, time_of
 from coord_client._operations.base_client import BaseClient
+from coord_client._operations.changes import EMPTY_PAGE_PAUSE
 from coord_client._session.chroot import Chroot
-from coord_client._session.other_members import OtherMembers
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
@@ -31,11 +26,6 @@ ALL_DATA: Final = -1
 
 CLOCK_TOLERANCE: Final = timedelta(seconds=2)
 """Time by which a moment may be ahead of the server's clock. It may come from the client's or the leader's clock."""
-
-EXPECTED_REACH: Final = timedelta(days=1)
-"""A query without `since` asks other members only if the own member's history is shorter, although it has room."""
-
-SEARCH_PAUSE: Final = 10.0  # seconds until a gap causes another search, if a member was down during the last search
 
 
 class Bound(NamedTuple):
@@ -67,13 +57,11 @@ class Coverage(NamedTuple):
 
 
 class HistoryReader:
-    """Reads the history for one client, and remembers how far the members' histories reach."""
+    """Reads the history for one client."""
 
     def __init__(self, client: BaseClient) -> None:
         self.client = client
         self._session = client.session
-        self._searched = (client.session.past, -1, -inf)
-        """The last search that ended at a gap: its past, the gap's zxid, and the time until which it is valid."""
 
     async def present(self, path: str) -> int:
         """Return a zxid that covers all acknowledged writes, or without a quorum the server's last zxid."""
@@ -116,12 +104,8 @@ class HistoryReader:
         since: Bound | None,
         until_ms: int = 0,
         limit: float = inf,
-        is_optional: bool = False,
     ) -> Coverage:
-        """Pass the changes after `since` up to the zxid `newest` to `take`, the newest first, and at most `limit`.
-
-        `is_optional`: the user has not asked for this period, so a gap is treated as in a query without `since`.
-        """
+        """Pass the changes after `since` up to the zxid `newest` to `take`, the newest first, and at most `limit`."""
         session, (path, scope, only_ephemeral, max_data_bytes) = self._session, selection
         if newest <= (since or Bound()).zxid:
             return Coverage()
@@ -129,43 +113,20 @@ class HistoryReader:
         record = ReadHistoryRequest(
             full, scope, only_ephemeral, newest, 0, since_zxid, since_ms, until_ms, max_data_bytes
         )
-        ask, others = partial(_read_page, record), OtherMembers(session)
-        gap: Gap | None = None
-        is_filtered, is_requested = False, since is not None and not is_optional
-        try:
-            while page := await (others.ask(ask) if gap else ask(session)):
-                is_filtered |= page.is_filtered
-                for change in page.changes[: int(min(limit, len(page.changes)))]:
-                    take(_past_change(change, session.chroot))
-                limit -= len(page.changes)
-                if limit <= 0 or not (page.has_more or page.has_gap):
-                    return Coverage(None, is_filtered)
-                record.before, record.skip = page.before, page.skip
-                if not page.has_gap:
-                    continue
-                reach = Gap(page.reaches_zxid, time_of(page.reaches_ms))
-                if gap is None and not await self._is_worth_a_search(reach, is_requested=is_requested):
-                    return Coverage(reach, is_filtered)
-                gap = min(reach, gap or reach)
-                await others.leave()
-            assert gap is not None, "only a search ends without a page"
-            valid_until = inf if others.is_complete else anyio.current_time() + SEARCH_PAUSE
-            self._searched = (session.past, gap.zxid, valid_until)
-            return Coverage(gap, is_filtered)
-        finally:
-            await others.close()
-
-    async def _is_worth_a_search(self, gap: Gap, *, is_requested: bool) -> bool:
-        """Return whether to ask other members for the changes before the own member's gap."""
-        past, zxid, valid_until = self._searched
-        if past is self._session.past and gap.zxid <= zxid and anyio.current_time() < valid_until:
-            return False  # no member reached further, so none of them can have these changes now
-        if is_requested:
-            return True
-        # Each history has a beginning. If the limits of age or size have set it, the other members have about the same.
-        status = await read_status(self._session)
-        is_young = gap.time > time_of(status.wall_ms) - EXPECTED_REACH
-        return is_young and status.history.bytes <= status.history.max_bytes / 2
+        is_filtered = False
+        while True:
+            page = await _read_page(record, session)
+            is_filtered |= page.is_filtered
+            for change in page.changes[: int(min(limit, len(page.changes)))]:
+                take(_past_change(change, session.chroot))
+            limit -= len(page.changes)
+            if limit <= 0 or not (page.has_more or page.has_gap):
+                return Coverage(None, is_filtered)
+            if page.has_gap:
+                return Coverage(Gap(page.reaches_zxid, time_of(page.reaches_ms)), is_filtered)
+            if (record.before, record.skip) == (page.before, page.skip):
+                await anyio.sleep(EMPTY_PAGE_PAUSE)
+            record.before, record.skip = page.before, page.skip
 
 
 async def _read_page(record: ReadHistoryRequest, session: Session) -> HistoryPage:

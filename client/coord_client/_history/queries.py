@@ -21,9 +21,6 @@ class ClusterHistory:
     (`timedelta`). Times are on the servers' clocks. A moment in the future raises `LocalProtocolError`, except for a
     time as `until`.
 
-    If the connected member's history does not reach back far enough, a query continues at the other members. It uses a
-    second session for that, so the client's own session and its locks are not affected.
-
     A query covers all writes that were acknowledged before the call, unless a client with `read_only` is connected to a
     server without a quorum.
 

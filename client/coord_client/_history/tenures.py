@@ -163,9 +163,7 @@ class HolderQuery:
                 continue
             oldest[selection] = min(oldest.get(selection, lifetime.token), lifetime.token)
         for selection, token in oldest.items():
-            coverage = await self._reader.read(
-                selection, self._add, newest=self._newest, since=Bound(token - 1), is_optional=True
-            )
+            coverage = await self._reader.read(selection, self._add, newest=self._newest, since=Bound(token - 1))
             self._coverage = self._coverage.merged(coverage._replace(gap=None))
 
     def _add(self, change: PastChange) -> None:

@@ -28,7 +28,6 @@ from coord_client._operations.transaction import (
 )
 from coord_client._runtime.misuse import checked_scope
 from coord_client._runtime.streams import Stream
-from coord_client._session.other_members import OtherMembers
 from coord_client._session.past import FIRST_POSITION
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.sasl import SASL_SCHEMES
@@ -522,14 +521,12 @@ class BaseClient:
             if after < 0:
                 raise LocalProtocolError(f'{path}: after is {after}; pass a zxid, or "now"')
             await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
-        others = OtherMembers(self.session)
-        stream = ChangeStream(self.session, path, self.session.past.zxid_of(after), recursive=recursive, others=others)
+        stream = ChangeStream(self.session, path, self.session.past.zxid_of(after), recursive=recursive)
         try:
             await stream.fetch()
             yield stream
         finally:
             stream.close()
-            await others.close()
 
     @asynccontextmanager
     async def _watch_persistently(self, path: str, *, recursive: bool, size: int) -> AsyncIterator[WatchStream]:

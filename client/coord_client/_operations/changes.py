@@ -12,28 +12,26 @@ server's watch reports the zxid of the next change.
 
 The position of a watch also advances while its znodes do not change. Otherwise, the writes to other znodes would push
 the position of a quiet watch out of the servers' history.
-
-If the connected member lacks the position, the iteration reads from other members until the connected member's history
-begins (`coord_client._session.other_members`).
 """
 
 from __future__ import annotations
 
 from collections import deque
-from typing import NamedTuple, Self
+from typing import Final, NamedTuple, Self
 
 import anyio
 
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.streams import Stream, stream_left
-from coord_client._session.other_members import OtherMembers
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_client._session.watches import Change, WatchEvent
-from coord_protocol.errors import HistoryCompacted
 from coord_protocol.extensions import ChangeRecord, ChangesPage, ReadChangesRequest
 from coord_protocol.records import EventType, Stat
-from coord_protocol.requests import OpCode, SyncRequest
+from coord_protocol.requests import OpCode
+
+EMPTY_PAGE_PAUSE: Final = 0.05
+"""Seconds before the client asks again for changes that the server still reads, or copies from another member."""
 
 
 class ZnodeEvent(NamedTuple):
@@ -97,24 +95,11 @@ class HistoryCursor:
 
         Raises `HistoryCompacted`, `HistoryChanged`, `NoAuth` and `ExtensionUnavailable`.
         """
-        return self._advance(await self._ask(self._session, request))
-
-    async def read_elsewhere(self, others: OtherMembers) -> ChangesPage | None:
-        """Return the next page from another member, or None if no other member has it."""
-        page = await others.ask(self._ask)
-        if page is None:
-            return None
-        # The other member may be ahead. A read that follows an event must not show an older state than that event.
-        with self.past.pinned(self._session.chroot.to_client(self._full)):
-            await self._session.call(Request(OpCode.SYNC, SyncRequest(self._full).encode(), is_repeatable=True))
-        return self._advance(page)
-
-    async def _ask(self, session: Session, request: Request | None = None) -> ChangesPage:
         request = request or self.new_request()
         with self.past.pinned(self._session.chroot.to_client(self._full)):
-            return ChangesPage.decode((await session.call_extension(request)).frame, ANSWER_OFFSET)
-
-    def _advance(self, page: ChangesPage) -> ChangesPage:
+            page = ChangesPage.decode((await self._session.call_extension(request)).frame, ANSWER_OFFSET)
+        if page.has_more and (page.after, page.skip) == (self.after, self._skip):
+            await anyio.sleep(EMPTY_PAGE_PAUSE)
         self.after, self._skip = page.after, page.skip
         return page
 
@@ -187,20 +172,14 @@ class ChangeStream(Stream[ChangeSet]):
     """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
 
     The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
-    raises `HistoryCompacted` if no reachable member has the next change, and `NoAuth` if the client may no longer read
+    raises `HistoryCompacted` if the member no longer has the next change, and `NoAuth` if the client may no longer read
     the watched znode. It raises `HistoryChanged` if the cluster's past has changed, for example by a restore.
     """
 
-    def __init__(
-        self, session: Session, path: str, after: int, *, recursive: bool, others: OtherMembers | None = None
-    ) -> None:
-        """`others`: the search for a position that the connected member lacks; None for a caller with a fallback."""
+    def __init__(self, session: Session, path: str, after: int, *, recursive: bool) -> None:
         self.path = path
         """Path of the watched znode."""
         self._session = session
-        self._others = others
-        self._search: anyio.CancelScope | None = None
-        """Scope of the latest read at another member."""
         self._reader = TransactionReader(session, session.chroot.to_server(path), after, is_recursive=recursive)
         self._is_closed = False
 
@@ -217,8 +196,6 @@ class ChangeStream(Stream[ChangeSet]):
     def close(self) -> None:
         """End the iteration, also if a task waits in it. Leaving the scope of the watch does this."""
         self._is_closed = True
-        if self._search is not None:
-            self._search.cancel()
         self._reader.stop_watching()
 
     def __aiter__(self) -> Self:
@@ -244,26 +221,9 @@ class ChangeStream(Stream[ChangeSet]):
 
     async def fetch(self) -> None:
         """Fetch the next page, without retries. The iteration does this by itself."""
-        try:
-            await self._reader.fetch()
-        except HistoryCompacted:
-            if self._others is None or not await self._fetch_elsewhere(self._others):
-                raise
-        else:
-            if self._is_closed:
-                self._reader.stop_watching()
-            if self._others is not None:
-                await self._others.close()
-
-    async def _fetch_elsewhere(self, others: OtherMembers) -> bool:
-        """Fetch the next page from another member. Return False if no member has it."""
-        with anyio.CancelScope() as self._search:
-            page = None if self._is_closed else await self._reader.cursor.read_elsewhere(others)
-            if page is not None:
-                self._reader.unread += page.changes
-                return True
-            await others.close()
-        return self._is_closed
+        await self._reader.fetch()
+        if self._is_closed:
+            self._reader.stop_watching()
 
     def _event_of(self, change: ChangeRecord) -> ZnodeEvent:
         state = (None, None) if change.type == EventType.DELETED else (change.data or b"", change.stat)

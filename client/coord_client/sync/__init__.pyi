@@ -397,7 +397,7 @@ class ChangeStream(Stream[ChangeSet]):
     """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
 
     The iteration continues through lost connections and expired sessions, and a cancelled step loses no change. It
-    raises `HistoryCompacted` if no reachable member has the next change, and `NoAuth` if the client may no longer read
+    raises `HistoryCompacted` if the member no longer has the next change, and `NoAuth` if the client may no longer read
     the watched znode. It raises `HistoryChanged` if the cluster's past has changed, for example by a restore."""
 
     path: str
@@ -505,9 +505,6 @@ class ClusterHistory:
     A *moment* is a zxid (`int`), a time (`datetime`; local if it has no time zone), or a distance into the past
     (`timedelta`). Times are on the servers' clocks. A moment in the future raises `LocalProtocolError`, except for a
     time as `until`.
-
-    If the connected member's history does not reach back far enough, a query continues at the other members. It uses a
-    second session for that, so the client's own session and its locks are not affected.
 
     A query covers all writes that were acknowledged before the call, unless a client with `read_only` is connected to a
     server without a quorum.

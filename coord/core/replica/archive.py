@@ -57,6 +57,9 @@ RETRY_PAUSE: Final = 0.2
 FETCH_TIMEOUT: Final = 1.0
 """Seconds after which the next member is asked for a missing file."""
 
+MAX_COPY_WAIT: Final = 5.0
+"""Seconds without a copied file after which clients are told of the gap. The members with the files may be down."""
+
 
 class Archive(Subsystem):
     """Writes, reads and removes the files of the history."""
@@ -294,6 +297,8 @@ class Backfill:
         """Members that do not have the wanted file."""
         self._file: HistoryFile | None = None
         """A received file that the disk has not got yet."""
+        self._began_at = 0.0
+        """Time since which the present file is wanted."""
         self.begin()
 
     def begin(self) -> None:
@@ -301,6 +306,7 @@ class Backfill:
         if self._context.config.history.max_bytes:
             self._ask_at, self._history.has_work = -inf, True
             self._lacking.clear()
+            self._began_at, self._history.is_being_copied = self._context.clock.now, True
 
     def resume(self) -> None:
         """Begin again if the history has lost files since `end`, or if a received file was not written."""
@@ -310,9 +316,12 @@ class Backfill:
     def end(self) -> None:
         """Ask for no more files, because the history has reached a limit."""
         self._ask_at, self._file, self._ended_at = inf, None, self._history.stored_from
+        self._history.is_being_copied = False
 
     def tick(self, now: float) -> float:
         """Send the request that is due. Return the time of the next request."""
+        if now >= self._began_at + MAX_COPY_WAIT:
+            self._history.is_being_copied = False
         if now >= self._ask_at:
             raft, before = self._context.raft, self._history.stored_from
             members = [one for one in raft.configuration.members if one != raft.member and one not in self._lacking]

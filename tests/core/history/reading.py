@@ -51,6 +51,7 @@ class User:
     """A session of the SDK."""
 
     def __init__(self, world: World, member: int = 1, address: str = "10.1.2.3", *, is_operator: bool = False) -> None:
+        self._world = world
         self.client: Client = world.client(member, address, is_operator=is_operator)
         self.id = self.client.connect(version=EXTENSIONS_VERSION).session_id
 
@@ -84,6 +85,8 @@ class User:
         for _ in range(MAX_PAGES):
             page = self.client.call(OpCode.READ_HISTORY, request, HistoryPage)
             changes += page.changes
+            if page.has_more and (page.before, page.skip) == (request.before, request.skip):
+                self._world.pass_time(0.05)  # the member copies older files
             request.before, request.skip, is_filtered = page.before, page.skip, is_filtered or page.is_filtered
             if not page.has_more:
                 return Past(changes[::-1], page.has_gap, is_filtered)
@@ -95,6 +98,8 @@ class User:
         for _ in range(MAX_PAGES):
             page = self.client.call(OpCode.READ_CHANGES, request, ChangesPage)
             found += [(change.path, change.data) for change in page.changes]
+            if page.has_more and (page.after, page.skip) == (request.after, request.skip):
+                self._world.pass_time(0.05)
             request.after, request.skip = page.after, page.skip
             if not page.has_more:
                 return found

@@ -416,6 +416,20 @@ def test_member_that_has_received_a_snapshot_copies_the_older_history() -> None:
     assert [data for _, data in User(world, 3).watched("/a")] == [*before, b"later"]
 
 
+def test_query_reports_a_gap_if_the_member_with_the_files_is_silent() -> None:
+    world = small_world(3)
+    user = User(world)
+    user.count("/a", 200)
+    for member in 1, 2:
+        name = files_of(world, member).names()[2]
+        files_of(world, member).write(name, files_of(world, member).size(name) - 3, b"\xff\xff")
+    world.cut_off.add(MemberId(3))
+    began = world.now
+
+    assert user.past("/a").has_gap
+    assert world.now - began == pytest.approx(archive.MAX_COPY_WAIT, abs=archive.FETCH_TIMEOUT + 0.2)
+
+
 @pytest.mark.parametrize("part", ["head", "body"])
 def test_invalid_copy_is_refused(part: str) -> None:
     world = small_world(3)

@@ -117,19 +117,36 @@ def test_stranger_sees_nothing_that_was_closed_to_it(story: Callable[[User], Non
     assert SECRET in User(world, is_operator=True).past("/").values
 
 
-def test_owner_sees_its_deleted_subtree_below_a_parent_that_it_cannot_list() -> None:
+def test_owner_sees_its_deleted_znodes_below_a_parent_that_it_cannot_list() -> None:
     world = small_world()
     owner, operator = User(world, address=OWNER), User(world, is_operator=True)
     operator.create("/tenants", acl=only("10.9.9.9"))
     operator.create("/tenants/ann")
     operator.set_acl("/tenants/ann", only(OWNER))
     owner.create("/tenants/ann/config", SECRET)
-    operator.delete("/tenants/ann/config", "/tenants/ann")
+    operator.delete("/tenants/ann/config")
 
     past = owner.past("/tenants/ann")
 
     assert SECRET in past.values
     assert not past.is_filtered
+
+
+@pytest.mark.parametrize("path", ["/payroll/items", "/payroll/items/1"])
+@pytest.mark.parametrize("later_writes", [1, 60], ids=["memory", "files"])
+def test_client_that_has_lost_its_access_reads_no_deleted_data(path: str, later_writes: int) -> None:
+    world = small_world()
+    former, operator = User(world, address=OWNER), User(world, is_operator=True)
+    for each in "/payroll", "/payroll/items", "/payroll/items/1":
+        former.create(each, SECRET, acl=only(OWNER))
+    former.delete("/payroll/items/1", "/payroll/items")
+    operator.count("/other", later_writes)
+    assert SECRET in former.past(path).values
+
+    operator.set_acl("/payroll", only(STRANGER))
+
+    assert former.past(path) == ([], False, True)
+    assert {data for _, data in former.watched(path)} == {None}, "a watch still learns of the deletions"
 
 
 def test_member_that_copied_the_files_knows_the_last_acls() -> None:
@@ -140,7 +157,7 @@ def test_member_that_copied_the_files_knows_the_last_acls() -> None:
     for name in files_of(world, 2).names():
         files_of(world, 2).remove(name)
     operator = User(world, 2, is_operator=True)
-    assert operator.past("/").has_gap
+    assert SECRET in operator.past("/").values
 
     world.pass_time(3.0)
 

@@ -11,6 +11,7 @@ the past states of subtrees from it.
 
 A page comes from the segments in memory, or from one file. A request waits for that file before it looks at any
 change, so that each page is made from one state. Files that have no changes of the subtree are skipped.
+While the member copies the wanted changes from other members, its pages are empty, and the client asks again.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -82,6 +83,9 @@ class _Selection:
         self._work = 0
         self.size = 0
         """Length of the paths and data in the page."""
+        self._is_locked_out = not _may_read(caller, _nearest_znode(machine, root))
+        """Whether the root is deleted, and its nearest ancestor is closed. An operator cannot replace the ACL of a
+        deleted znode, so that ancestor's ACL must end a client's access."""
 
     @property
     def is_full(self) -> bool:
@@ -90,9 +94,12 @@ class _Selection:
     def indexes(self, segment: Segment, start: Position, end: Position) -> list[int]:
         """Return the indexes of a segment's changes between two positions whose paths are in the scope."""
         between = range(segment.index_of(start), segment.index_of(end))
-        self._work += 1 + len(segment.zxids) - between.start
-        found = segment.find(self._root, between.start)
-        return [index for index, path in found if index in between and self._is_in_scope(path)]
+        self._work += 1 + len(between)
+        # Each distinct path is compared once, and as a whole. The time of a search in the text of all paths would tell
+        # how many hidden names begin with the letters that the client has guessed.
+        paths = segment.paths_of(between)
+        wanted = set(filter(self._is_in_scope, set(paths)))
+        return [index for index, path in zip(between, paths, strict=True) if path in wanted] if wanted else []
 
     def _is_in_scope(self, path: str) -> bool:
         if path == self._root:
@@ -105,9 +112,11 @@ class _Selection:
         self._work += _WORK_PER_CHANGE
         return segment.change(index)
 
-    def may_see(self, change: RecordedChange) -> bool:
+    def may_see(self, change: RecordedChange, *, shows_data: bool = True) -> bool:
         """Return whether the client could read the znode, and list its ancestors from the root of the request down, at
         the time of the change, and whether it still can. A deleted znode keeps its last ACL."""
+        if shows_data and self._is_locked_out:
+            return False
         acls = [change.acl, *(acl for length, acl in change.ancestor_acls if length >= len(self._root))]
         acls += self._later_acls(change)
         self._work += change.path.count("/") + sum(map(len, acls))
@@ -203,6 +212,8 @@ class ChangesHandler:
                 (page.after, page.skip), page.has_more = reached, True
         elif self._is_unchanged(caller, request):
             page.is_partial = True  # a new ACL leaves no zxid in the tree
+        elif self._history.is_being_copied:
+            page.after, page.skip, page.has_more = request.after, request.skip, True
         else:
             text = f"this server has only the changes after zxid {start.complete_after}, not after {request.after}"
             raise RequestRefused(Code.HISTORY_COMPACTED, f"{text}; read the znodes again, and watch from there")
@@ -220,10 +231,8 @@ class ChangesHandler:
         if self._machine.applied_index - request.after >= INDEX_JUMP:
             return False  # the cluster was restored from a backup, which may have undone changes
         if request.path not in znodes:
-            ancestor = parent_of(request.path)
-            while ancestor not in znodes:
-                ancestor = parent_of(ancestor)
-            return znodes[ancestor].pzxid <= request.after and _may_read(caller, znodes[ancestor])
+            ancestor = _nearest_znode(self._machine, request.path)
+            return ancestor.pzxid <= request.after and _may_read(caller, ancestor)
         for path in paths:  # the list grows during the loop
             znode = znodes[path]
             if max(znode.mzxid, znode.pzxid) > request.after or not _may_read(caller, znode):
@@ -257,6 +266,8 @@ class ChangesHandler:
             (page.before, page.skip), page.has_more, page.has_gap = reached, reached > start, reached <= start
             if reached == start and 0 < start_ms <= request.since_ms:
                 page.has_gap = False
+            if page.has_gap and self._history.is_being_copied:
+                page.has_more, page.has_gap = True, False
         return page.encode()
 
 
@@ -274,10 +285,11 @@ def _add_changes(
             change = selection.take(segment, index)
             if not request.is_recursive and change.path != request.path and change.type not in _CHANGES_OF_CHILDREN:
                 continue
-            if change.type == EventType.NONE or not selection.may_see(change):
+            is_deletion = change.type == EventType.DELETED
+            if change.type == EventType.NONE or not selection.may_see(change, shows_data=not is_deletion):
                 page.is_partial = True
                 continue
-            data = None if request.omits_data or change.type == EventType.DELETED else change.data
+            data = None if request.omits_data or is_deletion else change.data
             selection.size += len(change.path.encode()) + len(data or b"")
             stat = change.znode().stat()
             page.changes.append(ChangeRecord(change.zxid, change.time_ms, change.type, change.path, data, stat))
@@ -336,6 +348,13 @@ def _record_of(change: RecordedChange, selection: _Selection, caller: Caller, ma
         [] if change.type == EventType.DELETED else version_of(change.znode()),
         shown_to(change.acl, caller.identities),
     )
+
+
+def _nearest_znode(machine: Machine, path: str) -> Znode:
+    """Return the znode at `path`, or else its nearest ancestor."""
+    while path not in machine.znodes:
+        path = parent_of(path)
+    return machine.znodes[path]
 
 
 def _may_read(caller: Caller, znode: Znode) -> bool:

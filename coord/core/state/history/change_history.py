@@ -99,6 +99,8 @@ class ChangeHistory:
         """The reads that wait for the disk, by the name of the file."""
         self._cache: deque[FileRead] = deque()
         self.last_acls = LastAcls()
+        self.is_being_copied = False
+        """Whether older files are about to arrive from other members. The archive sets this flag."""
         self.has_work = False
         """Whether the archive may have new work. The archive resets this flag."""
         self._open(Position(0), 0)

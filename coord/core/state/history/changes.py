@@ -1,7 +1,7 @@
 """A recorded change, its position in the history, and a segment of consecutive changes."""
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -152,16 +152,10 @@ class Segment:
     memory: int = 0
     """Estimated memory of the changes in bytes; 0 in a file."""
 
-    def find(self, prefix: str, first: int) -> Iterator[tuple[int, str]]:
-        """Yield the index and the path of each change whose path begins with `prefix`. Changes before the index `first`
-        may be left out."""
-        index, joined = (0, self.paths) if isinstance(self.paths, str) else (first, SEPARATOR.join(self.paths[first:]))
-        text, wanted, counted = f"{SEPARATOR}{joined}{SEPARATOR}", SEPARATOR + prefix, 0
-        while (start := text.find(wanted, counted)) >= 0:
-            index += text.count(SEPARATOR, counted, start)
-            counted = text.index(SEPARATOR, start + 1)
-            yield index, text[start + 1 : counted]
-            index += 1
+    def paths_of(self, indexes: range) -> Sequence[str]:
+        """Return the paths of the changes at consecutive indexes."""
+        paths = self.paths.split(SEPARATOR) if isinstance(self.paths, str) else self.paths
+        return paths[indexes.start : indexes.stop]
 
     def change(self, index: int) -> RecordedChange:
         row = self.rows[index]
