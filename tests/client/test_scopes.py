@@ -78,7 +78,7 @@ async def test_release_raises_no_lock_lost(world: ClientWorld) -> None:
     async with world.connect() as client:
         async with client.lock("/lock") as held:
             held.release()
-            await client.get("/lock")
+            await held.sleep(60)
             raise AssertionError("the body went on")
 
         assert await client.get_children("/lock") == []

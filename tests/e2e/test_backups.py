@@ -260,7 +260,7 @@ async def test_sessions_of_old_cluster_expire_in_restored_one(tmp_path: Path) ->
     new = NewCluster(tmp_path / "new", size=1)
     async with (
         running(tmp_path / "old", size=1) as old,
-        connect(f"{old.servers},{new.servers}", session_timeout=20.0) as client,
+        connect(f"{old.servers},{new.servers}", session_timeout=6.0) as client,
         new,
     ):
         await client.create("/held", ephemeral=True)

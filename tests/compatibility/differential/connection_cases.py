@@ -129,6 +129,17 @@ def in_session(data: bytes) -> Case:
     return case
 
 
+def closing_in_session(data: bytes) -> Case:
+    """Like `in_session`, but the client waits for the end of the connection. ZooKeeper closes it in another thread, and
+    may first answer a read."""
+
+    def case(server: Server) -> str:
+        client = server.connect()
+        return f"{client.ask(data)} {client.ask()} {server.dial().greet(client.resumption())}"
+
+    return case
+
+
 def watched_ephemeral(server: Server, owner: Client) -> Client:
     """Create an ephemeral znode, and return another client that watches it."""
     path, watcher = f"/{uuid4()}", server.connect(40_000)
@@ -234,10 +245,10 @@ SAME: Final[dict[str, tuple[Case, str]]] = {
     "requests before closeSession": (requests_before_close, "OK OK OK closed event"),
     "closeSession without waiting for the reply": (close_without_waiting, "event"),
     "unknown scheme": (
-        in_session(request(OpCode.AUTH, AuthPacket(0, "x", b"y"), AUTH_XID)),
+        closing_in_session(request(OpCode.AUTH, AuthPacket(0, "x", b"y"), AUTH_XID)),
         "AUTH_FAILED closed session",
     ),
-    "unknown opcode": (in_session(request(77)), "UNIMPLEMENTED closed session"),
+    "unknown opcode": (closing_in_session(request(77)), "UNIMPLEMENTED closed session"),
     "truncated request": (in_session(request(OpCode.EXISTS, b"\0")), "MARSHALLING_ERROR OK session"),
     "truncated header": (in_session(frame(b"\0\0\0\1")), "closed closed session"),
     "empty frame": (in_session(frame(b"")), "closed closed session"),
