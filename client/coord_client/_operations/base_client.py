@@ -494,7 +494,7 @@ class BaseClient:
 
         With `after`, the watch misses nothing. It delivers one `ChangeSet` for each transaction after that zxid, with
         the data and the `Stat` of each change, also across lost connections and expired sessions. "now" begins after
-        all writes that are acknowledged so far. Raises `HistoryCompacted` if no member has the zxid, and
+        all writes that are acknowledged so far. Raises `HistoryCompacted` if the server lacks the zxid, and
         `ExtensionUnavailable` on ZooKeeper. `coord_client._operations.changes` has the details.
 
         `after` also takes a `ChangeStream.position`. A position of another cluster, or from before a restore, raises

@@ -549,7 +549,7 @@ class ClusterHistory:
         `recursive`: also return its descendants, all at the same moment. The servers' own znodes in /zookeeper are left
         out. `with_acls`: also return the ACLs.
 
-        Raises `HistoryCompacted` if no member's history reaches back to `at`, and `NoAuth` if ACLs hide a znode or one
+        Raises `HistoryCompacted` if the server's history begins after `at`, and `NoAuth` if ACLs hide a znode or one
         of its changes since then.
 
         `Stat.pzxid` is only an upper bound if children were created or deleted later. Without `recursive`, the fields
