@@ -15,6 +15,7 @@ from coord.cli.servers.doctor.timing import check_timing
 from coord.core.durations import Durations
 from coord.core.raft.ready import TransferAborted
 from coord.core.replica.inputs import TransferLeadership
+from coord.core.replica.round_trips import MAX_SAMPLE_AGE
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.plausibility import BUSY_STALL, implausible_settings
@@ -248,16 +249,17 @@ def test_each_finding_names_a_real_failure(works: Any, flags: dict[str, float], 
 
 @pytest.mark.ci
 @pytest.mark.e2e
-async def test_doctor_measures_the_delayed_links_of_a_fresh_cluster(tmp_path: Path) -> None:
+async def test_doctor_measures_the_delayed_links_without_earlier_pings(tmp_path: Path) -> None:
     async with running(tmp_path, options=["--election", "3s", "--min-session", "9s"]) as cluster:
         await cluster.leader()
         cluster.network.delay(0.15)
+        await trio.sleep(MAX_SAMPLE_AGE)  # the start asked for the status, so the members have pings without the delay
 
         outcome = await trio.to_thread.run_sync(Shell(cluster.address(1)).ask, "doctor", "--json")
 
     document = outcome.document
     assert [link["members"] for link in document["links"]] == [[1, 2], [1, 3], [2, 3]]
-    assert all(300 <= link["round_trip_ms"] < 600 for link in document["links"])
+    assert [link["round_trip_ms"] for link in document["links"]] == [pytest.approx(450, abs=150)] * 3
     assert [syncs["member"] for syncs in document["syncs"] if syncs["median_ms"] > 0] == [1, 2, 3]
     (finding,) = [each for each in document["findings"] if each["check"].startswith("timing")]
     assert (finding["check"], finding["verdict"], outcome.code) == ("timing.heartbeat", "warn", 0)
