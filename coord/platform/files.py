@@ -22,11 +22,6 @@ _UNSUPPORTED: Final = {
     *(errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY),  # the file system does not support the call
 }
 
-# Linux's sync_file_range(2), which `os` lacks. Its offset and length are 0 for the whole file.
-_sync_file_range: Final = getattr(ctypes.CDLL(None, use_errno=True), "sync_file_range", None)
-_WHOLE_FILE: Final = ctypes.c_int64(0)
-_SYNC_FILE_RANGE_WRITE: Final = 2
-
 # Linux's statx(2), which `os` lacks. Of its result, only the mask and the time of birth are unpacked.
 _statx: Final = getattr(ctypes.CDLL(None, use_errno=True), "statx", None)
 _STATX_RESULT: Final = struct.Struct("=I76xqI164x")
@@ -79,15 +74,6 @@ def _warn_of_weak_sync(device: int) -> None:
         " on a local disk",
         device,
     )
-
-
-def start_sync(file: int) -> None:
-    """Let the disk start to write the file's changed data, if the system supports that. The data is not durable before
-    `sync_data`. Raises `OSError`."""
-    if _sync_file_range is not None and _sync_file_range(file, _WHOLE_FILE, _WHOLE_FILE, _SYNC_FILE_RANGE_WRITE):
-        code = ctypes.get_errno()
-        if code not in _UNSUPPORTED:
-            raise OSError(code, os.strerror(code))
 
 
 def reserve(file: int, size: int) -> None:

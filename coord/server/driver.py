@@ -13,8 +13,6 @@ The order of the steps at the end of `drive` matters (see `coord.core.raft`):
   apply    The replica applies committed entries. This is the long part of a busy turn; the other members already work
            in parallel.
   reply    Clients get watch events before the replies that reveal the same change, and replies in request order.
-  flush    The loop waits for a fast disk only after the replies, so that clients work in parallel (measured: 9 % more
-           writes than with this wait first, with 64 clients and one outstanding request each).
   work     The disk writes a piece of a snapshot, if a snapshot is in progress. A piece takes a millisecond, and delays
            only the next turn.
 
@@ -58,10 +56,6 @@ class DiskQueue(Protocol):
 
     def submit(self, persist: Persist | None) -> None: ...
 
-    def flush(self) -> None:
-        """Start or finish writing what was submitted in this turn."""
-        ...
-
     def work(self, items: Sequence[DiskRequest]) -> None:
         """Execute disk requests in order, independent of the log. Answers come through the hub."""
         ...
@@ -90,5 +84,4 @@ async def drive(replica: Replica, hub: Hub, disk: DiskQueue, clock: Clock) -> No
         hub.send(ready.messages)
         disk.submit(ready.persist)
         hub.reply(replica.apply(ready))
-        disk.flush()
         disk.work(replica.take_disk_requests())

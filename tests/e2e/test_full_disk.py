@@ -3,6 +3,7 @@
 import os
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -32,6 +33,15 @@ async def fill(client: Client) -> None:
         await client.set("/old", os.urandom(900_000))
 
 
+async def create_when_there_is_room(client: Client, path: str) -> None:
+    with trio.fail_after(60):
+        while True:
+            with suppress(QuotaExceeded):
+                await client.create(path, b"")
+                return
+            await trio.sleep(0.2)
+
+
 async def test_cluster_survives_full_disks(small_disk: Path) -> None:
     async with running(small_disk) as cluster, connect(cluster.servers, session_timeout=3) as client:
         await client.create("/old", b"")
@@ -48,11 +58,20 @@ async def test_cluster_survives_full_disks(small_disk: Path) -> None:
         assert all(process.poll() is None for process in cluster.processes.values())
 
         subprocess.run(["mount", "-o", "remount,size=600m", str(small_disk)], check=True)
-        with trio.fail_after(20):
-            while True:
-                try:
-                    await client.create("/new", b"")
-                except QuotaExceeded:
-                    await trio.sleep(0.2)
-                else:
-                    break
+        await create_when_there_is_room(client, "/new")
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("share", [1.0, 0.7])
+async def test_server_makes_room_after_deletions(small_disk: Path, share: float) -> None:
+    async with running(small_disk, size=1) as cluster, connect(cluster.servers, session_timeout=30) as client:
+        paths = []
+        with suppress(QuotaExceeded):
+            for number in range(300):
+                paths.append(await client.create(f"/large-{number}", os.urandom(900_000)))
+        assert len(paths) < 300, "the disk is full"
+
+        for path in paths[: round(share * len(paths))]:
+            await client.delete(path)
+
+        await create_when_there_is_room(client, "/new")

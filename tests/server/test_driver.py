@@ -47,9 +47,6 @@ class Recorder:
         assert persist is not None, "a single member votes for itself at once"
         self.asked.append("submit")
 
-    def flush(self) -> None:
-        self.asked.append("flush")
-
     def work(self, items: Sequence[DiskRequest]) -> None:
         self.asked.append("work")
 
@@ -66,16 +63,14 @@ def single_member() -> Replica:
     return build_server(config, Stored.nothing(), 0.0, Environment(lambda: 0.5, bytes)).replica
 
 
-async def test_replies_are_sent_before_the_disk_is_flushed() -> None:
-    """Clients work while the server waits for a fast disk. A slow disk and the peers work while clients are
-    answered."""
+async def test_peers_and_disk_get_their_work_before_clients_are_answered() -> None:
     replica = single_member()
     recorder = Recorder()
 
     with pytest.raises(Enough):
         await drive(replica, recorder, recorder, recorder)
 
-    assert recorder.asked == ["send", "submit", "reply", "flush", "work"]
+    assert recorder.asked == ["send", "submit", "reply", "work"]
 
 
 @coroutine
@@ -133,7 +128,7 @@ def test_write_takes_three_frames_for_each_follower_and_one_commit_index() -> No
         if member.inbox:
             member.driver.send(None)
 
-    counts = Counter(call for member in members.values() for call in member.asked if call not in ("flush", "work"))
+    counts = Counter(call for member in members.values() for call in member.asked if call != "work")
     assert counts == {"turn": 11, "frame": 7, "sync": 3, "answer": 1}
 
 

@@ -111,9 +111,8 @@ def test_replicas_break_no_rule(situation: str) -> None:
 def test_disk_continues_with_queued_writes_after_slow_phase() -> None:
     """The simulated disk once stopped, and its member with it, if the start of a snapshot was queued."""
     faults = [SlowDisk(at, 1, 0.1, 0.2) for at in times(0.5, 0.4, 8)]
-    inline = Hardware(disk_is_inline=True)
 
-    scenario("pair pair", 4.0, *faults, members=1, hardware=inline, snapshot_log_bytes=300).reach("SnapshotTaken")
+    scenario("pair pair", 4.0, *faults, members=1, snapshot_log_bytes=300).reach("SnapshotTaken")
 
 
 @pytest.mark.ci

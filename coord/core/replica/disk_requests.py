@@ -180,9 +180,11 @@ class SnapshotSaved(msgspec.Struct, frozen=True, gc=False):
 
 
 class SnapshotAbandoned(msgspec.Struct, frozen=True, gc=False):
-    """The disk is full, and has deleted the unfinished snapshot."""
+    """The disk is full, and has deleted the unfinished snapshot and the older of two complete snapshots."""
 
     log_id: LogId
+    keeps_from: LogId
+    """Log position of the remaining snapshot, or BEGINNING. The log before that position is no longer needed."""
 
 
 class ChunkRead(msgspec.Struct, frozen=True, gc=False):

@@ -201,8 +201,8 @@ class Replica:
                 snapshots.on_written(log_id)
             case SnapshotSaved():
                 snapshots.on_saved(item, self.now)
-            case SnapshotAbandoned(log_id):
-                snapshots.on_abandoned(log_id, self.now)
+            case SnapshotAbandoned():
+                snapshots.on_abandoned(item, self.now)
             case ChunkRead():
                 snapshots.on_read(item)
             case SnapshotReceived():

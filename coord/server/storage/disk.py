@@ -1,21 +1,14 @@
 """Asynchronous disk access for the main loop: takes work in order, and reports when it is durable.
 
-A sync of a fast disk takes about as long as a hand-over to a thread and back (100 µs). Measured with 64 clients that
-send one request at a time: 13–20 k writes/s inline, 7–10 k through a thread. But a sync of a slow disk would delay
-heartbeats and reads. So the disk's latency is measured, and each write is done in one of two ways:
-
-    fast    `submit` starts the write; `flush`, at the end of the turn, waits for the sync and posts the answer
-    slow    `submit` queues the write; a worker thread writes the whole queue at once (group commit), and answers
-
-The order is kept, because inline writes are done only when the worker has finished all its work. Writes that need new
-space are always left to the worker, because they wait while the disk is full.
+The loop never touches the disk, because any write can take seconds, and would then delay heartbeats and reads. `submit`
+queues a write. A worker thread writes the whole queue at once (group commit), and answers. A second thread works on
+snapshots and on the history.
 
 A disk error ends the process. `fail` is called once, from the thread that got the error. After that, `submit` and
 `work` raise the error too, and that thread posts no more answers.
 """
 
 import time
-from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from queue import Empty, SimpleQueue
@@ -41,33 +34,6 @@ from coord.server.storage.history import LogSummary
 from coord.server.storage.store import Store
 
 T = TypeVar("T")
-
-FAST_SECONDS = 1.5e-3  # a write that takes less may block the loop; a hand-over costs 0.1 ms and two wake-ups
-STALL_SECONDS = 25e-3  # half a heartbeat interval; after such a write the loop leaves the disk to the worker
-STALL_MEMORY_SECONDS = 1.0
-"""Seconds after a stalled write during which the disk counts as slow."""
-SAMPLES = 32  # number of recent writes that `DiskLatency` considers: 30 ms at a thousand writes a second
-
-
-class DiskLatency:
-    """Decides whether the disk is fast: at least half of its recent writes were fast, and none has stalled recently."""
-
-    def __init__(self) -> None:
-        # The disk counts as slow until enough writes were measured.
-        self._were_fast: deque[bool] = deque([False] * SAMPLES, maxlen=SAMPLES)
-        self._fast_count = 0
-        self._stalled_until = float("-inf")
-
-    def add(self, seconds: float, now: float) -> None:
-        """Record a write that took `seconds` and ended at `now`."""
-        is_fast = seconds < FAST_SECONDS
-        self._fast_count += is_fast - self._were_fast[0]
-        self._were_fast.append(is_fast)
-        if seconds >= STALL_SECONDS:
-            self._stalled_until = now + STALL_MEMORY_SECONDS
-
-    def is_fast(self, now: float) -> bool:
-        return self._fast_count * 2 >= SAMPLES and now >= self._stalled_until
 
 
 class _ClusterId(NamedTuple):
@@ -97,27 +63,17 @@ class Disk:
         post: Callable[[Persisted | DiskSpaceChanged | SnapshotAnswer | HistoryAnswer], None],
         fail: Callable[[Exception], None],
         durations: Durations,
-        latency: DiskLatency | None = None,
     ) -> None:
-        """`post` and `fail` are called from the loop's thread and from the workers, and must not block. `durations`:
-        receives the time for which each write has blocked its thread, mostly in the sync."""
+        """`post` and `fail` are called from the workers, and must not block. `durations` receives the seconds that each
+        write has taken, mostly in the sync."""
         self._store = store
         self._post = post
         self._fail = fail
-        self._latency = latency or DiskLatency()
         self.durations = durations
-        self._due: Persist | None = None
-        """Inline write that is started, and is finished at the end of this turn."""
-        self._start_seconds = 0.0
-        """Seconds that the start of the inline write took."""
         self._queue: SimpleQueue[_LogWork] = SimpleQueue()
         self._snapshot_queue: SimpleQueue[tuple[DiskRequest, _SummaryRequest | None] | None] = SimpleQueue()
-        self._enqueued = 0
-        """Number of items handed to the worker. Written by the loop only."""
-        self._finished = 0
-        """Number of items that the worker has finished. Written by the worker only, so no lock is needed."""
         self._had_room = True
-        """Whether the disk had room after the latest write. A write to a full disk may block until there is space."""
+        """Whether the disk had room according to the latest `DiskSpaceChanged`."""
         self._failure: Exception | None = None
         self._has_failed = Lock()
         """Locked permanently by the first thread that fails."""
@@ -134,25 +90,7 @@ class Disk:
             return
         if self._failure is not None:
             raise self._failure
-        start = time.perf_counter()
-        is_fast = self._finished == self._enqueued and self._latency.is_fast(start)
-        if is_fast and self._had_room and self._store.is_quick(persist):
-            self._call_or_fail(self._store.start_write, persist)
-            self._due = persist
-            self._start_seconds = time.perf_counter() - start
-        else:
-            self._enqueue(persist)
-
-    def flush(self) -> None:
-        """Finish the inline write, if there is one. Call this at the end of a turn; it blocks for as long as the disk
-        takes."""
-        due = self._due
-        if due is None:
-            return
-        self._due = None
-        start = time.perf_counter() - self._start_seconds
-        self._call_or_fail(Store.finish_write, self._store)
-        self._confirm(due, start)
+        self._queue.put(persist)
 
     def work(self, items: Sequence[DiskRequest]) -> None:
         """Start disk requests (`coord.core.replica.disk_requests`). Raises an earlier disk error, like `submit`."""
@@ -161,29 +99,23 @@ class Disk:
         for item in items:
             match item:
                 case CutLog() | ReadLogHash() | ReadProof():
-                    self._enqueue(item)
+                    self._queue.put(item)
                 case BeginSnapshot(log_id):
                     summary = _SummaryRequest(log_id, SimpleQueue())
-                    self._enqueue(summary)
+                    self._queue.put(summary)
                     self._snapshot_queue.put((item, summary))
                 case _:
                     self._snapshot_queue.put((item, None))
-
-    def _enqueue(self, item: _LogWork) -> None:
-        self.flush()  # two threads must not use the store at the same time
-        self._enqueued += 1
-        self._queue.put(item)
 
     def adopt_cluster(self, cluster_id: int) -> None:
         """Store the cluster id (`Store.adopt_cluster`), in order with submitted writes. There is no answer.
 
         A directory of another cluster is treated like a disk error.
         """
-        self._enqueue(_ClusterId(cluster_id))
+        self._queue.put(_ClusterId(cluster_id))
 
     def close(self) -> None:
         """Wait until all submitted writes are durable, and close the store. An unfinished snapshot is abandoned."""
-        self.flush()
         self._is_closing = True
         self._queue.put(None)
         self._worker.join()
@@ -194,14 +126,11 @@ class Disk:
     def _write(self, writes: list[Persist]) -> None:
         start = time.perf_counter()
         self._call_or_fail(self._store.write, writes)
-        self._confirm(writes[-1], start)
+        self.durations.add(time.perf_counter() - start)
+        self._post(Persisted(writes[-1].token))
+        self._report_room()
 
-    def _confirm(self, last: Persist, start: float) -> None:
-        """Record the duration of a write that has just ended, and post the answer."""
-        end = time.perf_counter()
-        self._latency.add(end - start, end)
-        self.durations.add(end - start)
-        self._post(Persisted(last.token))
+    def _report_room(self) -> None:
         if self._store.has_room is not self._had_room:
             self._had_room = self._store.has_room
             self._post(DiskSpaceChanged(self._had_room))
@@ -231,7 +160,6 @@ class Disk:
                 self._write_all(persists)
                 if None in writes:
                     return
-                self._finished += len(writes)
 
     def _write_all(self, persists: list[Persist]) -> None:
         """Write the collected Persists and empty the list. They must be written before the next item of other work, and
@@ -252,6 +180,7 @@ class Disk:
                 answer.put(summary)
             case CutLog(before):
                 self._store.cut_log(before)
+                self._report_room()
             case ReadLogHash(log_id):
                 log_hash = self._store.comparable_hash_at(log_id)
                 if log_hash is not None:

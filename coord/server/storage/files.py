@@ -30,7 +30,6 @@ from coord.platform.files import (
     ensure_symbolic_link,
     lock_holder,
     reserve,
-    start_sync,
     sync_data,
     sync_directory,
 )
@@ -99,10 +98,6 @@ class Files(ReadableFiles, Protocol):
 
     def write(self, name: str, offset: int, data: bytes) -> None:
         """Write all of `data`, or raise an OSError. `offset + len(data)` must be within the file's size."""
-        ...
-
-    def start_sync(self, name: str) -> None:
-        """Let the disk start on the written bytes, so that `sync` waits less. Guarantees no durability."""
         ...
 
     def sync(self, name: str) -> None:
@@ -195,9 +190,6 @@ class RealFiles:
                 written += os.pwrite(file, memoryview(data)[written:] if written else data, offset + written)
             except OSError as error:
                 self._wait_for_room(error)
-
-    def start_sync(self, name: str) -> None:
-        start_sync(self._descriptor(name))
 
     def sync(self, name: str) -> None:
         sync_data(self._descriptor(name))

@@ -59,9 +59,6 @@ class MemoryFiles:
             file.data.extend(bytes(offset - len(file.data)))
         file.data[offset : offset + len(data)] = data
 
-    def start_sync(self, name: str) -> None:
-        self._file(name)
-
     def sync(self, name: str) -> None:
         self._file(name)
 

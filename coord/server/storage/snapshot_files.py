@@ -177,12 +177,12 @@ class SnapshotFiles:
                     if self._draft is not None:
                         self._append(self._draft, STATE, data)
                         return SnapshotWritten(self._log_id)
-                return SnapshotAbandoned(self._log_id)
+                return self._abandoned(self._log_id)
             case EndSnapshot(log_id):
                 with self._giving_up_if_full():
                     if self._draft is not None:
                         return self._end(log_id)
-                return SnapshotAbandoned(log_id)
+                return self._abandoned(log_id)
             case ReadChunk():
                 return self._read(item)
             case BeginReceive(log_id):
@@ -211,7 +211,7 @@ class SnapshotFiles:
     @contextmanager
     def _giving_up_if_full(self) -> Iterator[None]:
         """If the disk is full, delete the draft and suppress the error: the log still has all entries that the snapshot
-        would have replaced."""
+        would have replaced. Also delete the older snapshot, to make room for the next attempt."""
         try:
             yield
         except OSError as error:
@@ -220,6 +220,18 @@ class SnapshotFiles:
             self._draft = None
             if DRAFT_NAME in self._files.names():
                 self._files.remove(DRAFT_NAME)
+            if len(older := self._kept_before(self._log_id)) == KEPT_SNAPSHOTS:
+                self.kept = older[:-1]
+                self._files.remove(name_of(older[-1].log_id))
+                self._files.sync_directory()
+
+    def _kept_before(self, log_id: LogId) -> list[Head]:
+        """Return the kept snapshots without those that were received, and that this member may not have installed."""
+        return [head for head in self.kept if head.log_id.index <= log_id.index]
+
+    def _abandoned(self, log_id: LogId) -> SnapshotAbandoned:
+        older = self._kept_before(log_id)
+        return SnapshotAbandoned(log_id, keeps_from=older[-1].log_id if older else BEGINNING)
 
     def _append(self, file: _Unfinished, kind: int, data: bytes) -> None:
         assert file.head is not None

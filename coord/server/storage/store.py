@@ -213,33 +213,11 @@ class Store:
         self._is_marked = False
         self._is_consistent = True
 
-    def start_write(self, persist: Persist) -> None:
-        """Start a write for which `is_quick` is true. The disk works until `finish_write`, which must be the next
-        change of the store. Raises `DiskFailed`."""
-        self._begin_change()
-        try:
-            self._wal.start_write(persist)
-        except OSError as error:
-            raise self._fail("writing the log", error) from error
-
-    def finish_write(self) -> None:
-        """Wait until the started write is durable. Raises `DiskFailed`."""
-        try:
-            self._wal.sync()
-        except OSError as error:
-            raise self._fail("writing the log", error) from error
-        self._is_marked = False
-        self._is_consistent = True
-
     def _set_integrity(self, integrity: Integrity) -> None:
         self._identity = replace(self._identity, integrity=integrity)
         write_identity(self._files, self._identity)
         if integrity is Integrity.INTACT:
             self.incarnation_before = self.incarnation
-
-    def is_quick(self, persist: Persist) -> bool:
-        """Whether `write` only fills space that is reserved, and so cannot wait for a full disk."""
-        return persist.integrity is None and self._wal.fits(persist)
 
     @property
     def has_room(self) -> bool:

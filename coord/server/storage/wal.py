@@ -81,7 +81,6 @@ from coord.server.storage.history import EMPTY_SUMMARY, LogSummary
 from coord.server.storage.records import (
     BATCH_HEAD,
     FORMAT,
-    RECORD_HEAD,
     SECTOR_BYTES,
     SEGMENT_DATA,
     RecordKind,
@@ -102,7 +101,6 @@ from coord.server.storage.recovery import Recovered, SegmentStart, cut_off
 SEGMENT_BYTES = 64 * 1024 * 1024
 ROOM_CHECK_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=1)]] = 1024 * 1024
 """Bytes written between two checks of the free space; a check takes 2 µs."""
-OTHER_RECORDS_BYTES = 2 * SECTOR_BYTES  # allowance for a batch's head, its padding and its small records
 ZERO_AHEAD_BYTES: Final[Annotated[int, Limit(is_scaled=True, smallest=512)]] = 256 * 1024
 """See "Preallocation": 64 KiB and 1 MiB were not faster overall."""
 MIN_ZEROS_BYTES: Final[Annotated[int, Limit(smallest=512)]] = 16 * 1024
@@ -178,22 +176,20 @@ class Wal:
     def write(self, persists: list[Persist]) -> None:
         """Write all `persists` as one batch. The batch is durable on return."""
         self._append(persists)
-        self.sync()
+        self._sync()
 
-    def start_write(self, persist: Persist) -> None:
-        """Write one batch, and let the disk start on it. The next call must be `sync`."""
-        self._append([persist])
-        self._files.start_sync(self._name)
-
-    def sync(self) -> None:
+    def _sync(self) -> None:
         """Wait until the last batch is durable."""
         self._files.sync(self._name)
         if self._is_segment_new:
             self._files.sync_directory()
             self._is_segment_new = False
         if self._unchecked_bytes >= ROOM_CHECK_BYTES or not self.has_room:
-            self._unchecked_bytes = 0
-            self.has_room = self._files.free_bytes() + self._size - self._offset >= self._segment_bytes
+            self._check_room()
+
+    def _check_room(self) -> None:
+        self._unchecked_bytes = 0
+        self.has_room = self._files.free_bytes() + self._size - self._offset >= self._segment_bytes
 
     def _append(self, persists: list[Persist]) -> None:
         history = self.history
@@ -228,22 +224,12 @@ class Wal:
         self._write_batch(parts, position)
         history.hash_batches()
 
-    def fits(self, persist: Persist) -> bool:
-        """Return whether this write fits into the current segment."""
-        end = self._offset + OTHER_RECORDS_BYTES
-        for batch in persist.batches:
-            end += RECORD_HEAD.size + len(batch.data)
-        if persist.values:
-            for key, value in persist.values.items():
-                end += RECORD_HEAD.size + len(key) + len(value)
-        return end <= self._size
-
     def mark(self) -> None:
         """Write an empty batch, which proves that everything before it was acknowledged."""
         history = self.history
         mark = encode_record(RecordKind.MARK, b"", history.log_hash)[0]
         self._write_batch([mark], self._position())
-        self.sync()
+        self._sync()
 
     def cut(self, before: Index) -> None:
         """Delete the segments that contain only entries up to `before`. These entries must be committed."""
@@ -256,6 +242,7 @@ class Wal:
         if removed:
             del self._segments[:removed]
             self.history.forget(Index(self._segments[0].next_index - 1))
+        self._check_room()
 
     def _position(self) -> Position:
         history = self.history

@@ -20,9 +20,6 @@ class Hardware:
     disk: float = 0.001
     """Average time of a write with its sync."""
 
-    disk_is_inline: bool = False
-    """Whether a write to the log is complete when the driver has flushed it, as in production on a fast disk."""
-
     segment_bytes: int = 65536
     """Size of a log file."""
 

@@ -59,7 +59,6 @@ PHASES: Final[Sequence[tuple[Phase, object, str]]] = (
     (Phase.PROPOSE, Replica, "take_ready"),
     (Phase.SEND_TO_PEERS, SocketHub, "send"),
     (Phase.SUBMIT_TO_DISK, Disk, "submit"),
-    (Phase.SUBMIT_TO_DISK, Disk, "flush"),
     (Phase.FSYNC, RealFiles, "sync"),
     (Phase.APPLY, Replica, "apply"),
     (Phase.SEND_TO_CLIENTS, SocketHub, "reply"),
@@ -75,7 +74,6 @@ SYSTEM_CALLS: Final[Sequence[tuple[Count, object, str]]] = (
     (Count.WRITE, socket.socket, "send"),
     (Count.WRITE, Wakeup, "set"),
     (Count.DISK, os, "pwrite"),
-    (Count.DISK, RealFiles, "start_sync"),
     (Count.DISK, RealFiles, "sync"),
 )
 """System calls of a busy server. The kernel counts them only for privileged users."""

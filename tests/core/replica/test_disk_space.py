@@ -1,6 +1,6 @@
 """Full disks: writes that need space are refused as long as a majority has no room, and everything else goes on."""
 
-from coord.core.replica.events import DiskFull
+from coord.core.replica.events import DiskFull, SnapshotTaken
 from coord.core.replica.inputs import DiskSpaceChanged
 from coord_protocol.errors import Code
 from coord_protocol.multi import encode_multi_request
@@ -39,3 +39,23 @@ def test_growth_is_refused_without_majority_that_has_room() -> None:
     world.pass_time(5.0)
     assert clients[2].ask(OpCode.CREATE, create("/c"))[0] == 0
     assert [event.members for event in world.events if isinstance(event, DiskFull)] == [[2, 3], []]
+
+
+def test_member_takes_snapshots_only_while_it_has_no_room() -> None:
+    """Deleted znodes leave the disk with the second snapshot, and the log is far too short to cause a snapshot."""
+    world = World(1)
+    client = world.client()
+    client.connect()
+
+    def snapshots_during_writes() -> int:
+        world.events.clear()
+        for _ in range(8):
+            client.ask(OpCode.DELETE, DeleteRequest("/missing", -1))
+            world.pass_time(1.0)
+        return sum(isinstance(event, SnapshotTaken) for event in world.events)
+
+    world.give(world.leader.member, DiskSpaceChanged(False))
+    assert 2 <= snapshots_during_writes() <= 3
+
+    world.give(world.leader.member, DiskSpaceChanged(True))
+    assert snapshots_during_writes() == 0

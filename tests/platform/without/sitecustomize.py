@@ -59,7 +59,7 @@ def _hide_proc() -> None:
 
 def _hide_c_functions() -> None:
     def audit(event: str, arguments: tuple[Any, ...]) -> None:
-        if event == "ctypes.dlsym" and arguments[1] in {"prctl", "sync_file_range", "mallopt", "malloc_trim"}:
+        if event == "ctypes.dlsym" and arguments[1] in {"prctl", "mallopt", "malloc_trim"}:
             raise AttributeError(f"symbol not found: {arguments[1]}")
 
     sys.addaudithook(audit)

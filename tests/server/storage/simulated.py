@@ -61,9 +61,6 @@ class SimulatedFiles:
         assert offset + len(data) <= len(image.names[name].cached), "`write` must not make a file longer"
         image.write(name, offset, bytes(data))
 
-    def start_sync(self, name: str) -> None:
-        self._step("start_sync")
-
     def sync(self, name: str) -> None:
         if self._root is not self:  # so that a test which overrides `sync` sees the syncs of all directories
             self._root.sync(f"{self.directory.removeprefix(self._root.directory + '/')}/{name}")
@@ -123,11 +120,6 @@ class SimulatedFiles:
         """Return the content of a file, so that a test can damage it."""
         image, name = self._locate(path)
         return image.names[name].cached
-
-    def pending_writes(self, path: str) -> list[tuple[int, bytes]]:
-        """Return the writes to a file since its last sync, as (offset, bytes)."""
-        image, name = self._locate(path)
-        return image.names[name].pending
 
     def forget_writes(self, path: str) -> None:
         """Drop the unsynced writes, like a failed sync: they can be read, but no later sync writes them."""

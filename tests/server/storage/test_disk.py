@@ -1,18 +1,16 @@
-"""Disk: answers come in order and only for durable data, and errors reach the main loop, for fast and slow disks."""
+"""Disk: answers come in order and only for durable data, and errors reach the main loop."""
 
 import errno
-import os
 import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from pathlib import Path
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import msgspec
 import pytest
 
 from coord.core.durations import Durations
 from coord.core.raft.ready import Persist
-from coord.core.raft.types import BEGINNING, Index, Integrity, LogId, Term
+from coord.core.raft.types import BEGINNING, Index, LogId, Term
 from coord.core.replica.disk_requests import (
     BeginReceive,
     BeginSnapshot,
@@ -30,7 +28,6 @@ from coord.core.replica.disk_requests import (
 )
 from coord.core.replica.inputs import DiskSpaceChanged, Persisted
 from coord.server.storage import Disk, DiskFailed, Files, RealFiles, Store
-from coord.server.storage.disk import FAST_SECONDS, SAMPLES, STALL_MEMORY_SECONDS, STALL_SECONDS, DiskLatency
 from coord.server.storage.errors import ForeignDirectory
 from coord.server.storage.history import LogSummary
 from coord.server.storage.snapshot_files import SnapshotFiles
@@ -64,11 +61,6 @@ class Loop:
         with self._changed:
             self.failures.append(error)
             self._changed.notify()
-
-    def submit(self, disk: Disk, persist: Persist | None) -> None:
-        """Submit and flush, as one turn."""
-        disk.submit(persist)
-        disk.flush()
 
     def wait_for_answers(self, count: int) -> list[DiskSpaceChanged | SnapshotAnswer | HistoryAnswer]:
         with self._changed:
@@ -113,63 +105,17 @@ def entry(token: int) -> Persist:
     return msgspec.structs.replace(append(run(token, b"data")), token=token)
 
 
-class AlwaysFast(DiskLatency):
-    def is_fast(self, now: float) -> bool:
-        return True
-
-
-def fast() -> DiskLatency:
-    """Return a `DiskLatency` that stays fast, even if a busy machine stops the test during a write."""
-    return AlwaysFast()
-
-
-def slow() -> DiskLatency:
-    """Return a `DiskLatency` that stays slow during the test."""
-    latency = DiskLatency()
-    latency.add(STALL_SECONDS, now=float("inf"))
-    return latency
-
-
-def make(files: Files, latency: DiskLatency) -> tuple[Disk, Loop, Store]:
+def make(files: Files) -> tuple[Disk, Loop, Store]:
     loop = Loop()
     store = open_store(files)
-    return Disk(store, loop.post, loop.fail, Durations(), latency), loop, store
+    return Disk(store, loop.post, loop.fail, Durations()), loop, store
 
 
-def test_loop_does_not_wait_for_space() -> None:
-    """Creating a segment waits while the disk is full, so the worker does it, however fast the disk is."""
-    disk, loop, _ = make(SimulatedFiles(), fast())
-    for token in range(1, 40):
-        loop.submit(disk, msgspec.structs.replace(append(run(token, b"x" * 1000)), token=token))
-        loop.wait_for(token)
-    loop.submit(disk, Persist(40, None, None, [], integrity=Integrity.INTACT))
-    loop.wait_for(40)
-    disk.close()
-
-    by_worker = [token for token, thread in zip(loop.tokens, loop.threads, strict=True) if thread == "disk"]
-    assert 2 <= len(by_worker) <= 10
-    assert by_worker[-1] == 40
-
-
-def test_fast_disk_is_written_at_end_of_turn() -> None:
-    disk, loop, _ = make(SimulatedFiles(), fast())
+def test_durations_of_all_writes_are_measured() -> None:
+    disk, loop, _ = make(SimulatedFiles())
 
     for token in range(1, 6):
         disk.submit(entry(token))
-        assert token not in loop.tokens
-        disk.flush()
-        assert loop.tokens[-1] == token
-
-    assert set(loop.threads) == {threading.current_thread().name}
-    disk.close()
-
-
-@pytest.mark.parametrize("latency", [fast, slow])
-def test_durations_of_all_writes_are_measured(latency: Callable[[], DiskLatency]) -> None:
-    disk, loop, _ = make(SimulatedFiles(), latency())
-
-    for token in range(1, 6):
-        loop.submit(disk, entry(token))
         loop.wait_for(token)
 
     disk.close()
@@ -180,77 +126,46 @@ def test_durations_of_all_writes_are_measured(latency: Callable[[], DiskLatency]
     assert 0.0 < p50 <= p99 == disk.durations.greatest
 
 
-def test_slow_disk_starts_at_once() -> None:
-    files = SlowFiles()
-    disk, loop, _ = make(files, slow())
-
-    disk.submit(entry(1))
-
-    loop.wait_for(1)
-    disk.close()
-
-
-def test_fast_disk_starts_before_the_turn_ends() -> None:
-    files = SlowFiles()
-    disk, loop, _ = make(files, fast())
-    operations, syncs = files.operations, files.syncs
-
-    disk.submit(entry(1))
-    assert (files.operations, files.syncs, loop.tokens) == (operations + 2, syncs, []), "write and start_sync"
-    disk.flush()
-    assert (files.operations, files.syncs, loop.tokens) == (operations + 3, syncs + 1, [1])
-    disk.close()
-
-
-@pytest.mark.parametrize("call", ["write", "start_sync"])
-def test_write_that_fails_to_start_is_never_confirmed(call: str) -> None:
+def test_failed_write_is_never_confirmed() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files, fast())
-    files.errors[call] = OSError(errno.EIO, "Input/output error")
+    disk, loop, _ = make(files)
+    files.errors["write"] = OSError(errno.EIO, "Input/output error")
 
-    with pytest.raises(DiskFailed):
-        disk.submit(entry(1))
+    disk.submit(entry(1))
+    loop.wait_for_failure()
     disk.close()
 
     assert loop.tokens == []
     assert len(loop.failures) == 1
 
 
-def test_started_write_ends_before_the_worker_uses_the_store() -> None:
-    """A server may learn its cluster id in the same turn, which gives work to the worker."""
-    disk, loop, store = make(SimulatedFiles(), fast())
-    disk.submit(entry(1))
-
-    disk.adopt_cluster(77)
-
-    assert loop.tokens == [1]
-    disk.close()
-    assert store.cluster_id == 77
-
-
-def test_slow_disk_does_not_block_loop() -> None:
+def test_first_slow_sync_of_a_fast_disk_does_not_block_loop() -> None:
     files = SlowFiles()
-    disk, loop, _ = make(files, slow())
+    disk, loop, _ = make(files)
+    for token in range(1, 100):
+        disk.submit(entry(token))
+        loop.wait_for(token)
 
     with files.stuck():
-        for token in range(1, 6):
-            loop.submit(disk, entry(token))
-        assert loop.tokens == []
+        for token in range(100, 105):
+            disk.submit(entry(token))
+        assert loop.tokens[-1] == 99
 
-    loop.wait_for(5)
+    loop.wait_for(104)
+    assert set(loop.threads) == {"disk"}
     disk.close()
 
 
 def test_slow_disk_groups_writes() -> None:
     """Group commit: the first entry is written alone, and eight later ones together, with two syncs in total."""
     files = SlowFiles()
-    disk, loop, _ = make(files, slow())
+    disk, loop, _ = make(files)
     before = files.syncs
     with files.stuck():
-        loop.submit(disk, entry(1))
+        disk.submit(entry(1))
         assert files.is_reached.wait(WAIT)
         for token in range(2, 10):
-            loop.submit(disk, entry(token))
+            disk.submit(entry(token))
 
     loop.wait_for(9)
 
@@ -259,40 +174,23 @@ def test_slow_disk_groups_writes() -> None:
     disk.close()
 
 
-def test_order_is_kept_if_disk_becomes_fast() -> None:
-    """The worker is not finished, so an inline write would be a second writer."""
-    files = SlowFiles()
-    latency = slow()
-    disk, loop, _ = make(files, latency)
-    with files.stuck():
-        loop.submit(disk, entry(1))
-        disk._latency = fast()
-        loop.submit(disk, entry(2))
-        assert loop.tokens == []
-
-    loop.wait_for(2)
-    disk.close()
-    assert [each.first for each in stored(files).batches] == [1, 2]
-
-
 def test_turn_without_writes_does_nothing() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files, fast())
+    disk, loop, _ = make(files)
     before = files.operations
 
-    loop.submit(disk, None)
+    disk.submit(None)
 
     assert files.operations == before
     assert loop.tokens == []
     disk.close()
 
 
-@pytest.mark.parametrize("latency", [fast(), slow()], ids=["fast", "slow"])
-def test_close_writes_everything(latency: DiskLatency) -> None:
+def test_close_writes_everything() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files, latency)
+    disk, loop, _ = make(files)
     for token in range(1, 100):
-        loop.submit(disk, entry(token))
+        disk.submit(entry(token))
 
     disk.close()
 
@@ -301,60 +199,32 @@ def test_close_writes_everything(latency: DiskLatency) -> None:
     assert len(stored(files).batches) == 99
 
 
-@pytest.mark.parametrize("latency", [fast(), slow()], ids=["fast", "slow"])
-def test_failure_reaches_loop_and_stops_answers(latency: DiskLatency) -> None:
+def test_failure_reaches_loop_and_stops_answers() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files, latency)
-    loop.submit(disk, entry(1))
+    disk, loop, _ = make(files)
+    disk.submit(entry(1))
     loop.wait_for(1)
     files.errors["sync"] = OSError(errno.EIO, "Input/output error")
 
-    with suppress(DiskFailed):  # raised at once if written inline
-        loop.submit(disk, entry(2))
+    disk.submit(entry(2))
     loop.wait_for_failure()
     files.errors.clear()
 
     with pytest.raises(DiskFailed):
-        loop.submit(disk, entry(3))
+        disk.submit(entry(3))
     disk.close()
     assert loop.tokens == [1]
     assert len(loop.failures) == 1
 
 
-def test_disk_is_fast_if_half_of_writes_were() -> None:
-    latency = DiskLatency()
-    for _ in range(SAMPLES // 2):
-        assert not latency.is_fast(0.0)
-        latency.add(FAST_SECONDS / 2, now=0.0)
-    assert latency.is_fast(0.0)
-
-    for _ in range(SAMPLES // 2):
-        assert latency.is_fast(0.0)
-        latency.add(FAST_SECONDS, now=0.0)
-    latency.add(FAST_SECONDS, now=0.0)
-
-    assert not latency.is_fast(0.0)
-
-
-def test_disk_is_slow_for_a_while_after_stall() -> None:
-    latency = DiskLatency()
-    for _ in range(SAMPLES):
-        latency.add(0.0, now=0.0)
-    latency.add(STALL_SECONDS, now=100.0)
-
-    assert not latency.is_fast(100.0 + STALL_MEMORY_SECONDS * 0.9)
-    assert latency.is_fast(100.0 + STALL_MEMORY_SECONDS)
-
-
-@pytest.mark.parametrize("latency", [fast(), slow()], ids=["fast", "slow"])
-def test_cluster_id_is_written_in_order(latency: DiskLatency) -> None:
+def test_cluster_id_is_written_in_order() -> None:
     """Only one thread may use the store at a time. Writes submitted meanwhile are done later."""
     files = SlowFiles()
-    disk, loop, _ = make(files, latency)
+    disk, loop, _ = make(files)
     with files.stuck():
         disk.adopt_cluster(77)
         for token in range(1, 6):
-            loop.submit(disk, entry(token))
+            disk.submit(entry(token))
         assert loop.tokens == []
     loop.wait_for(5)
     disk.close()
@@ -367,13 +237,13 @@ def test_cluster_id_is_written_in_order(latency: DiskLatency) -> None:
 
 def test_directory_of_other_cluster_is_failure() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files, slow())
+    disk, loop, _ = make(files)
     disk.adopt_cluster(77)
     disk.adopt_cluster(78)
     loop.wait_for_failure()
     assert "belongs to cluster 4d" in str(loop.failures[0])
     with pytest.raises(ForeignDirectory):
-        loop.submit(disk, entry(1))
+        disk.submit(entry(1))
     disk.close()
 
 
@@ -398,11 +268,10 @@ def snapshot(at: LogId, *pieces: bytes) -> list[DiskRequest]:
     return [BeginSnapshot(at, 0), *(WritePiece(piece) for piece in pieces), EndSnapshot(at)]
 
 
-@pytest.mark.parametrize("latency", [fast(), slow()], ids=["fast", "slow"])
-def test_snapshot_is_answered_by_piece_and_when_durable(latency: DiskLatency) -> None:
+def test_snapshot_is_answered_by_piece_and_when_durable() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files, latency)
-    loop.submit(disk, entry(1))
+    disk, loop, _ = make(files)
+    disk.submit(entry(1))
     disk.work(snapshot(place(1), b"one", b"two"))
 
     answers = loop.wait_for_answers(3)
@@ -419,13 +288,13 @@ def test_snapshot_is_answered_by_piece_and_when_durable(latency: DiskLatency) ->
 
 def test_log_is_written_while_snapshot_is_blocked() -> None:
     files = SlowSnapshots()
-    disk, loop, _ = make(files, slow())
-    loop.submit(disk, entry(1))
+    disk, loop, _ = make(files)
+    disk.submit(entry(1))
     with files.stuck():
         disk.work(snapshot(place(1), b"state"))
         assert files.is_reached.wait(WAIT)
         for token in (2, 3):
-            loop.submit(disk, entry(token))
+            disk.submit(entry(token))
             loop.wait_for(token)
         assert loop.answers == [SnapshotWritten(place(1))]
 
@@ -438,16 +307,16 @@ def test_log_is_cut_in_order_with_writes() -> None:
     files = SimulatedFiles()
     loop = Loop()
     store = open_store(files, segment_bytes=512)  # small, so that each write starts a new segment
-    disk = Disk(store, loop.post, loop.fail, Durations(), slow())
+    disk = Disk(store, loop.post, loop.fail, Durations())
     for token in range(1, 6):
-        loop.submit(disk, entry(token))
+        disk.submit(entry(token))
         loop.wait_for(token)
     before = [name for name in files.names() if name.endswith(".wal")]
     disk.work([*snapshot(place(3)), *snapshot(place(5))])
     loop.wait_for_answers(2)
 
     disk.work([CutLog(Index(3))])
-    loop.submit(disk, entry(6))
+    disk.submit(entry(6))
     loop.wait_for(6)
 
     after = [name for name in files.names() if name.endswith(".wal")]
@@ -467,15 +336,15 @@ def test_snapshot_gets_log_hash_before_log_restarts() -> None:
     head = other.kept[0]
     data = other._files.read(name_of(at), 0, head.size)
     files = SlowFiles()
-    disk, loop, _ = make(files, slow())
+    disk, loop, _ = make(files)
     disk.work([BeginReceive(at), WriteReceived(at, head.id, head.size, 0, data)])
     assert loop.wait_for_answers(2)[1] == SnapshotReceived(at, head.id, head.size, is_whole=True)
     with files.stuck():
-        loop.submit(disk, entry(1))
+        disk.submit(entry(1))
         assert files.is_reached.wait(WAIT)
-        loop.submit(disk, entry(2))
+        disk.submit(entry(2))
         disk.work([BeginSnapshot(place(2), 0), WritePiece(b"given up")])
-        loop.submit(disk, Persist(3, None, None, [], restart_at=at))
+        disk.submit(Persist(3, None, None, [], restart_at=at))
 
     loop.wait_for(3)
 
@@ -487,8 +356,8 @@ def test_snapshot_gets_log_hash_before_log_restarts() -> None:
 
 def test_snapshot_failure_is_disk_failure() -> None:
     files = SimulatedFiles()
-    disk, loop, _ = make(files, slow())
-    loop.submit(disk, entry(1))
+    disk, loop, _ = make(files)
+    disk.submit(entry(1))
     loop.wait_for(1)
     files.errors["grow"] = OSError(errno.EIO, "Input/output error")  # only snapshots use `grow`
 
@@ -497,7 +366,7 @@ def test_snapshot_failure_is_disk_failure() -> None:
 
     assert isinstance(loop.failures[0], DiskFailed)
     with pytest.raises(DiskFailed, match="Input/output error"):
-        loop.submit(disk, entry(2))
+        disk.submit(entry(2))
     with pytest.raises(DiskFailed):
         disk.work([WritePiece(b"more")])
     disk.close()
@@ -508,13 +377,13 @@ def test_snapshot_failure_is_disk_failure() -> None:
 
 def test_failures_in_two_threads_are_reported_once() -> None:
     files = SlowFiles()
-    disk, loop, _ = make(files, slow())
-    loop.submit(disk, entry(1))
+    disk, loop, _ = make(files)
+    disk.submit(entry(1))
     disk.work(snapshot(place(1), b"state")[:2])
     loop.wait_for(1)
     loop.wait_for_answers(1)
     with files.stuck():
-        loop.submit(disk, entry(2))
+        disk.submit(entry(2))
         disk.work(snapshot(place(1))[-1:])
         files.errors["sync"] = OSError(errno.EIO, "Input/output error")
 
@@ -526,9 +395,9 @@ def test_failures_in_two_threads_are_reported_once() -> None:
 def test_close_abandons_unfinished_snapshot(tmp_path: object) -> None:
     for _ in range(10):  # at different points of the thread's work
         files = RealFiles(f"{tmp_path}/data")
-        disk, loop, store = make(files, slow())
+        disk, loop, store = make(files)
         index = len(store.stored.batches) + 1
-        loop.submit(disk, entry(index))
+        disk.submit(entry(index))
         disk.work([BeginSnapshot(place(index), 0), *(WritePiece(bytes(100_000)) for _ in range(50))])
         disk.close()
 
@@ -539,9 +408,9 @@ def test_close_abandons_unfinished_snapshot(tmp_path: object) -> None:
 
 
 def test_snapshots_are_found_after_restart(tmp_path: object) -> None:
-    disk, loop, _ = make(RealFiles(f"{tmp_path}/data"), slow())
+    disk, loop, _ = make(RealFiles(f"{tmp_path}/data"))
     for token in (1, 2, 3):
-        loop.submit(disk, entry(token))
+        disk.submit(entry(token))
         disk.work(snapshot(place(token), b"state %d" % token))
     loop.wait_for_answers(6)
     disk.close()
@@ -556,25 +425,32 @@ def test_snapshots_are_found_after_restart(tmp_path: object) -> None:
 def test_snapshot_is_abandoned_if_disk_is_full() -> None:
     """The log still has everything. The draft is deleted, because the log may need the space."""
     files = SimulatedFiles()
-    disk, loop, _ = make(files, slow())
-    loop.submit(disk, entry(1))
+    disk, loop, _ = make(files)
+    disk.submit(entry(1))
     loop.wait_for(1)
     files.errors["grow"] = OSError(errno.ENOSPC, "No space left on device")
 
     disk.work(snapshot(place(1), b"state"))
 
-    assert loop.wait_for_answers(2) == [SnapshotAbandoned(place(1))] * 2
+    assert loop.wait_for_answers(2) == [SnapshotAbandoned(place(1), BEGINNING)] * 2
     disk.close()
     assert loop.failures == []
     assert not files.subdirectory("snapshots").names()
 
 
-def test_real_files_report_an_error_at_the_start_of_a_sync(tmp_path: Path) -> None:
-    files = RealFiles(str(tmp_path))
-    files.create("file", 512)
-    os.mkfifo(tmp_path / "pipe")
+@pytest.mark.parametrize(("abandoned", "kept"), [(4, [3]), (2, [1, 3])], ids=["own", "received"])
+def test_older_snapshot_makes_room_for_the_next_attempt(abandoned: int, kept: list[int]) -> None:
+    """A snapshot after the abandoned position was received, and may never be installed. It replaces nothing yet."""
+    files = SimulatedFiles()
+    disk, loop, _ = make(files)
+    for token in range(1, 5):
+        disk.submit(entry(token))
+    disk.work([*snapshot(place(1), b"state"), *snapshot(place(3), b"state")])
+    loop.wait_for_answers(4)
+    files.errors["grow"] = OSError(errno.ENOSPC, "No space left on device")
 
-    files.start_sync("file")
-    with pytest.raises(OSError, match="Illegal seek"):
-        files.start_sync("pipe")
-    files.close()
+    disk.work(snapshot(place(abandoned)))
+
+    assert loop.wait_for_answers(5)[-1] == SnapshotAbandoned(place(abandoned), keeps_from=place(kept[0]))
+    disk.close()
+    assert sorted(files.subdirectory("snapshots").names()) == [name_of(place(index)) for index in kept]

@@ -7,7 +7,6 @@ import pytest
 from coord.core.raft.membership import Configuration, encode_configuration
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import EntryBatch, HardState, Index, MemberId, Term
-from coord.server.storage.records import segment_name
 from coord.server.storage.wal import MIN_ZEROS_BYTES, ZERO_AHEAD_BYTES
 from coord.testing.sim.servers.disk import PowerLost
 from tests.server.storage.building import append, found_in, open_wal, run, runs, truncate, vote, write_log
@@ -192,15 +191,28 @@ def test_new_segment_of_killed_process_is_durable() -> None:
     assert len(found_in(files.after_crash(nothing)).batches) == 2
 
 
+class RecordingFiles(SimulatedFiles):
+    def __init__(self) -> None:
+        super().__init__()
+        self.writes: list[tuple[int, int]] = []
+        """Offset and length of each write."""
+
+    def write(self, name: str, offset: int, data: bytes) -> None:
+        self.writes.append((offset, len(data)))
+        super().write(name, offset, data)
+
+
 @pytest.mark.parametrize("size", [100, 50_000])
 def test_zeros_are_written_ahead_in_pieces_that_suit_the_batch(size: int) -> None:
-    files = SimulatedFiles()
+    files = RecordingFiles()
     wal = open_wal(files, 4 * ZERO_AHEAD_BYTES)
     wal.write([append(run(1, bytes(ZERO_AHEAD_BYTES - 100)))])  # ends with the first zeros
 
-    wal.start_write(append(run(2, bytes(size))))
+    files.writes.clear()
 
-    writes = [(offset, len(data)) for offset, data in files.pending_writes(segment_name(1))]
+    wal.write([append(run(2, bytes(size)))])
+
+    writes = files.writes
     batch, *zeros = [length for _, length in writes]
     assert all(sum(one) == following for one, (following, _) in pairwise(writes))
     assert sum(zeros) == ZERO_AHEAD_BYTES

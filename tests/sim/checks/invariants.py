@@ -31,6 +31,7 @@ from coord.core.raft.types import BEGINNING, EntryBatch, HardState, Index, Integ
 from coord.core.replica.disk_requests import (
     BeginSnapshot,
     DiskRequest,
+    SnapshotAbandoned,
     SnapshotAnswer,
     SnapshotReceived,
     SnapshotSaved,
@@ -356,6 +357,8 @@ class Invariants:
         match answer:
             case SnapshotSaved(log_id, _, keeps_from):
                 durable.confirm_snapshot(log_id, keeps_from)
+            case SnapshotAbandoned(_, keeps_from) if keeps_from != BEGINNING:
+                durable.confirm_snapshot(keeps_from, keeps_from)
             case SnapshotReceived(log_id, is_whole=True):
                 durable.confirm_snapshot(log_id, BEGINNING)
             case _:

@@ -372,9 +372,9 @@ class FaultInjector:
     def _damage_snapshot(self, server: Server) -> None:
         """Corrupt the newest snapshot of a server that is down."""
         snapshots = server.image.subdirectory("snapshots")
-        newest = max((name for name in snapshots.names if name.endswith(".snap")), default=None)
-        if newest is not None and self._invariants.may_lose_snapshot(server.member, Index(int(newest[:20]))):
-            corrupt(snapshots, newest)
+        names = sorted(name for name in snapshots.names if name.endswith(".snap"))
+        if len(names) > 1 and self._invariants.may_lose_snapshot(server.member, Index(int(names[-1][:20]))):
+            corrupt(snapshots, names[-1])
             self._trace.mark("snapshot damaged")
 
     def _split(self, fault: Split) -> None:

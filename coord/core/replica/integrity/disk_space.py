@@ -5,6 +5,9 @@ the voters have room, the leader refuses the commands that need space. All other
 left: heartbeats of sessions, closing sessions, releasing locks, and deletions. The leader accepts all commands again
 when a majority has room.
 
+Deleted znodes stay on the disk until two later snapshots exist, and a log that no longer grows would cause no snapshot.
+So a member without room takes snapshots regardless of the size of its log.
+
 A backend with data of its own accepts writes without the leader. So while the leader refuses commands, it warns the
 other members once per second.
 """
@@ -12,7 +15,7 @@ other members once per second.
 from math import inf
 from typing import Final
 
-from coord.core.raft import MemberId
+from coord.core.raft import LogId, MemberId
 from coord.core.raft.quorum import is_majority
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.events import DiskFull
@@ -30,6 +33,9 @@ REPORT_LASTS: Final = 4.0
 WARNING_LASTS: Final = 1.5
 """Seconds for which a warning of the leader is valid."""
 
+SNAPSHOT_INTERVAL: Final = 3.0
+"""Seconds from the end of a snapshot to the next snapshot of a member without room."""
+
 
 class DiskSpace(Subsystem):
     """Knows whether this member's disk is full, and whether most disks of the cluster are full."""
@@ -41,6 +47,8 @@ class DiskSpace(Subsystem):
         """Whether this member's disk has room for new data."""
         self._report_at = inf
         """Time of this member's next report."""
+        self._snapshot_at = -inf
+        """Earliest time of the next snapshot that makes room; infinity while such a snapshot is under way."""
         self._reports: dict[MemberId, float] = {}
         """Time of the latest report of each member without room."""
         self._warned_at = -inf
@@ -64,6 +72,13 @@ class DiskSpace(Subsystem):
                 self._context.outbox.send(raft.leader, NoDiskSpace())
         if proposer is not None:
             self._limit_commands(proposer, now)
+        snapshots = self._context.snapshots
+        if not self.has_room and now >= self._snapshot_at and not snapshots.is_being_fetched(now):
+            self._snapshot_at = inf
+            snapshots.request(self._on_snapshot)
+
+    def _on_snapshot(self, log_id: LogId) -> None:
+        self._snapshot_at = self._context.clock.now + SNAPSHOT_INTERVAL
 
     def _on_disk_space_changed(self, change: DiskSpaceChanged) -> None:
         self.has_room = change.has_room

@@ -34,6 +34,7 @@ from coord.core.replica.disk_requests import (
     EndSnapshot,
     OnChunk,
     ReadChunk,
+    SnapshotAbandoned,
     SnapshotSaved,
     WritePiece,
 )
@@ -211,8 +212,11 @@ class SnapshotWriter:
         due = max(self._config.snapshots.log_bytes, self.size)
         if self._log_bytes < due or self._machine.applied_index == self.newest.index:
             return False
-        fetched_at = max(self.fetched_at.values(), default=-inf)
-        return now >= fetched_at + TRANSFER_TIMEOUT or self._log_bytes >= MAX_LOG_GROWTH_FACTOR * due
+        return not self.is_being_fetched(now) or self._log_bytes >= MAX_LOG_GROWTH_FACTOR * due
+
+    def is_being_fetched(self, now: float) -> bool:
+        """Return whether a member or a client is reading a snapshot file."""
+        return now < max(self.fetched_at.values(), default=-inf) + TRANSFER_TIMEOUT
 
     def _begin(self, now: float) -> None:
         assert not self._pieces_under_way, "only one snapshot is written at a time"
@@ -260,11 +264,13 @@ class SnapshotWriter:
         for waiter in self._take_waiters():
             waiter(saved.log_id)
 
-    def on_abandoned(self, log_id: LogId, now: float) -> None:
+    def on_abandoned(self, abandoned: SnapshotAbandoned, now: float) -> None:
         """Abandon the snapshot, because the disk is full. The next attempt is after `RETRY_AFTER`."""
-        if log_id == self._current.log_id and (self._frozen is not None or self._is_ending):
+        if abandoned.log_id == self._current.log_id and (self._frozen is not None or self._is_ending):
             self._drop()
             self._retry_at = now + RETRY_AFTER
+            if abandoned.keeps_from != BEGINNING:
+                self._work.append(CutLog(abandoned.keeps_from.index))
 
     def _take_waiters(self) -> tuple[Waiter, ...]:
         waiters, self._current = self._current.waiters, self._current._replace(waiters=())

@@ -273,9 +273,6 @@ class VirtualFiles:
         self._buffer(self._image.write, name, offset, bytes(data))
         file[offset : offset + len(data)] = data
 
-    def start_sync(self, name: str) -> None:
-        self._file(name)
-
     def sync(self, name: str) -> None:
         self._file(name)
         if self.faults.fails_next_sync:

@@ -90,18 +90,8 @@ class VirtualDisk:
         if persist is None:
             return
         self._queue.append(persist)
-        if not self._in_progress and not self._is_inline:
+        if not self._in_progress:
             self._begin()
-
-    def flush(self) -> None:
-        if self._queue and not self._in_progress:
-            self._begin()
-
-    @property
-    def _is_inline(self) -> bool:
-        """Whether writes to the log take no virtual time. A fault that makes the disk slow ends that."""
-        hardware = self._loop.environment.hardware
-        return hardware.disk_is_inline and _mean_delay(self._loop, self.files) == hardware.disk
 
     def work(self, items: Sequence[DiskRequest]) -> None:
         """Execute the work on the log at once, and pass the work on snapshot files to the snapshot thread."""
@@ -180,28 +170,19 @@ class VirtualDisk:
             raise
         self._pass_summaries()
         self._loop.kill_point("writing")
-        if self._is_inline:
-            self._finish()
-            if self._queue:  # writes that were submitted after the start of a snapshot, while the disk was slow
-                self._begin()
-        else:
-            self._timeline.after(_draw_delay(self._loop, self.files), self._finish_late)
-
-    def _finish_late(self) -> None:
-        loop = self._loop
-        if loop.has_ended:
-            return
-        self._finish()
-        if self._queue:
-            self._run_guarded(self._begin)
+        self._timeline.after(_draw_delay(self._loop, self.files), self._finish)
 
     def _finish(self) -> None:
+        if self._loop.has_ended:
+            return
         self.files.settle()
         done, self._in_progress = self._in_progress, []
         self._loop.environment.trace.record(self._timeline.now, "durable", self._loop.member, done[-1].token)
         if self._observer is not None:
             self._observer.on_durable(done)
         self._loop.deliver(Persisted(done[-1].token))
+        if self._queue:
+            self._run_guarded(self._begin)
 
 
 class SnapshotThread:
