@@ -148,6 +148,7 @@ def _frontend_context(context: ReplicaContext, environment: Environment) -> Fron
         context.machine,
         context.command_queue,
         context.read_index,
+        context.sender.waits_for_disks,
         environment.entropy,
         environment.on_event,
         context.write_latency.add,

@@ -195,6 +195,7 @@ INT64 = [(2**63 - 1, 2**63), (-(2**63), 2**64 - 1)]
 TTL = [(0, -1), (MAX_LEASE_TTL_MS, MAX_LEASE_TTL_MS + 1)]
 NAME = [("é" * MAX_NAME_LENGTH, "a" * (MAX_NAME_LENGTH + 1))]
 IDENTITY = [("é" * MAX_ID_LENGTH, "a" * (MAX_ID_LENGTH + 1))]
+PROVEN = {"scheme": IDENTITY, "subject": IDENTITY}
 DELAY = [(0, -1), (MAX_ZNODE_TTL_MS, MAX_ZNODE_TTL_MS + 1)]
 TEXT = [("é" * MAX_TEXT_LENGTH, "a" * (MAX_TEXT_LENGTH + 1))]
 NUMBER = [("9" * MAX_NUMBER_LENGTH, "9" * (MAX_NUMBER_LENGTH + 1))]
@@ -213,8 +214,8 @@ BOUNDS: dict[CommandKind, dict[str, Sequence[tuple[object, object]]]] = {
     CommandKind.ADD: {"amount": NUMBER, "default": NUMBER},
     CommandKind.CLAIM: {"holder": TEXT, "retry_delay_ms": DELAY},
     CommandKind.SETTLE: {"how": [(0, -1), (4, 5)], "delay_ms": DELAY, "error": TEXT},
-    CommandKind.CREATE_SESSION: {"timeout_ms": TTL, "address": NAME, "name": NAME},
-    CommandKind.ATTACH_SESSION: {"session": INT64, "timeout_ms": TTL, "address": NAME},
+    CommandKind.CREATE_SESSION: {"timeout_ms": TTL, "address": NAME, "name": NAME, **PROVEN},
+    CommandKind.ATTACH_SESSION: {"session": INT64, "timeout_ms": TTL, "address": NAME, **PROVEN},
     CommandKind.ANNOUNCE: {"directory": [(2**64 - 1, -1)], "level": [(0, -1), (2**32 - 1, 2**32)]},
     CommandKind.GIVE_UP_CHANGE: {"index": INT64},
     CommandKind.RAISE_FEATURE_LEVEL: {"level": [(0, -1)], "members": [([0], [-1]), ([2**32 - 1], [2**32])]},

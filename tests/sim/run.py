@@ -2,7 +2,8 @@
 
 A run has three phases:
 
-    faults    The cluster and its clients run with the faults of the seed, and all invariants are checked.
+    faults    The cluster and its clients run with the faults of the seed, and all invariants are checked. If
+              lasting faults leave a quorum, a new client must be served before they end.
     healing   There are no more faults. A leader must be elected, and each client must get its answers and finish.
               The data that an auditor reads then must agree with all earlier answers.
     silence   The clients disappear without closing their sessions. All sessions and leases must expire, their znodes
@@ -66,7 +67,7 @@ from tests.sim.programs.resuming import changes
 from tests.sim.programs.stale_reads import stale_reads
 from tests.sim.programs.tally import carry_over, judge, rounds, tally, texts
 from tests.sim.workloads.backlogs import bulk, elements, policies
-from tests.sim.workloads.basic import audit, ephemeral, pair, probe, queue, watch
+from tests.sim.workloads.basic import audit, ephemeral, newcomer, pair, probe, queue, watch
 from tests.sim.workloads.chains import carry_registers_over, chain_end, chain_spread, chain_switch
 from tests.sim.workloads.interruptions import interruptions
 from tests.sim.workloads.pipelines import pipelines
@@ -117,6 +118,10 @@ speed, and votes may be split."""
 ANSWER_WITHIN = 10.0
 """Seconds after healing, or after its arrival, until a server answers a request or closes the connection. If electing a
 leader may take longer (`LEADER_WITHIN`), that time applies."""
+
+PROGRESS_WITHIN = 30.0
+"""Seconds in which a new client must be served while faults last. With the slowest disks, a start or an election takes
+about 8 s, and the session and the write take 5 s. Each useless member costs the client up to 3 s more."""
 
 SERVE_WITHOUT_LINK = 0.5
 """Seconds after healing in which clients send the requests that must be answered in spite of a final cut."""
@@ -271,6 +276,8 @@ class Simulation:
             if self._has_moves:
                 self._begin(self.profile.clients + 1, "operator", self.operator.work)
             await trio.sleep_until(self.profile.duration)
+            if self.profile.must_progress:
+                await self._serve_newcomer()
             if self.profile.is_lost:
                 self.invariants.exactly_once.check_outcomes()
                 self._restore()
@@ -315,10 +322,10 @@ class Simulation:
 
     def _begin(self, number: int, name: str, workload: Workload | None = None) -> None:
         """Start a client with one of `PROGRAMS`, or with this workload."""
-        is_balanced = name not in ("probe", "operator") and number % 5 == 0
+        is_balanced = name not in ("probe", "operator", "newcomer") and number % 5 == 0
         resolve = self._balance if is_balanced else self.cluster.member_at
         profile, host = self.profile, self.cluster.simulated.add_host(number, self.scheduler, resolve)
-        has_one_server = name == "probe" or (name != "operator" and self.rng.random() < 0.2)
+        has_one_server = name == "probe" or (name not in ("operator", "newcomer") and self.rng.random() < 0.2)
         count = profile.members + (2 if self._has_moves else 0)
         members = [number % profile.members + 1] if has_one_server or is_balanced else range(1, count + 1)
         host.is_operator = name in ("operator", "interruptions")
@@ -381,6 +388,17 @@ class Simulation:
             lambda: self.cluster.simulated.leader() is not None,
             lambda: "no leader",
         )
+
+    async def _serve_newcomer(self) -> None:
+        number = self.profile.clients + 4
+        self._begin(number, "newcomer", newcomer)
+        with trio.move_on_after(PROGRESS_WITHIN):
+            while number in self.working:
+                await trio.sleep(POLL_INTERVAL)
+            self.trace.mark("served during lasting faults")
+            return
+        what = f"a new client was not served within {PROGRESS_WITHIN:g} s: {self._describe_members()}"
+        raise Violation("a quorum makes progress", what)
 
     async def _heal(self) -> None:
         self.injector.heal()

@@ -30,7 +30,7 @@ from tests.sim.faults.kinds import (
     Upgrade,
 )
 from tests.sim.faults.moves import Add, Mistype, Remove, Replace, ReplaceAll, Return, Wipe
-from tests.sim.generator.swarm import Profile, draw_undisturbed
+from tests.sim.generator.swarm import FOR_EVER, Profile, draw_undisturbed
 from tests.sim.run import RunResult, run
 
 TRIES = 100
@@ -68,6 +68,9 @@ class Scenario:
     def but(self, **fields: Any) -> "Scenario":
         """Return this scenario with other values for some fields of its profile."""
         return Scenario(replace(self.profile, **fields), self.faults)
+
+    def with_faults(self, *faults: Fault) -> "Scenario":
+        return Scenario(self.profile, faults)
 
 
 def scenario(workloads: str, duration: float, *faults: Fault, **fields: Any) -> Scenario:
@@ -118,6 +121,9 @@ EPHEMERALS = scenario("ephemeral ephemeral", 1.5, members=1)
 PIPELINES = scenario("pipelines pipelines", 1.0, members=1, think=0.04)
 IDLE_SESSIONS = scenario("register register", 3.0, members=1, think=1.0)
 UNDISTURBED = Scenario(draw_undisturbed(0, 4.0, Random(0)), []).but(members=1, workloads=("watch",) * 2, think=0.2)
+LEADER_FAILS_ON_SLOW_DISKS = UNDISTURBED.but(
+    members=3, duration=2.0, session_timeout=(10.0, 10.0), is_undisturbed=False, must_progress=True
+).with_faults(*(SlowDisk(1.0, member, FOR_EVER, 1.2) for member in (1, 2, 3)), kill(1.5, LEADER, FOR_EVER))
 LONG_LOG = scenario("pair pair", 3.0, members=1, think=0.01, **SNAPSHOTS).but(
     hardware=Hardware(turn=0.005, segment_bytes=2048)  # a server that cannot compact its log never sleeps
 )

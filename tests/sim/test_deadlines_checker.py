@@ -11,7 +11,7 @@ from tests.sim.checks.deadlines import Waits
 def test_leader_that_is_known_only_within_a_turn_ends_the_outage(has_heard_of_a_leader: bool) -> None:
     world = World(3)
     replica = next(one for one in world.replicas.values() if one is not world.leader)
-    waits = Waits(replica.config, replica.frontend)
+    waits = Waits(replica)
     world.cut_off.add(replica.member)
     world.pass_time(1.1)
     waits.on_turn_end()

@@ -208,14 +208,16 @@ class Connector:
                     self._rng.shuffle(ips)
                     for ip in ips:
                         servers = len(self.host_provider.addresses) * len(ips)
-                        timeout = max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, round_timeout / servers))
+                        turn = _attempt_time(round_timeout / servers)
+                        # More servers must not leave less time for a handshake, which waits for a write to the disks.
+                        timeout = max(turn, _attempt_time(round_timeout / ASSUMED_SERVERS))
                         if deadline == inf:
                             share = round_timeout / ASSUMED_SERVERS
                         elif race.is_empty:  # a slower server could not answer both a handshake and a keep-alive
                             share = (deadline - anyio.current_time()) / 2
                         else:
                             share = (deadline - began_at) * HEAD_START_SHARE
-                        head_start = max(SHORTEST_HEAD_START, share, expected * 1.5)
+                        head_start = max(SHORTEST_HEAD_START, min(share, turn), expected * 1.5)
                         await race.add(partial(self._attempt, address, ip, do_handshake, timeout), head_start)
         except BaseException:
             if isinstance(race.outcome, Transport):
@@ -283,16 +285,20 @@ class Connector:
                 failures[ip] = _Failure(f"{step.value}no answer yet", step is _Step.HANDSHAKE)
             return step
 
+        async def restart_timeout() -> None:
+            scope.deadline = anyio.current_time() + timeout  # a login is one more write, and the disks may be slow
+            await on_answer()
+
         began_at, step = anyio.current_time(), begin(_Step.CONNECTION)
         try:
-            with anyio.fail_after(timeout):
+            with anyio.fail_after(timeout) as scope:
                 stream = await self._options.dial(Address(ip, address.port))
                 try:
                     if self._options.tls is not None:
                         step = begin(_Step.TLS)
                         stream = await start_tls(stream, self._options.tls, address.host)
                     step = begin(_Step.HANDSHAKE)
-                    transport = await do_handshake(address, stream, on_answer)
+                    transport = await do_handshake(address, stream, restart_timeout)
                 except BaseException:
                     await close_now(stream)
                     raise
@@ -320,6 +326,10 @@ class Connector:
         if self._failures.setdefault(address, {}).get(ip) != failure:  # log each new reason, not each attempt
             log.log(self._log_level, "cannot connect to %s: %s", _label(address, ip), failure)
         self._failures[address][ip] = failure
+
+
+def _attempt_time(seconds: float) -> float:
+    return max(SHORTEST_ATTEMPT, min(LONGEST_ATTEMPT, seconds))
 
 
 def _label(address: Address, ip: str) -> str:

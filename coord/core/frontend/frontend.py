@@ -78,6 +78,9 @@ class FrontendContext:
     read_index: ReadIndexWaiters
     """Takes the requests that wait for a quorum round. The process carries out the rounds."""
 
+    waits_for_disks: Callable[[], bool]
+    """Returns whether commands of the queue are in the log, and only the disks of a quorum delay them."""
+
     entropy: Callable[[int], bytes]
     """Returns the given number of unpredictable bytes."""
 
@@ -118,7 +121,9 @@ class Frontend:
         self._keep_alives = keep_alives = KeepAlives(config.timing.tick, clock, machine, queue, connections, output)
         self.on_committed = keep_alives.on_committed
         """Handles committed batches that cannot be applied yet: see `KeepAlives.on_committed`."""
-        self._deadlines = deadlines = ClientDeadlines(config, clock, connections, output.gates, context.on_event)
+        self._deadlines = deadlines = ClientDeadlines(
+            config, clock, connections, output.gates, context.waits_for_disks, context.on_event
+        )
         self._handshakes = Handshakes(
             config, clock, machine, queue, context.read_index, connections, output, backlog, deadlines
         )

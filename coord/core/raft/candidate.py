@@ -5,8 +5,11 @@
     election    enters the new term and votes for itself; asks the other voters when that vote is durable
 
 A pre-vote without a majority is repeated after a short wait. An election without a majority goes back to pre-votes,
-each time after a longer wait: a split vote is resolved quickly, and a disk that is slower than the first wait gets
-enough time.
+each time after a longer wait: a split vote is resolved quickly, and a long round trip gets enough time.
+
+No wait depends on the speed of the disks. A voter refuses pre-votes until its vote is durable, so the candidate stays
+in its term for as long as it needs that voter. The vote then arrives too late to count (`recovery`). So the candidate
+asks again in the same term, and this time the voter answers without a write.
 
 A candidate with an empty log would found the cluster, so it needs the votes of all voters. An empty disk cannot tell a
 first start from lost data, but a voter that has any entry refuses its vote.
@@ -33,7 +36,7 @@ class Candidate:
         self.repeats = repeats
         """Whether this attempt repeats a pre-vote that found no majority."""
         self.attempt = attempt
-        """Number of elections that this member lost in a row, pre-votes not included."""
+        """Number of earlier requests for votes since this member was last a follower, pre-votes not included."""
         self.transfer = transfer
         """Whether the leader requested this election (Ongaro's thesis, section 3.10)."""
         self._own_vote = raft.unsaved_token()
@@ -73,9 +76,10 @@ class Candidate:
     def start(self, raft: "Raft", now: float) -> None:
         """Send pre-vote requests at once. Vote requests wait until this member's own vote is durable."""
         if self.pre:
-            self._ask(raft, now)
+            self.ask(raft, now)
 
-    def _ask(self, raft: "Raft", now: float) -> None:
+    def ask(self, raft: "Raft", now: float) -> None:
+        """Send this attempt's request to the other voters, and count this member's own vote or pre-vote."""
         request = self._request(raft)
         for peer in raft.configuration.members:
             if peer != raft.member and raft.configuration.has_vote(peer):
@@ -86,7 +90,7 @@ class Candidate:
         log = raft.log
         if self.pre:
             return RequestPreVote(Term(raft.term + 1), log.last_index, log.last_term)
-        return RequestVote(raft.term, log.last_index, log.last_term, self.transfer)
+        return RequestVote(raft.term, log.last_index, log.last_term, self.transfer, self.attempt)
 
     def _count(self, raft: "Raft", member: MemberId, now: float) -> None:
         """Count a granted vote or pre-vote. With a quorum, start the election or become the leader."""
@@ -114,16 +118,26 @@ class Candidate:
             self._count(raft, sender, now)
 
     def on_vote_reply(self, raft: "Raft", sender: MemberId, message: VoteReply, now: float) -> None:
-        """Count the vote; become leader with a majority of the votes of this term (Raft paper, section 5.2). A vote
-        that is handled after the timeout does not count: the voter may have lost its record of the vote since
-        (`recovery`)."""
-        if not self.pre and message.granted and now < self.deadline:
+        """Count the vote; become leader with a majority of the votes of this term (Raft paper, section 5.2).
+
+        A vote that is handled after the end of its attempt does not count: the voter may have lost its record of the
+        vote since (`recovery`). Such a vote starts another attempt in the same term, unless one is under way.
+        """
+        if not message.granted or not self._next_attempt:
+            return  # without an earlier attempt, the vote is for a candidacy that has ended, or has already won
+        if self.pre or now >= self.deadline:
+            raft.ask_for_votes_again(now, self._next_attempt)
+        elif message.attempt == self.attempt:
             self._count(raft, sender, now)
+
+    @property
+    def _next_attempt(self) -> int:
+        return self.attempt if self.pre else self.attempt + 1
 
     def on_persisted(self, raft: "Raft", now: float) -> None:
         """Count this member's own vote when it is durable, and ask the other voters for their votes."""
         if not self.pre and not self.has_asked(raft) and raft.is_saved(self._own_vote):
-            self._ask(raft, now)
+            self.ask(raft, now)
 
     def on_time(self, raft: "Raft", now: float) -> None:
         """End an attempt that found no majority: start a new pre-vote."""
@@ -133,7 +147,7 @@ class Candidate:
             missing = tuple(voter for voter in raft.configuration.voters if voter not in self._votes)
             if raft.is_founding and missing:
                 raft.emit(FoundingDelayed(missing))
-            raft.become_candidate(now, pre=True, attempt=self.attempt if self.pre else self.attempt + 1)
+            raft.become_candidate(now, pre=True, attempt=self._next_attempt)
 
     def on_peer_lost(self, raft: "Raft", member: MemberId, now: float) -> None:
         """Do nothing: a vote that the peer granted still counts."""

@@ -53,6 +53,8 @@ class PendingVote(NamedTuple):
     """A granted vote that is not sent yet, because it is not durable."""
 
     candidate: MemberId
+    attempt: int
+    """`RequestVote.attempt` of the candidate's newest request."""
     token: int
     """Token of the Persist that makes the vote durable."""
 
@@ -201,18 +203,19 @@ class Follower:
         raft.emit(Truncated(first, raft.log.last_index))
         raft.log.truncate(first)
 
-    def grant_vote(self, raft: "Raft", candidate: MemberId, now: float) -> None:
+    def grant_vote(self, raft: "Raft", candidate: MemberId, attempt: int, now: float) -> None:
         """Answer the candidate when the vote is durable, and restart the election timer to give the candidate time to
         win (Raft paper, section 5.2)."""
-        self.granted = PendingVote(candidate, raft.unsaved_token())
+        self.granted = PendingVote(candidate, attempt, raft.unsaved_token())
         self.deadline = now + raft.draw_election_timeout()
         self.on_persisted(raft, now)
 
     def on_persisted(self, raft: "Raft", now: float) -> None:
         """Send the vote if it is durable now. Acknowledgements of Appends are sent at the end of the turn."""
         if self.granted is not None and raft.is_saved(self.granted.token):
-            raft.send(self.granted.candidate, VoteReply(raft.term, granted=True))
+            raft.send(self.granted.candidate, VoteReply(raft.term, granted=True, attempt=self.granted.attempt))
             self.granted = None
+            self.deadline = max(self.deadline, now + raft.config.election_timeout)  # the disk may have used up the time
 
     def on_time(self, raft: "Raft", now: float) -> None:
         """Start a pre-vote, because the leader is silent (Raft paper, section 5.2; Ongaro's thesis, section 9.6). A

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
 
 DISK_STALL_ELECTION_TIMEOUTS: Final = 2
 """Number of election timeouts without an answer from the leader's disk after which the leader transfers the
-leadership."""
+leadership, if the other disks are faster."""
 
 
 class Majority:
@@ -106,6 +106,7 @@ class Leader:
         "_heartbeats",
         "_majorities",
         "_peers",
+        "_stall_index",
         "deadline",
         "progress",
         "reads",
@@ -137,6 +138,8 @@ class Leader:
         self._heartbeats.begin(self.round, now)
         self._disk_moved = False
         """Whether the durable index of this member or of a peer moved in this turn."""
+        self._stall_index = self.term_start
+        """End of the log at the last heartbeat at which the disk was silent for less than an election timeout."""
         log.append(EntryBatch(self.term_start, 1, raft.term, b""))
 
     def hears_leader(self, now: float, raft: "Raft") -> bool:
@@ -231,13 +234,19 @@ class Leader:
         self.transfer = Transfer(target, now + raft.config.election_timeout)
         raft.emit(TransferStarted(raft.term, target))
 
-    def _leave_slow_disk(self, raft: "Raft", now: float) -> None:
-        """Transfer the leadership because the leader's disk does not respond, provided that another voter's disk is
-        ahead. Otherwise the majority would commit without the leader, and the leader's unwritten entries would use more
-        and more memory."""
-        successor = self.best_successor(raft)
-        if successor is not None and self.progress[successor].match_index > raft.log.durable_index:
-            raft.emit(DiskStalled(raft.term, raft.disk_silence(now)))
+    def _check_disk(self, raft: "Raft", now: float) -> None:
+        """Transfer the leadership if the leader's disk does not respond, and a quorum of faster disks commits without
+        it. The leader's unwritten entries would use more and more memory.
+
+        The proof is a committed entry that was appended an election timeout after the leader's pending write began. If
+        the quorum needs the leader's disk, or is equally slow, a transfer would only add a slow election.
+        """
+        silence, timeout = raft.disk_silence(now), raft.config.election_timeout
+        if silence < timeout:
+            self._stall_index = raft.log.last_index
+        is_outrun = silence >= DISK_STALL_ELECTION_TIMEOUTS * timeout and raft.commit_index > self._stall_index
+        if is_outrun and self.transfer is None and (successor := self.best_successor(raft)) is not None:
+            raft.emit(DiskStalled(raft.term, silence))
             self.start_transfer(raft, successor, now)
 
     def best_successor(self, raft: "Raft") -> MemberId | None:
@@ -388,8 +397,7 @@ class Leader:
         if self.transfer is not None and now >= self.transfer.deadline:
             raft.emit(TransferAborted(raft.term, self.transfer.target))
             self.transfer = None
-        if self.transfer is None and raft.disk_silence(now) >= DISK_STALL_ELECTION_TIMEOUTS * timeout:
-            self._leave_slow_disk(raft, now)
+        self._check_disk(raft, now)
         self.deadline = now + raft.config.heartbeat_interval
         self.round = Round(self.round + 1)
         self._heartbeats.begin(self.round, now)

@@ -80,6 +80,8 @@ class RequestVote(WireStruct, frozen=True, tag=5):
     transfer: bool
     """Whether the leader requested this election (Ongaro's thesis, section 3.10). Then members vote even if they heard
     from the leader recently."""
+    attempt: Number = 0
+    """Number that differs in each repetition of the sender's request in this term (`candidate`)."""
 
 
 class VoteReply(WireStruct, frozen=True, tag=6):
@@ -87,6 +89,8 @@ class VoteReply(WireStruct, frozen=True, tag=6):
 
     term: Term
     granted: bool
+    attempt: Number = 0
+    """If granted, the `attempt` of the request; otherwise 0."""
 
 
 class Append(WireStruct, frozen=True, tag=0):

@@ -93,7 +93,7 @@ class Truncated(msgspec.Struct, frozen=True, gc=False):
 
 
 class DiskStalled(msgspec.Struct, frozen=True, gc=False):
-    """The disk of this leader has not responded for some seconds. The leadership is transferred."""
+    """The disk of this leader has not responded for some seconds, unlike other disks. The leadership is transferred."""
 
     term: Term
     seconds: float

@@ -15,8 +15,8 @@ failures.)
 
 The leader declares the member intact when these conditions hold:
 
-1. The member has been back for `VOTE_EXPIRY_ELECTION_TIMEOUTS` election timeouts. Candidates that the member voted for
-   before it lost data have given up by then, because a candidate does not count votes after its timeout. (Michael et
+1. The member has been back for `VOTE_EXPIRY_ELECTION_TIMEOUTS` election timeouts. Votes that the member granted before
+   it lost data have expired by then, because a candidate counts a vote only in the attempt that asked. (Michael et
    al., Recovering Shared Objects Without Stable Storage, DISC 2017, show that a forgotten vote may otherwise be counted
    much later.)
 2. After that, a quorum has confirmed that this leader still leads. So the member cannot have acknowledged entries of a
@@ -35,7 +35,7 @@ from typing import Final
 from coord.core.raft.types import Index, Integrity, Round
 
 VOTE_EXPIRY_ELECTION_TIMEOUTS: Final = 4
-"""Number of election timeouts after which no candidate counts a vote from before the loss. A candidate gives up after
+"""Number of election timeouts after which no candidate counts a vote from before the loss. An attempt ends after
 less than 2 election timeouts; the rest allows for clocks of different speed."""
 
 

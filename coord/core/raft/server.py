@@ -72,6 +72,7 @@ class Raft:
         "_disk_moved_at",
         "_events",
         "_hard_state_changed",
+        "_hard_state_token",
         "_ignored_leader",
         "_ignored_until",
         "_integrity_changed",
@@ -123,6 +124,8 @@ class Raft:
         self._disk_moved_at = now
         """Time of the disk's last confirmation, or at which an idle disk got a new write."""
         self._hard_state_changed = False
+        self._hard_state_token = 0
+        """Token of the Persist that makes the current term and vote durable."""
         self.integrity = stored.integrity
         self._integrity_changed = False
         self._read_batches = 0
@@ -163,10 +166,14 @@ class Raft:
 
     @property
     def promotable(self) -> bool:
-        """Whether this member may become a candidate: it may have a vote, and its log has all entries that were
-        reported as committed."""
+        """Whether this member may become a candidate: it may have a vote, its log has all entries that were
+        reported as committed, and its disk is not busy with the current election."""
         log = self.log
-        return log.may_have_vote(self.member, self.commit_index) and log.is_up_to_date(log.last_index, log.last_term)
+        return (
+            log.may_have_vote(self.member, self.commit_index)
+            and log.is_up_to_date(log.last_index, log.last_term)
+            and self.is_saved(self._hard_state_token)
+        )
 
     @property
     def is_founding(self) -> bool:
@@ -458,6 +465,7 @@ class Raft:
         if (
             message.term > self.term
             and self.can_vote
+            and self.is_saved(self._hard_state_token)  # a slow disk finishes one election first (`candidate`)
             and not role.hears_leader(now, self)
             and self.log.is_up_to_date(message.last_index, message.last_term)
             and not (isinstance(role, Candidate) and role.goes_before(self, sender, message))
@@ -483,7 +491,7 @@ class Raft:
         role = self.role
         if not isinstance(role, Follower):  # this member was only asking for pre-votes
             role = self.become_follower(self.term, None, now)
-        role.grant_vote(self, sender, now)
+        role.grant_vote(self, sender, message.attempt, now)
 
     # Disk.
 
@@ -492,6 +500,7 @@ class Raft:
         self.term = term
         self.voted_for = voted_for
         self._hard_state_changed = True
+        self._hard_state_token = self._last_token + 1
 
     def _take_persist(self) -> Persist | None:
         if not self._hard_state_changed and not self.log.has_unsaved() and not self._integrity_changed:
@@ -544,6 +553,12 @@ class Raft:
             self.emit(ElectionStarted(Term(self.term + 1) if pre else self.term, pre, silence))
         self.role = candidate = Candidate(self, now, pre=pre, repeats=was_asking, attempt=attempt, transfer=transfer)
         candidate.start(self, now)
+
+    def ask_for_votes_again(self, now: float, attempt: int) -> None:
+        """Start another attempt to win the current term, in which this member has already asked for votes."""
+        assert self.voted_for == self.member
+        self.role = candidate = Candidate(self, now, pre=False, repeats=False, attempt=attempt, transfer=False)
+        candidate.ask(self, now)
 
     def become_leader(self, now: float) -> None:
         """Lead the current term after a won election, starting with a no-op entry (Raft paper, section 5.4.2; Ongaro's

@@ -6,6 +6,7 @@ members forward. `coord.core.frontend.command_queue` explains why a command that
 
 from collections import deque
 from collections.abc import Iterator
+from itertools import takewhile
 from math import inf
 from typing import Annotated, Final, NamedTuple
 
@@ -25,7 +26,7 @@ from coord.core.replica.snapshots.writer import SnapshotWriter
 from coord.core.replica.subsystem import Schedule
 from coord.core.state import commands
 from coord.core.state.admission import InvalidCommand, admit
-from coord.core.state.machine import Machine
+from coord.core.state.machine import Machine, Origin
 from coord.core.state.origins import CLUSTER_SENDER
 
 MAX_EARLY_BLOCKS: Final[Annotated[int, Limit(smallest=1)]] = 1000
@@ -83,6 +84,14 @@ class CommandSender:
     def _can_send(self) -> bool:
         """Return whether a leader takes commands: another member, or this member as soon as it can propose."""
         return self.proposer is not None or (self._raft.leader is not None and not self._raft.is_leader)
+
+    def waits_for_disks(self) -> bool:
+        """Return whether the leader has appended commands of this member, which a quorum has not stored yet."""
+        raft, origin = self._raft, Origin(self._raft.member, self._queue.incarnation)
+        uncommitted = takewhile(lambda batch: batch.last > raft.commit_index, reversed(raft.log.batches))
+        return raft.leader is not None and any(
+            any(commands.blocks_of(batch.data, origin)) for batch in uncommitted if not batch.is_configuration
+        )
 
     def next_deadline(self) -> float:
         """Return the time at which `send` has work."""

@@ -39,6 +39,8 @@ READ_ONLY: Final[Acl] = (ACL(READ, "world", "anyone"),)
 CLOSED: Final[Acl] = (ACL(0, "world", "anyone"),)
 """An ACL that grants nothing, so that only operators have access. An empty ACL would permit everything."""
 
+NO_IDENTITY: Final[Identity] = ("", "")
+
 SUPER: Final[Identity] = ("super", "")
 """A session with this identity passes every check."""
 

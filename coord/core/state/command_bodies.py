@@ -128,19 +128,23 @@ class Settle(Body, frozen=True, array_like=True):
 
 
 class CreateSession(Body, frozen=True):
-    """A session to create, and the address of its client."""
+    """A session to create, with the address of its client, and its client's identity. An empty scheme means none."""
 
     timeout_ms: _Ttl
     address: _Name
     name: _Name
+    scheme: _IdentityPart = ""
+    subject: _IdentityPart = ""
 
 
 class AttachSession(Body, frozen=True):
-    """A session, with the timeout and the client address of its new connection."""
+    """A session, with the timeout, the client address and the identity of its new connection."""
 
     session: Int64
     timeout_ms: _Ttl
     address: _Name
+    scheme: _IdentityPart = ""
+    subject: _IdentityPart = ""
 
 
 class InitCluster(Body, frozen=True):

@@ -51,7 +51,7 @@ import msgspec
 
 from coord.core.limits import Limit
 from coord.core.state import command_bodies as bodies
-from coord.core.state.acl import OPEN, Acl, is_admissible, without_passwords
+from coord.core.state.acl import NO_IDENTITY, OPEN, Acl, Identity, is_admissible, without_passwords
 from coord.core.state.chain import LeaseRequest
 from coord.core.state.members import MembersChange
 from coord.core.state.origins import Origin
@@ -252,21 +252,28 @@ def block_head(data: bytes) -> tuple[int, int, int, int]:
     return member, incarnation, first_seq, count
 
 
-def keep_alives_in(batch: bytes, origin: Origin) -> Iterator[tuple[int, int]]:
-    """Yield the sequence number and the lease clock of each keep-alive of `origin` in the data of an entry batch."""
+def blocks_of(batch: bytes, origin: Origin) -> Iterator[tuple[range, int]]:
+    """Yield the sequence numbers and the offset of the commands of each block of `origin` in an entry batch's data."""
     if not batch or batch[0] != VERSION:
         return
-    _, clock_ms, _ = BATCH_HEAD.unpack_from(batch)
     end = BATCH_HEAD.size
     while end < len(batch):
         member, incarnation, first_seq, count, length = BLOCK_HEAD.unpack_from(batch, end)
         offset = end + BLOCK_HEAD.size
         end = offset + length
         if origin == (member, incarnation):
-            for seq in range(first_seq, first_seq + count):
-                if batch[offset] == CommandKind.KEEP_ALIVE:
-                    yield seq, clock_ms
-                offset += LENGTH_OF_COMMAND.unpack_from(batch, offset + 1)[0]
+            yield range(first_seq, first_seq + count), offset
+
+
+def keep_alives_in(batch: bytes, origin: Origin) -> Iterator[tuple[int, int]]:
+    """Yield the sequence number and the lease clock of each keep-alive of `origin` in the data of an entry batch."""
+    for numbers, start in blocks_of(batch, origin):
+        _, clock_ms, _ = BATCH_HEAD.unpack_from(batch)
+        offset = start
+        for seq in numbers:
+            if batch[offset] == CommandKind.KEEP_ALIVE:
+                yield seq, clock_ms
+            offset += LENGTH_OF_COMMAND.unpack_from(batch, offset + 1)[0]
 
 
 def command_at(batch: bytes, position: int) -> bytes:
@@ -507,15 +514,16 @@ def change_members(session: int, epoch: int, change: MembersChange) -> bytes:
 # Commands without a session
 
 
-def create_session(timeout_ms: int, address: str, name: str = "") -> bytes:
-    """Return a command that creates a session. `address` becomes the session's identity under the scheme `ip`."""
-    return _with_body(CommandKind.CREATE_SESSION, bodies.CreateSession(timeout_ms, address, name))
+def create_session(timeout_ms: int, address: str, name: str = "", identity: Identity = NO_IDENTITY) -> bytes:
+    """Return a command that creates a session. `address` becomes the session's identity under the scheme `ip`.
+    `identity` is a second identity, which the socket or the client's certificate proves."""
+    return _with_body(CommandKind.CREATE_SESSION, bodies.CreateSession(timeout_ms, address, name, *identity))
 
 
-def attach_session(session: int, timeout_ms: int, address: str) -> bytes:
+def attach_session(session: int, timeout_ms: int, address: str, identity: Identity = NO_IDENTITY) -> bytes:
     """Return a command that moves a session to a new connection. Later commands of the earlier connection are
-    refused."""
-    return _with_body(CommandKind.ATTACH_SESSION, bodies.AttachSession(session, timeout_ms, address))
+    refused. The session gets the identities of the new connection, as in `create_session`."""
+    return _with_body(CommandKind.ATTACH_SESSION, bodies.AttachSession(session, timeout_ms, address, *identity))
 
 
 def keep_alive(touches: Sequence[tuple[int, int]]) -> bytes:

@@ -34,7 +34,7 @@ from coord.core.raft.membership import Membership, decode_configuration
 from coord.core.raft.types import EntryBatch, MemberId
 from coord.core.state import command_bodies as bodies
 from coord.core.state import queue_operations
-from coord.core.state.acl import SUPER
+from coord.core.state.acl import SUPER, Identity
 from coord.core.state.chain import Chain, LeaseRequest
 from coord.core.state.commands import (
     BATCH_HEAD,
@@ -518,7 +518,7 @@ class Machine:
         body = bodies.CreateSession.decode(data[offset:end])
         session = Lease(zxid, body.timeout_ms)
         session.epoch = zxid
-        session.identities = (("ip", body.address),)
+        session.identities = _first_identities(body)
         session.name = body.name
         return session if self.leases.add(session, self.clock_ms) else Code.QUOTA_EXCEEDED
 
@@ -528,9 +528,10 @@ class Machine:
         if session is None:
             return Code.SESSION_EXPIRED
         assert session.epoch < zxid, "each connection of a session has a higher epoch"
+        if not self.leases.identify(session, _first_identities(body)):
+            return Code.QUOTA_EXCEEDED
         self.departed.append((session.id, session.epoch))
         session.epoch = zxid
-        self.leases.identify(session, (("ip", body.address),))
         self.leases.renew(session, body.timeout_ms, self.clock_ms)
         return session
 
@@ -779,3 +780,9 @@ class Machine:
 def _refuse(*_: object) -> Outcome:
     """Refuse a command that the active level does not allow, or that this release does not know."""
     return Code.UNIMPLEMENTED
+
+
+def _first_identities(body: bodies.CreateSession | bodies.AttachSession) -> tuple[Identity, ...]:
+    """Return the identities with which a connection begins."""
+    address = ("ip", body.address)
+    return (address, (body.scheme, body.subject)) if body.scheme else (address,)

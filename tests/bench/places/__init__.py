@@ -128,6 +128,11 @@ PLACES: Final = {
 }
 
 
+def with_adjustable_disk(file: Path, command: Sequence[str]) -> list[str]:
+    """Return a command that runs `command`, and delays each of its syncs by the microseconds that `file` contains."""
+    return [_compiled("slow_sync"), str(file.absolute()), *command]
+
+
 def fastest_fsync_ms() -> float:
     """Return the shortest time in which this process overwrites and syncs one block in TMPDIR."""
     with TemporaryFile() as file:

@@ -1,6 +1,7 @@
 /* Run a command whose fsync and fdatasync calls take longer, in any language and without slowing its other calls.
  *
  *     slow_sync MICROSECONDS COMMAND...
+ *     slow_sync /FILE COMMAND...           reads the microseconds from FILE at each call
  *
  * A seccomp filter reports each such call to a child process, which sleeps and then lets the call proceed (Linux 5.19).
  * The command keeps this process's id. LD_PRELOAD would not reach etcd, because Go makes its system calls itself.
@@ -19,13 +20,22 @@
 #include <unistd.h>
 
 enum { PARALLEL_CALLS = 4 }; /* more calls than a server makes at a time, so that no call waits for another */
-static int listener, delay_us;
+static int listener;
+static const char *delay;
+
+static int delay_us(void) {
+    if (*delay != '/') return atoi(delay);
+    int microseconds = 0;
+    FILE *file = fopen(delay, "r");
+    if (file) fscanf(file, "%d", &microseconds), fclose(file);
+    return microseconds;
+}
 
 static void *delay_calls(void *unused) {
     for (;;) {
         struct seccomp_notif call = {0};
         if (ioctl(listener, SECCOMP_IOCTL_NOTIF_RECV, &call)) continue;
-        usleep(delay_us);
+        usleep(delay_us());
         struct seccomp_notif_resp proceed = {.id = call.id, .flags = SECCOMP_USER_NOTIF_FLAG_CONTINUE};
         ioctl(listener, SECCOMP_IOCTL_NOTIF_SEND, &proceed);
     }
@@ -33,7 +43,7 @@ static void *delay_calls(void *unused) {
 
 int main(int argc, char **argv) {
     if (argc < 3) return fprintf(stderr, "usage: slow_sync MICROSECONDS COMMAND...\n"), 2;
-    delay_us = atoi(argv[1]);
+    delay = argv[1];
     struct sock_filter filter[] = {
         BPF_STMT(BPF_LD | BPF_W | BPF_ABS, offsetof(struct seccomp_data, nr)),
         BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_fsync, 2, 0),

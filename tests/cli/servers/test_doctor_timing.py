@@ -82,16 +82,17 @@ def test_slow_link_between_followers_is_named_with_the_settings_to_change() -> N
     }
     heartbeat = found["timing.heartbeat"]
     assert heartbeat.message.startswith("50 ms on members 1, 2, 3 is too short")
-    assert "between members 2 and 3 takes 300.0 ms, and a sync of member 3 takes 3.0 ms" in heartbeat.message
+    assert "members 2 and 3 takes 300.0 ms, and a sync of member 3 takes 3.0 ms" in found["timing.election"].message
     assert "with --heartbeat 400ms --election 2s --min-session 6s," in heartbeat.remedy
 
 
-def test_repeated_slow_syncs_need_a_longer_election_timeout() -> None:
-    syncs = (300.0,) * 3 + (2.0,) * 100
+def test_only_a_disk_that_is_usually_slow_needs_a_longer_election_timeout() -> None:
+    assert not problems(status(1), status(2), status(3, syncs=(300.0,) * 3 + (2.0,) * 100))
+    syncs = (300.0,) * 5
 
     (finding,) = problems(status(1), status(2), status(3, syncs=syncs)).values()
 
-    assert "a slow sync of member 3 takes 300.0 ms" in finding.message
+    assert "a sync of member 3 takes 300.0 ms" in finding.message
     assert "with --election 2s --min-session 6s," in finding.remedy
     assert not problems(*(status(member, syncs=syncs, election=2.0, min_session=6.0) for member in (1, 2, 3)))
 

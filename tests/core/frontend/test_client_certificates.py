@@ -64,8 +64,7 @@ def test_moved_session_has_the_identity_of_its_new_connection() -> None:
 
 
 def test_later_of_two_simultaneous_connections_gets_the_session() -> None:
-    """The earlier connection loses the session after attaching, before its identity is added. It must not be told that
-    the session has expired."""
+    """The earlier connection must not be told that the session has expired."""
     world = World()
     session = with_a_znode_of_alice(world)
     first, second = world.client(subject=ALICE), world.client(subject=ALICE)
@@ -75,9 +74,20 @@ def test_later_of_two_simultaneous_connections_gets_the_session() -> None:
     world.settle()
 
     assert first.is_closed
-    assert first.frames == []
+    assert first.welcome().session_id == session.session_id
     assert ConnectResponse.decode(second.frames.pop(0)).session_id == session.session_id
     assert second.ask(OpCode.GET_DATA, READ)[0] == 0
+
+
+def test_session_with_a_certificate_takes_one_write() -> None:
+    """On slow disks, a second write would take longer than a client waits for its handshake."""
+    world = World()
+    world.settle()
+    before = world.leader.machine.applied_index
+
+    world.client(subject=ALICE).connect()
+
+    assert world.leader.machine.applied_index == before + 1
 
 
 def test_certificate_without_a_subject_gives_no_identity() -> None:

@@ -400,14 +400,6 @@ def test_memory_of_sessions_is_limited(monkeypatch: pytest.MonkeyPatch, is_opera
     assert client.ask(OpCode.NAME_SESSION, NameSessionRequest("a"))[0] == Code.OK
 
 
-def test_operator_can_use_the_last_room_for_a_session(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World()
-    connected(world)
-    monkeypatch.setattr(f"{LIMITS}.MAX_SESSIONS_BYTES", 2 * world.leader.machine.leases.bytes_by_kind["session"])
-
-    assert world.client(is_operator=True).connect().session_id
-
-
 def test_identities_of_a_session_are_limited() -> None:
     world = World()
     client = connected(world)

@@ -6,7 +6,7 @@ from coord.core.raft import MemberId
 from coord.core.raft.messages import PreVoteReply
 from coord.core.raft.ready import ElectionStarted
 from coord.core.raft.types import Term
-from tests.core.raft.texts import member, request_pre_vote, take_messages
+from tests.core.raft.texts import member, request_pre_vote, save, take_messages
 
 ONE, TWO, THREE = MemberId(1), MemberId(2), MemberId(3)
 
@@ -140,6 +140,7 @@ def test_candidate_learns_newer_term_from_refusal() -> None:
     take_messages(raft)
 
     raft.step(TWO, PreVoteReply(Term(9), granted=False), 0.08)
+    save(raft, 0.08)
     raft.advance_time(raft.next_deadline())
 
     assert take_messages(raft) == ["2: pre-vote? t10 0/0", "3: pre-vote? t10 0/0"]

@@ -1,5 +1,7 @@
 """Leadership transfer (Ongaro's thesis, section 3.10)."""
 
+from math import inf
+
 import pytest
 
 from coord.core.raft import CannotPropose, MemberId, Raft
@@ -155,27 +157,33 @@ def test_follower_refuses_proposal_and_names_leader() -> None:
     assert caught.value.leader == ONE
 
 
-def silent_disk(acked_by_peer: int) -> Raft:
-    """Return a leader whose disk has not confirmed index 2 for a while, with a peer that has entries up to this one."""
+def silent_disk(peers_take: float) -> Raft:
+    """Return a leader that appends an entry at each heartbeat, and whose disk has been silent for up to 2 s.
+
+    `peers_take`: seconds after which the peers acknowledge an entry.
+    """
     raft = leader()
-    raft.propose(b"x", 1, 0.0)
-    raft.take_ready()
-    while raft.now < 2.0 and raft.is_leader and raft.can_propose:
+    ends = [(-inf, raft.last_index)]
+    while raft.now < 2.0 and raft.can_propose:
+        ends.append((raft.now, raft.propose(b"x", 1, raft.now)))
+        raft.take_ready()
         raft.advance_time(raft.next_deadline())
+        acked = max(index for at, index in ends if at + peers_take <= raft.now)
         for peer in (TWO, THREE):
-            raft.step(peer, AppendReply(Term(1), raft.role.round, Index(acked_by_peer)), raft.now)  # type: ignore[union-attr]
+            raft.step(peer, AppendReply(Term(1), raft.role.round, acked), raft.now)  # type: ignore[union-attr]
     return raft
 
 
 def test_leader_with_silent_disk_transfers_leadership() -> None:
     """The majority commits without it, and its unwritten entries would fill its memory."""
-    raft = silent_disk(acked_by_peer=2)
+    raft = silent_disk(peers_take=0.01)
     ready = raft.take_ready()
 
     assert 0.9 < raft.now < 1.2
     assert [type(event) for event in ready.events] == [DiskStalled, TransferStarted]
 
 
-def test_leader_keeps_leading_if_all_disks_are_silent() -> None:
+@pytest.mark.parametrize("peers_take", [1.6, 60.0])
+def test_leader_keeps_leading_if_the_other_disks_are_hardly_faster(peers_take: float) -> None:
     """Another leader would have the same problem."""
-    assert silent_disk(acked_by_peer=1).can_propose
+    assert silent_disk(peers_take).can_propose

@@ -123,8 +123,14 @@ def test_encoding_on_disk_does_not_change(command: bytes, expected: str) -> None
                 "is_reconfig": False,
             },
         ),
-        (commands.create_session(1000, "a", "n"), {"timeout_ms": 1000, "address": "a", "name": "n"}),
-        (commands.attach_session(3, 1000, "a"), {"session": 3, "timeout_ms": 1000, "address": "a"}),
+        (
+            commands.create_session(1000, "a", "n", ("s", "i")),
+            {"timeout_ms": 1000, "address": "a", "name": "n", "scheme": "s", "subject": "i"},
+        ),
+        (
+            commands.attach_session(3, 1000, "a", ("s", "i")),
+            {"session": 3, "timeout_ms": 1000, "address": "a", "scheme": "s", "subject": "i"},
+        ),
         (commands.init_cluster(2**64 - 1, b"s"), {"cluster_id": 2**64 - 1, "secret": b"s", "closed_root": False}),
         (
             commands.announce(2, "c", "p", 7, 3),

@@ -26,9 +26,9 @@ from tests.sim.bugs.registry import Stop, bug
 def vote_before_the_disk(patch: pytest.MonkeyPatch) -> None:
     """A member sends its vote before it is durable, so after a restart it can vote twice in a term."""
 
-    def grant_vote(self: Follower, raft: Raft, candidate: Any, now: float) -> None:
+    def grant_vote(self: Follower, raft: Raft, candidate: Any, attempt: int, now: float) -> None:
         self.deadline = now + raft.draw_election_timeout()
-        raft.send(candidate, VoteReply(raft.term, granted=True))
+        raft.send(candidate, VoteReply(raft.term, granted=True, attempt=attempt))
 
     patch.setattr(Follower, "grant_vote", grant_vote)
 
@@ -48,7 +48,7 @@ def ack_before_the_disk(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.HEALTHY, "durable promises")
 def candidate_asks_before_its_own_vote_is_durable(patch: pytest.MonkeyPatch) -> None:
     """After a restart, the candidate can vote for another member in the same term."""
-    patch.setattr(Candidate, "start", lambda self, raft, now: self._ask(raft, now))
+    patch.setattr(Candidate, "start", Candidate.ask)
 
 
 @bug(scenarios.HEALTHY, "a leader is elected")
@@ -296,3 +296,12 @@ def isolated_leader_answers_reads(patch: pytest.MonkeyPatch) -> None:
 def policy_of_a_subtree_has_no_effect(patch: pytest.MonkeyPatch) -> None:
     """Members answer reads from their own state, although clients rely on linearizable reads."""
     patch.setattr(Policies, "kind_of", lambda self, path: None)
+
+
+# -- progress
+
+
+@bug(scenarios.LEADER_FAILS_ON_SLOW_DISKS, "a quorum makes progress", is_slow=True)
+def late_vote_is_dropped(patch: pytest.MonkeyPatch) -> None:
+    """If a sync takes longer than a candidate waits, each election fails."""
+    patch.setattr(Raft, "ask_for_votes_again", lambda self, now, attempt: None)

@@ -3,10 +3,9 @@
 from math import inf
 from typing import Final
 
-from coord.core.config import ReplicaConfig
 from coord.core.frontend.connection import Connection, Phase
-from coord.core.frontend.frontend import Frontend
 from coord.core.frontend.inputs import ConnectionId
+from coord.core.replica.replica import Replica
 from coord.testing.sim.violation import Violation
 
 RULE: Final = "a server that cannot serve lets its clients go"
@@ -15,9 +14,11 @@ RULE: Final = "a server that cannot serve lets its clients go"
 class Waits:
     """Measures how long the clients of one process wait for the log, by the clock of that process."""
 
-    def __init__(self, config: ReplicaConfig, frontend: Frontend) -> None:
-        self._config = config
-        self._frontend = frontend
+    def __init__(self, replica: Replica) -> None:
+        self._config = replica.config
+        self._frontend = frontend = replica.frontend
+        self._sender = replica.context.sender
+        self._waited_for_disks_at = -inf
         self._leaderless_since = inf
         self._since: dict[tuple[ConnectionId, float], float] = {}
         """Time since which a connection waits, by its id and the time of its last confirmed message."""
@@ -33,6 +34,8 @@ class Waits:
     def on_turn_end(self) -> None:
         now, connections = self._frontend.now, self._frontend.connections
         self._leaderless_since = inf if connections.has_leader else min(self._leaderless_since, now)
+        if connections.attaching and self._sender.waits_for_disks():
+            self._waited_for_disks_at = now
         before, self._since = self._since, {}
         for connection in filter(_is_waiting, connections.table.values()):
             key = connection.id, connection.liveness.covered_at
@@ -53,7 +56,8 @@ class Waits:
             before_expiry = max(since, liveness.covered_at + timeout)
             return min(usual, before_expiry, max(outage, liveness.covered_at + liveness.reply_window))
         awaits_read_only = connection.id in self._frontend.connections.accepting_read_only
-        return min(outage, since + max(timeout / 3, 7 * election if awaits_read_only else 0))
+        usual = since + max(timeout / 3, 7 * election if awaits_read_only else 0)
+        return min(outage, max(usual, min(since + timeout, self._waited_for_disks_at + self._config.timing.tick)))
 
 
 def _is_waiting(connection: Connection) -> bool:

@@ -33,7 +33,7 @@ class CheckingObserver:
     def on_replica(self, parts: ServerParts, stopwatch: RandomStopwatch) -> None:
         self._process = ProcessView.of(self._server, parts.replica)
         self._meter = TurnMeter(parts.replica.config, stopwatch)
-        self._waits = Waits(parts.replica.config, parts.replica.frontend)
+        self._waits = Waits(parts.replica)
         self._invariants.on_replica(self._server, parts, self._meter)
 
     def on_turn_begin(self) -> None:

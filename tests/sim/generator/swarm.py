@@ -13,6 +13,7 @@ from coord.server.configuration.settings import Settings
 from coord.server.storage.records import SECTOR_BYTES
 from coord.testing.sim.network.links import NetworkProfile
 from coord.testing.sim.profile import LEASE_DRIFT, ClusterProfile, Hardware
+from coord_client._session.options import DEFAULT_SESSION_TIMEOUT
 from tests.sim.faults.kinds import (
     LEADER,
     TURN_POINTS,
@@ -89,6 +90,15 @@ LOST = 11
 
 UNDISTURBED = 16
 """Remainder of the seeds, divided by 20, that `draw_undisturbed` draws."""
+
+LASTING = 12
+"""Remainder of the seeds, divided by 20, that `draw_lasting` draws."""
+
+SLOWEST_SYNC = 1.2
+"""Seconds for a sync with which, by the documentation, clients with default settings keep their connections."""
+
+FOR_EVER = 1e6
+"""Duration in seconds of a fault that ends only when the run heals."""
 
 MIXED = range(700, 800)
 """Remainders of the seeds, divided by 1000, whose clients use CRDT and chain subtrees and `reads=any` together.
@@ -182,6 +192,9 @@ class Profile(ClusterProfile):
     is_undisturbed: bool = False
     """Whether the run fails if a client loses a connection; see `draw_undisturbed`."""
 
+    must_progress: bool = False
+    """Whether the faults leave a quorum, so that a new client must be served before they heal; see `draw_lasting`."""
+
     @property
     def is_mixed(self) -> bool:
         """Whether clients use all kinds of subtrees; see `MIXED`."""
@@ -196,6 +209,8 @@ def draw(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]
     """Draw the parameters and faults of a run. The same seed and duration give the same run."""
     if seed % 20 == UNDISTURBED:
         return draw_undisturbed(seed, duration, rng), []
+    if seed % 20 == LASTING:
+        return draw_lasting(seed, duration, rng)
     profile, faults = _draw_by_kind(seed, duration, rng)
     profile, faults = _add_recipe_limits(_add_limits(profile, rng)), _add_subtree_faults(profile, faults, rng)
     if seed % 11 in WITH_INTERRUPTIONS:
@@ -363,6 +378,46 @@ def draw_undisturbed(seed: int, duration: float, rng: Random) -> Profile:
     )
 
 
+def draw_lasting(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:
+    """Draw a run with the settings of production, whose faults last until it heals, and leave a quorum.
+
+    Any set of disks becomes slow. In most runs a minority fails too, or all servers must start again with these disks.
+    In the other runs, no client may lose its connection.
+    """
+    profile = replace(
+        draw_undisturbed(seed, 2 * duration, rng),
+        session_timeout=(DEFAULT_SESSION_TIMEOUT, DEFAULT_SESSION_TIMEOUT),
+        think=0.4,
+        priorities=PRIORITIES.get(seed % 19, (1,)),
+        must_progress=True,
+    )
+    members = range(1, profile.members + 1)
+    slow = rng.sample(members, rng.choice((len(members), rng.randint(0, len(members)))))
+    mean = SLOWEST_SYNC / 1.5  # a simulated sync takes up to 1.5 times its mean
+    faults: list[Fault] = [SlowDisk(2.0, member, FOR_EVER, mean * rng.choice((1, 1, 0.3))) for member in slow]
+    if rng.random() < 0.3:
+        return profile, faults
+    at = rng.uniform(2.0, profile.duration)
+    if len(members) == 1 or rng.random() < 0.2:
+        faults.append(KillAll(at, 0.5))
+    else:
+        # The faults begin together, so that `LEADER` cannot mean a second member.
+        minority = [rng.choice((LEADER, LEADER, 1)), *rng.sample(members, len(members) // 2 - 1)]
+        faults += [_draw_failure(rng, at, member) for member in minority]
+    return replace(profile, is_undisturbed=False), faults
+
+
+def _draw_failure(rng: Random, at: float, member: int) -> Fault:
+    """Draw a lasting fault that makes one member useless for a quorum."""
+    deaf, mute = rng.choice(((True, True), (True, False), (False, True)))
+    failures: tuple[Fault, ...] = (
+        Kill(at, member, FOR_EVER, loses_power=True, point=None, start_fails_after=None),
+        Freeze(at, member, FOR_EVER),
+        Isolate(at, member, FOR_EVER, deaf, mute, holds=rng.random() < 0.5),
+    )
+    return rng.choice(failures)
+
+
 def draw_for_recipes(seed: int, duration: float, rng: Random) -> tuple[Profile, list[Fault]]:
     """Like `draw`, for a run that tests only the client library: three clients of one recipe, and faults that hit them.
 
@@ -402,8 +457,7 @@ def _draw(seed: int, kind: int, duration: float, rng: Random, *, is_mixed: bool 
         network=NetworkProfile(delay=0.001) if is_calm else _draw_network(rng),
         hardware=Hardware(
             turn=rng.choice((0.0003, 0.001, 0.005)),
-            disk=rng.choice((0.0002, 0.001, 0.01)),
-            disk_is_inline=rng.random() < 0.3,
+            disk=rng.choice((0.0002, 0.001, 0.01)) * (0.01 if rng.random() < 0.3 else 1),  # may end within its turn
             segment_bytes=rng.choice((2048, 8192, 65536)),
         ),
         heartbeat=heartbeat,

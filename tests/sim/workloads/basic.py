@@ -5,6 +5,7 @@
     watch      one-shot, child and persistent watches on znodes that other clients change
     probe      only sync requests; finds leaders that answer reads too early
     ephemeral  ephemeral znodes of sessions that are closed or expire; znodes with a TTL, under a quota
+    newcomer   one write of a new client, while lasting faults leave a quorum
     audit      runs last, and reads the final data
 
 `registers` contains one more workload. Workloads report their requests and answers to the checkers, and check only
@@ -215,6 +216,11 @@ async def ephemeral(client: CheckedSession, world: WorkloadWorld) -> None:
 
 
 # -- audit
+
+
+async def newcomer(client: CheckedSession, world: WorkloadWorld) -> None:
+    """Open a session, and end after one acknowledged write."""
+    await ensure(client, world, "/newcomer")
 
 
 async def audit(client: CheckedSession, world: WorkloadWorld) -> None:

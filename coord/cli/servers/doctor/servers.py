@@ -335,7 +335,7 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
 
 
 def _check_disk(check: str, status: ServerStatus) -> Finding:
-    """Show the syncs of a member. `check_timing` judges whether its slow syncs fit the settings."""
+    """Show the syncs of a member. `check_timing` judges whether they fit the settings."""
     if status.hung_disk_s:
         message = (
             f"member {status.member} has synced nothing for {status.hung_disk_s:.0f} s, and so is no part of a quorum"

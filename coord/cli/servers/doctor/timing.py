@@ -4,16 +4,15 @@ Any voter may lead next, with any other voter in its majority. So R is the round
 sync of the slowest disk. These steps must fit into a timer:
 
     step                                 takes      timer
-    collecting votes, first attempt      R + 2F     2 to 4 heartbeats
-    collecting votes, later attempts     R + 2F     twice as long each time, up to 1 to 2 election timeouts
+    collecting votes, first attempt      R          2 to 4 heartbeats
+    collecting votes, later attempts     R          twice as long each time, up to 1 to 2 election timeouts
     answering a heartbeat                R          the election timeout
     transferring the leadership          2R + 2F    the election timeout
     renewing a read lease of the chain   2R + F     the election timeout, which is half of the lease
-    a sync that blocks the leader        F          the election timeout
     moving a session to another server   4R + F     a third of the session timeout
     connecting two members, with TLS     about 4R   `coord.server.peers.links.HANDSHAKE_SECONDS`
 
-Reads and forwarded writes have no such limit. They are repeated after a fixed time, but a late answer still counts.
+Reads, forwarded writes and the syncs of votes have no such limit. A request is repeated if its answer is late.
 """
 
 from collections import Counter, defaultdict
@@ -133,35 +132,31 @@ def _check_links(links: Sequence[LinkTiming], members: Sequence[int]) -> Iterato
 def _needs(statuses: Sequence[ServerStatus], links: Sequence[LinkTiming]) -> Iterator[_Need]:
     """Yield the demands of the table in the module's docstring. Learners take no part in elections."""
     voters = {number for one in statuses for number, known in one.members.items() if known.part is not Part.LEARNER}
-    syncs = syncs_of(statuses)
+    syncs = {each.member: each.median_ms for each in syncs_of(statuses)}
     voting_links = [link for link in links if voters.issuperset(link.members)]
     if voting_links:
-        medians = {each.member: each.median_ms for each in syncs if each.member in voters}
-        trip, sync, cause = _slowest(voting_links, medians, "a sync")
-        votes, transfer = trip + 2 * sync, 2 * (trip + sync)
-        effect = f"votes take {_text(votes)}, so the first attempt of an election may fail"
-        yield _Need("heartbeat", cause, effect, least=votes / 2, good=votes)
+        trip, _, cause = _slowest(voting_links, {})
+        yield _Need("heartbeat", cause, "the first attempt of an election may fail", least=trip / 2, good=trip)
 
-        slow = {each.member: each.slow_ms for each in syncs if each.member in voters}
-        trip, sync, cause = _slowest(voting_links, slow, "a slow sync")
-        # Twice the longest step, because load and lost packets add to the measured times.
-        least = 4 * (trip + sync)
+        trip, sync, cause = _slowest(voting_links, {member: ms for member, ms in syncs.items() if member in voters})
+        transfer = 2 * (trip + sync)
+        least = 2 * transfer  # load and lost packets add to the measured times
         effect = f"below {_text(least)}, leadership transfers can fail, and a delay can cause an election"
         yield _Need("election", cause, effect, least, good=least, fails_below=transfer)
     if links:
-        trip, sync, cause = _slowest(links, {each.member: each.median_ms for each in syncs}, "a sync")
+        trip, sync, cause = _slowest(links, syncs)
         least = 3 * (4 * trip + sync)
         effect = f"a session with a timeout below {_text(least)} can expire when its server fails"
         yield _Need("min_session", cause, effect, least, good=least)
 
 
-def _slowest(links: Sequence[LinkTiming], syncs_ms: Mapping[int, float], kind: str) -> tuple[float, float, str]:
+def _slowest(links: Sequence[LinkTiming], syncs_ms: Mapping[int, float]) -> tuple[float, float, str]:
     """Return the longest round trip and the longest sync in seconds, and a description of both."""
     link = max(links, key=lambda link: link.round_trip_ms)
     cause = f"a round trip between {_pair(link.members)} takes {link.round_trip_ms:.1f} ms"
     if syncs_ms:
         member = max(syncs_ms, key=lambda member: syncs_ms[member])
-        cause += f", and {kind} of member {member} takes {syncs_ms[member]:.1f} ms"
+        cause += f", and a sync of member {member} takes {syncs_ms[member]:.1f} ms"
     return link.round_trip_ms / 1000, max(syncs_ms.values(), default=0.0) / 1000, cause
 
 

@@ -8,7 +8,8 @@ waited too long for one. With a session timeout of T, these limits apply:
   a session       waits until 2T/3 after its last confirmed message. ZooKeeper's clients leave a silent server at the
                   same time. They would stay longer at this server, because it answers their pings for another T/3.
 
-An election must disconnect no client, so a client with a short timeout may wait longer: see `ELECTION_TIMEOUTS`.
+An election must disconnect no client, so a client with a short timeout may wait longer: see `ELECTION_TIMEOUTS`. A
+handshake waits for up to T while the log only waits for slow disks, because no other server would be faster.
 
 In an *outage*, the server has known no leader for longer than an election takes. Waiting is then useless. A handshake
 is refused at once, as ZooKeeper does it, and a client with a session is disconnected as soon as it may get no more
@@ -46,6 +47,7 @@ class ClientDeadlines:
         clock: TurnClock,
         connections: Connections,
         gates: Gates,
+        waits_for_disks: Callable[[], bool],
         on_event: Callable[[ClientEvent], None],
     ) -> None:
         self._tick = config.timing.tick
@@ -54,6 +56,7 @@ class ClientDeadlines:
         self._clock = clock
         self._connections = connections
         self._gates = gates
+        self._waits_for_disks = waits_for_disks
         self._on_event = on_event
         self.outage_at = clock.now + self._outage_delay
         """Time at which the outage begins, or has begun; infinity while a leader is known."""
@@ -121,6 +124,9 @@ class ClientDeadlines:
                 overdue.append(self._connections.table[connection_id])
             else:
                 earliest = min(earliest, deadline)
+        if overdue and self._waits_for_disks():
+            earliest = now
+            overdue = [each for each in overdue if now >= each.opened_at + each.liveness.timeout_ms / 1000]
         self._check_handshakes_at = max(earliest, now + self._tick)
         return overdue
 

@@ -26,7 +26,7 @@ from coord.core.frontend.request import Caller
 from coord.core.frontend.sessions.deadlines import ClientDeadlines
 from coord.core.frontend.sessions.passwords import PASSWORD_BYTES, password_of_session
 from coord.core.state import commands
-from coord.core.state.acl import MAX_ID_LENGTH, SUPER, Identity
+from coord.core.state.acl import MAX_ID_LENGTH, NO_IDENTITY, SUPER, Identity
 from coord.core.state.leases import MAX_SESSIONS_BYTES, Lease, grace_ms
 from coord.core.state.machine import Machine, Outcome
 from coord_protocol.errors import Code, MarshallingError
@@ -148,7 +148,7 @@ class Handshakes:
         connection.phase = Phase.READ_ONLY
         caller.session = READ_ONLY_SESSIONS + connection.id
         caller.identities = (("ip", caller.address),)
-        if (identity := _identity_of_socket(caller)) is not None:
+        if (identity := _identity_of_socket(caller)) != NO_IDENTITY:
             caller.identities += (identity,)
         connection.liveness.touched_at = self._clock.now
         self._connections.without_leader.pop(connection.id, None)
@@ -179,8 +179,9 @@ class Handshakes:
                 # A shorter timeout would not be safe: a client that misses the reply relies on ZooKeeper's timeout.
                 shortest_ms = round(self._config.timing.min_session * 1000)
                 connection.liveness.timeout_ms = max(leases.table[request.session_id].ttl_ms, shortest_ms)
-            timeout_ms, address = connection.liveness.timeout_ms, connection.caller.address
-            self._propose(connection, commands.attach_session(request.session_id, timeout_ms, address))
+            caller, timeout_ms = connection.caller, connection.liveness.timeout_ms
+            identity = _identity_of_socket(caller)
+            self._propose(connection, commands.attach_session(request.session_id, timeout_ms, caller.address, identity))
 
     def _knows_password(self, request: ConnectRequest) -> bool:
         if self._machine.cluster is None:
@@ -188,7 +189,9 @@ class Handshakes:
         return compare_digest(request.password or b"", password_of_session(self._machine, request.session_id))
 
     def _create_session(self, connection: Connection) -> None:
-        self._propose(connection, commands.create_session(connection.liveness.timeout_ms, connection.caller.address))
+        caller, timeout_ms = connection.caller, connection.liveness.timeout_ms
+        identity = _identity_of_socket(caller)
+        self._propose(connection, commands.create_session(timeout_ms, caller.address, identity=identity))
 
     def _propose(self, connection: Connection, command: bytes) -> None:
         self._command_queue.add(command, partial(self._on_attached, connection, self._clock.now))
@@ -200,23 +203,8 @@ class Handshakes:
             self._connections.close_at_limit(connection, f"MAX_SESSIONS_BYTES = {MAX_SESSIONS_BYTES}")
         elif not isinstance(outcome, Lease):
             self._refuse(connection)
-        elif (identity := _identity_of_socket(connection.caller)) is not None:
-            # The client's first request may have arrived already, and must have this identity. So the log adds it
-            # before the handshake is answered. The session's next connection starts without it.
-            command = commands.add_auth(outcome.id, outcome.epoch, *identity)
-            self._command_queue.add(command, partial(self._on_identified, connection, outcome, proposed_at))
         else:
             self._accept_with_session(connection, outcome, proposed_at)
-
-    def _on_identified(
-        self, connection: Connection, session: Lease, proposed_at: float, zxid: int, outcome: Outcome
-    ) -> None:
-        if connection.phase is not Phase.ATTACHING:
-            return
-        if outcome is None:
-            self._accept_with_session(connection, session, proposed_at)
-        else:
-            self._connections.close(connection)  # the session has ended since, or has another connection
 
     def _accept_with_session(self, connection: Connection, session: Lease, proposed_at: float) -> None:
         """Answer a handshake. `proposed_at`: time of the command that has created or attached the session."""
@@ -268,8 +256,8 @@ class Handshakes:
         self._output.enqueue(connection, frame(body))
 
 
-def _identity_of_socket(caller: Caller) -> Identity | None:
-    """Return the identity that a client gets from the operator socket or from its certificate, or None."""
+def _identity_of_socket(caller: Caller) -> Identity:
+    """Return the identity that a client gets from the operator socket or from its certificate, if any."""
     if caller.is_operator:
         return SUPER
-    return ("x509", caller.subject) if caller.subject else None
+    return ("x509", caller.subject) if caller.subject else NO_IDENTITY

@@ -1,0 +1,83 @@
+"""Clients of a cluster whose disks are slow, with the timing of production."""
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from random import Random
+
+import pytest
+import trio
+
+from coord.core.config import TimingSettings
+from coord.testing.sim.cluster import SimulatedCluster
+from coord.testing.sim.profile import ClusterProfile
+from coord.testing.sim.simulated import SimulatedWorld
+from coord.testing.sim.timing.clock import Timeline
+from coord.testing.sim.timing.scheduler import virtual_time
+from coord.testing.sim.trace import Trace
+
+pytestmark = pytest.mark.ci
+
+SYNC = 1.2
+"""Mean seconds of a sync. A single sync takes up to half as much again."""
+
+
+@asynccontextmanager
+async def running(members: int) -> AsyncIterator[tuple[SimulatedWorld, SimulatedCluster]]:
+    async with virtual_time(Timeline(), 0, 120.0) as scheduler:
+        profile = ClusterProfile(seed=0, members=members, heartbeat=TimingSettings().heartbeat)
+        cluster = SimulatedCluster(profile, scheduler.timeline, Random(0), Trace())
+        world = SimulatedWorld(cluster, scheduler)
+        await world.wait_for_leader()
+        yield world, cluster
+
+
+def slow_down(cluster: SimulatedCluster, ranks: Sequence[int], sync: float = SYNC) -> None:
+    """Make disks slow. The leader has rank 0."""
+    leader = cluster.leader()
+    assert leader is not None
+    servers = sorted(cluster.servers.values(), key=lambda server: server.member != leader.member)
+    for rank in ranks:
+        servers[rank].disk_faults.delay = sync
+
+
+@pytest.mark.parametrize("ranks", [(0, 1, 2), (0, 1), (1, 2)], ids=str)
+async def test_leader_stays_and_holders_keep_their_locks(ranks: Sequence[int]) -> None:
+    async with running(3) as (world, cluster):
+        clients = [await world.connect(servers=[server]) for server in world.servers]
+        grants = [await client.lock(f"/lock-{number}").acquire() for number, client in enumerate(clients)]
+        leader = world.leader
+        slow_down(cluster, ranks)
+
+        for _ in range(12):
+            await clients[0].put("/value", b"new")
+            assert world.leader == leader
+
+        assert [grant.lost for grant in grants] == [None] * 3
+
+
+@pytest.mark.parametrize("members", [3, 5])
+async def test_long_session_survives_a_failure_of_the_leader(members: int) -> None:
+    async with running(members) as (world, cluster):
+        client = await world.connect(servers=[world.leader or 0, *world.servers], session_timeout=25 * SYNC)
+        grant = await client.lock("/lock").acquire()
+        slow_down(cluster, range(members))
+        await trio.sleep(11.0)  # a keep-alive is under way
+
+        world.kill_leader()
+        await client.put("/value", b"new")
+
+        assert grant.lost is None
+
+
+@pytest.mark.parametrize("members", [3, 7])
+async def test_new_client_connects_at_its_first_attempt(members: int) -> None:
+    """Its handshake waits for two syncs. That is longer than a sixth of its timeout, and than each server's share."""
+    async with running(members) as (world, cluster):
+        writer = await world.connect()
+        slow_down(cluster, range(members), 1.1)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(writer.put, "/value", b"new")
+            await trio.sleep(0.1)
+
+            with trio.fail_after(10 / 3):
+                await world.connect()
