@@ -1,6 +1,8 @@
 """The past is as private as it was. Each case is checked in memory and in files, for queries and for watches."""
 
+import sys
 from collections.abc import Callable
+from functools import partial
 
 import pytest
 
@@ -147,6 +149,30 @@ def test_client_that_has_lost_its_access_reads_no_deleted_data(path: str, later_
 
     assert former.past(path) == ([], False, True)
     assert {data for _, data in former.watched(path)} == {None}, "a watch still learns of the deletions"
+
+
+def calls_of(action: Callable[[], object]) -> int:
+    """Return the number of function calls that `action` makes. It stands for the time, which is not repeatable."""
+    events, earlier = list[str](), sys.getprofile()
+    sys.setprofile(lambda _frame, event, _argument: events.append(event))
+    try:
+        action()
+    finally:
+        sys.setprofile(earlier)
+    return events.count("call") + events.count("c_call")
+
+
+@pytest.mark.parametrize("query", [User.past, User.watched])
+def test_work_of_a_query_does_not_reveal_the_letters_of_a_hidden_name(query: Callable[[User, str], object]) -> None:
+    world = World()
+    owner, stranger = User(world, address=OWNER), User(world, address=STRANGER)
+    owner.create("/payroll", acl=only(OWNER))
+    owner.count(SECRET_PATH, 50)
+    query(stranger, "/payroll/first")  # fills the caches
+
+    guesses = "/payroll/tok", "/payroll/tox", "/payroll/xxx"
+
+    assert len({calls_of(partial(query, stranger, guess)) for guess in guesses}) == 1
 
 
 def test_member_that_copied_the_files_knows_the_last_acls() -> None:

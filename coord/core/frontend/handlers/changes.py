@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
 from operator import attrgetter
-from typing import Annotated, Final
+from typing import Annotated, Final, NamedTuple, Self
 
 from coord.core.frontend import reply_encoding
 from coord.core.frontend.connection import ReplySteps
@@ -69,6 +69,23 @@ _CHANGES_OF_CHILDREN: Final = (EventType.CREATED, EventType.DELETED)
 
 _Fill = Callable[[Iterable[Segment]], bytes]
 """Returns the body of a reply from consecutive segments."""
+
+
+class _Period(NamedTuple):
+    """The times that a request selects, in ms. None stands for no limit."""
+
+    since_ms: int | None
+    until_ms: int | None
+
+    @classmethod
+    def of(cls, request: ReadHistoryRequest) -> Self:
+        return cls(request.since_ms or None, request.until_ms or None)
+
+    def begins_after(self, time_ms: int) -> bool:
+        return self.since_ms is not None and time_ms <= self.since_ms
+
+    def ends_before(self, time_ms: int) -> bool:
+        return self.until_ms is not None and time_ms > self.until_ms
 
 
 class _Selection:
@@ -203,7 +220,7 @@ class ChangesHandler:
         selection = _Selection(machine, caller, request.path, scope)
         policies = machine.tree.policies
         is_partial = policies is not None and policies.has_writes_outside_log(request.path)
-        page = ChangesPage([], machine.applied_index, 0, has_more=False, is_partial=is_partial)
+        page = ChangesPage(changes=[], after=machine.applied_index, skip=0, has_more=False, is_partial=is_partial)
         if request.after >= machine.applied_index:  # the client may come from a member that is ahead
             page.after, page.skip = request.after, request.skip
         elif (request.after, request.skip) >= start:
@@ -248,7 +265,8 @@ class ChangesHandler:
     def read_history(self, caller: Caller, xid: int, frame: bytes) -> bytes | ReplySteps:
         """Return the reply with the next page of past changes."""
         request = ReadHistoryRequest.decode(frame, BODY)
-        if min(request.before, request.skip) < 0 or not min(HistoryScope) <= request.scope <= max(HistoryScope):
+        numbers = request.before, request.skip, request.since_ms, request.until_ms
+        if min(numbers) < 0 or not min(HistoryScope) <= request.scope <= max(HistoryScope):
             raise RequestRefused(Code.BAD_ARGUMENTS)
         self._check_root(caller, request.path)
         before = min(Position(request.before, request.skip), Position(self._machine.applied_index))
@@ -260,14 +278,24 @@ class ChangesHandler:
     ) -> bytes:
         start, start_ms = self._history.start, self._history.start_ms
         selection = _Selection(self._machine, caller, request.path, HistoryScope(request.scope))
-        page = HistoryPage([], *before, False, False, start.complete_after, start_ms, False)
+        page = HistoryPage(
+            changes=[],
+            before=before.zxid,
+            skip=before.skip,
+            has_more=False,
+            has_gap=False,
+            reaches_zxid=start.complete_after,
+            reaches_ms=start_ms,
+            is_filtered=False,
+        )
         reached = _add_history(page, selection, caller, request, segments)
-        if reached is not None and reached > (request.since_zxid, 0):
-            (page.before, page.skip), page.has_more, page.has_gap = reached, reached > start, reached <= start
-            if reached == start and 0 < start_ms <= request.since_ms:
-                page.has_gap = False
-            if page.has_gap and self._history.is_being_copied:
-                page.has_more, page.has_gap = True, False
+        if reached is not None and reached > Position(request.since_zxid):
+            page.before, page.skip = reached
+            if reached > start:
+                page.has_more = True
+            elif reached < start or not _Period.of(request).begins_after(start_ms):
+                page.has_more = self._history.is_being_copied
+                page.has_gap = not page.has_more
         return page.encode()
 
 
@@ -305,7 +333,7 @@ def _add_history(
     """Add the changes before the page's position to `page`. Return the position that the page has reached, or None if
     the page has reached the request's `since_ms`."""
     position = first = Position(page.before, page.skip)
-    since = Position(request.since_zxid)
+    since, period = Position(request.since_zxid), _Period.of(request)
     for segment in reversed([*segments]):
         if segment.start >= position:
             continue
@@ -313,16 +341,16 @@ def _add_history(
             if selection.is_full and (reached := segment.position_after(index)) < first:
                 return reached
             change = selection.take(segment, index)
-            if 0 < request.since_ms >= change.time_ms:
+            if period.begins_after(change.time_ms):
                 return None
-            if 0 < request.until_ms < change.time_ms or (request.only_ephemeral and change.owner is None):
+            if period.ends_before(change.time_ms) or (request.only_ephemeral and change.owner is None):
                 continue
             if selection.may_see(change):
                 page.changes.append(_record_of(change, selection, caller, request.max_data_bytes))
             else:
                 page.is_filtered = True
         position = segment.start
-        if 0 < segment.start_ms <= request.since_ms:
+        if period.begins_after(segment.start_ms):
             return None
         if selection.is_full or position <= since:
             break
