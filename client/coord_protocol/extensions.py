@@ -372,7 +372,7 @@ class AddResponse(Record):
 class ChangeRecord(Record):
     """One change of a znode. `type` is an `EventType`. A deletion has no data, and its `stat` has no meaning.
 
-    `time_ms`: the leader's wall clock at the change.
+    `time_ms`: the cluster's time at the change.
     """
 
     zxid: int64
@@ -439,7 +439,8 @@ class ReadHistoryRequest(Record):
     zxid that the server has not applied yet stands for the present.
 
     `since_zxid`, `since_ms`: the pages end at the first change whose zxid or time is not above these values; 0 for no
-    limit. `until_ms`: changes with a later time are left out; 0 for no limit.
+    limit. `until_ms`: changes with a later time are left out; 0 for no limit. Times are in order only after the
+    `step_zxid` of the server's status, so a request with a time should have at least that `since_zxid`.
 
     `max_data_bytes`: length to which the data in the reply is cut; -1 for no limit.
     """
@@ -475,7 +476,7 @@ class ZnodeVersion(Record):
 class HistoryRecord(Record):
     """One past change of a znode.
 
-    `type`: CREATED, DATA_CHANGED or DELETED of `EventType`, or NONE for a new ACL. `time_ms`: the leader's wall clock.
+    `type`: CREATED, DATA_CHANGED or DELETED of `EventType`, or NONE for a new ACL. `time_ms`: the cluster's time.
     `reason`: a `DeletionReason`.
 
     `author`: the session that has sent the command. It has the kind "" for an expiry, and for a merge of CRDT writes.
@@ -499,6 +500,9 @@ class HistoryRecord(Record):
 
 class HistoryPage(Record):
     """Past changes, the newest first, and the position for the next request. Positions are valid at all members.
+
+    `has_more`: the client must ask again. While the server copies the wanted changes from other members, or waits for
+    its disk, the page is empty and has the request's position. The client should then pause before it asks again.
 
     `has_gap`: the server lacks older changes that the request selects. This is the last page. The server has all
     changes after the zxid `reaches_zxid`, which was applied at the time `reaches_ms`. Another member may have more.

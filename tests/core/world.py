@@ -126,6 +126,9 @@ class Client:
 class World:
     """`size` replicas with an instant network and instant disks."""
 
+    wall_error_ms = 0
+    """Milliseconds by which the wall clocks of all members are ahead."""
+
     def __init__(
         self,
         size: int = 1,
@@ -308,7 +311,7 @@ class World:
 
     def turn(self, member: MemberId) -> None:
         replica = self.replicas[member]
-        replica.advance_time(self.now, int(self.now * 1000))
+        replica.advance_time(self.now, int(self.now * 1000) + self.wall_error_ms)
         for item in self._inbox.pop(member, []):
             replica.handle(item)
         turn = replica.take_ready()

@@ -25,14 +25,24 @@ from coord_protocol.requests import OpCode
 ALL_DATA: Final = -1
 
 CLOCK_TOLERANCE: Final = timedelta(seconds=2)
-"""Time by which a moment may be ahead of the server's clock. It may come from the client's or the leader's clock."""
+"""Time by which a moment may be ahead of the cluster's time. It may come from the client's clock."""
 
 
 class Bound(NamedTuple):
-    """A moment as the server takes it: a zxid, or a time in ms. The other field is 0."""
+    """A moment as the server takes it: a zxid, or a time in ms."""
 
     zxid: int = 0
+    """For a time, the last zxid before the latest step of the cluster's time. Earlier changes have no usable times."""
+
     ms: int = 0
+
+    step: Gap | None = None
+    """That step; None if there was no step, and for a zxid."""
+
+    @property
+    def gap(self) -> Gap | None:
+        """The step, if the moment is before it."""
+        return self.step if self.step and time_of(self.ms) < self.step.time else None
 
 
 class Selection(NamedTuple):
@@ -83,17 +93,19 @@ class HistoryReader:
             return Bound(zxid=self._session.past.zxid_of(moment))
         if not isinstance(moment, datetime | timedelta):
             raise wrong_type(name, moment, "a zxid (an int), a datetime or a timedelta")
-        now = time_of((await read_status(self._session)).wall_ms)
+        status = (await read_status(self._session)).history
+        now = time_of(status.now_ms)
         try:
             time = now - moment if isinstance(moment, timedelta) else moment.astimezone(UTC)
         except (OverflowError, ValueError):
             raise LocalProtocolError(f"{path}: {name} is out of range: {moment}; pass a recent time") from None
         if time > now + CLOCK_TOLERANCE and not may_be_future:
             raise LocalProtocolError(
-                f"{path}: {time.isoformat(timespec='seconds')} is in the future, because the server's time is"
+                f"{path}: {time.isoformat(timespec='seconds')} is in the future, because the cluster's time is"
                 f" {now.isoformat(timespec='seconds')}; pass an earlier time, or check the time zone"
             )
-        return Bound(ms=max((time - EPOCH) // MILLISECOND, 1))
+        step = Gap(status.step_zxid, time_of(status.step_ms), is_clock_step=True) if status.step_zxid else None
+        return Bound(status.step_zxid, max((time - EPOCH) // MILLISECOND, 1), step)
 
     async def read(
         self,
@@ -107,11 +119,11 @@ class HistoryReader:
     ) -> Coverage:
         """Pass the changes after `since` up to the zxid `newest` to `take`, the newest first, and at most `limit`."""
         session, (path, scope, only_ephemeral, max_data_bytes) = self._session, selection
-        if newest <= (since or Bound()).zxid:
-            return Coverage()
-        full, (since_zxid, since_ms) = session.chroot.to_server(path), since or Bound()
+        full, since = session.chroot.to_server(path), since or Bound()
+        if newest <= since.zxid:
+            return Coverage(since.gap)
         record = ReadHistoryRequest(
-            full, scope, only_ephemeral, newest, 0, since_zxid, since_ms, until_ms, max_data_bytes
+            full, scope, only_ephemeral, newest, 0, since.zxid, since.ms, until_ms, max_data_bytes
         )
         is_filtered = False
         while True:
@@ -121,7 +133,7 @@ class HistoryReader:
                 take(_past_change(change, session.chroot))
             limit -= len(page.changes)
             if limit <= 0 or not (page.has_more or page.has_gap):
-                return Coverage(None, is_filtered)
+                return Coverage(since.gap if limit > 0 else None, is_filtered)
             if page.has_gap:
                 return Coverage(Gap(page.reaches_zxid, time_of(page.reaches_ms)), is_filtered)
             if (record.before, record.skip) == (page.before, page.skip):

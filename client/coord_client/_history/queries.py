@@ -18,8 +18,10 @@ class ClusterHistory:
     """The past of the cluster's znodes. `Client.history` is this object.
 
     A *moment* is a zxid (`int`), a time (`datetime`; local if it has no time zone), or a distance into the past
-    (`timedelta`). Times are on the servers' clocks. A moment in the future raises `LocalProtocolError`, except for a
-    time as `until`.
+    (`timedelta`). A moment in the future raises `LocalProtocolError`, except for a time as `until`.
+
+    Times are the cluster's time, which follows the leader's clock. After that clock was set, a query with a time has a
+    gap before this step. Zxids still reach the earlier changes.
 
     A query covers all writes that were acknowledged before the call, unless a client with `read_only` is connected to a
     server without a quorum.
@@ -121,4 +123,6 @@ class ClusterHistory:
         present = await reader.present(path)
         oldest = None if since is None else await reader.bound(path, "since", since)
         last = None if until is None else await reader.bound(path, "until", until, may_be_future=True)
+        if last and last.step and (oldest or Bound()).zxid < last.zxid:
+            oldest = last._replace(ms=0)  # `until` cannot be compared with the times before the step
         return max(present, (oldest or Bound()).zxid), oldest, last

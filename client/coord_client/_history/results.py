@@ -17,7 +17,7 @@ MILLISECOND: Final = timedelta(milliseconds=1)
 
 
 def time_of(ms: int) -> datetime:
-    """Return the time for a value of the leader's clock."""
+    """Return the time for a value of the cluster's time."""
     return EPOCH + ms * MILLISECOND
 
 
@@ -41,7 +41,7 @@ class PastChange(NamedTuple):
     """Zxid of the transaction."""
 
     time: datetime
-    """Time of the change on the leader's clock."""
+    """The cluster's time at the change."""
 
     type: EventType
     """CREATED, DATA_CHANGED or DELETED; NONE for a new ACL."""
@@ -100,13 +100,16 @@ class Tenure(NamedTuple):
 
 
 class Gap(NamedTuple):
-    """The beginning of the history. Earlier changes are unknown."""
+    """The point before which a query knows no changes. Usually this is the beginning of the history."""
 
     zxid: int
     """The history has all changes after this zxid."""
 
     time: datetime
     """Time of that zxid."""
+
+    is_clock_step: bool = False
+    """Whether the cluster's time has stepped at this point. A query without times can still read earlier changes."""
 
 
 class History(NamedTuple, Generic[T]):

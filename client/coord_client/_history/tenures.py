@@ -103,7 +103,8 @@ class HolderQuery:
         holders.sort(key=lambda holder: (holder.begin.zxid if holder.begin else 0, holder.lifetime.token))
         zxid = self._newest
         if until is not None:
-            zxid = until.zxid or max((holder.begin.zxid for holder in holders if holder.begin), default=0)
+            begins = (holder.begin.zxid for holder in holders if holder.begin)
+            zxid = max(begins, default=0) if until.ms else until.zxid
         return History([_tenure(holder) for holder in holders], *self._coverage, zxid)
 
     # Reading.
@@ -143,7 +144,7 @@ class HolderQuery:
 
     async def _read_period(self, root: str, start: int) -> None:
         selection = _ephemerals(root, HistoryScope.SUBTREE if self._is_recursive else HistoryScope.CHILDREN)
-        # The changes during the scan are needed whatever time the leader's clock gave them.
+        # The changes during the scan are needed whatever their times are.
         for newest, since in ((self._newest, Bound(start)), (start, self._since)):
             coverage = await self._reader.read(selection, self._add, newest=newest, since=since)
             self._coverage = self._coverage.merged(coverage)
@@ -262,9 +263,8 @@ def _begins_after(holder: _Holder, until: Bound | None) -> bool:
     if until is None:
         return False
     begin, stat = holder.begin, holder.lifetime.znode.stat
-    if until.ms:
-        return (begin.time if begin else time_of(stat.ctime)) > time_of(until.ms)
-    return (begin.zxid if begin else stat.czxid) > until.zxid
+    zxid, time = (begin.zxid, begin.time) if begin else (stat.czxid, time_of(stat.ctime))
+    return zxid > until.zxid and (not until.ms or time > time_of(until.ms))
 
 
 def _may_be_released(lifetime: _Lifetime) -> bool:

@@ -3,8 +3,7 @@
 The scan has seen some of the changes that were made while it ran, and has missed others. That does not matter, because
 the oldest change of a znode after the moment has the znode as it was at that moment.
 
-A time stands for the last change that is not later. So the undone changes are always an end of the log, also if the
-leader's clock has stepped back.
+A time stands for the last change that is not later.
 """
 
 from collections.abc import Callable
@@ -60,7 +59,7 @@ class _Rewind:
         self._start = self._fetched = start
         self._moment = moment
         self._recent: list[PastChange] = []
-        """Changes after `start`, the oldest first. They are undone whatever time the leader's clock gave them."""
+        """Changes after `start`, the oldest first. They are undone whatever their times are."""
 
     async def fetch_recent(self) -> None:
         """Fetch the latest changes. A long scan does this in between, because the history may be short."""
@@ -84,6 +83,8 @@ class _Rewind:
 def _require_all(path: str, coverage: Coverage) -> None:
     if gap := coverage.gap:
         begin = f"zxid {gap.zxid}, {gap.time.isoformat(timespec='seconds')}"
+        if gap.is_clock_step:
+            raise HistoryCompacted(path, f"the cluster's clock was set at {begin}; choose a later time, or a zxid")
         raise HistoryCompacted(path, f"the history begins at {begin}; choose a later moment, or use a backup")
     if coverage.is_filtered:
         raise NoAuth(path, "it hides some of the changes since that moment; use credentials that may read all znodes")

@@ -9,7 +9,7 @@
             print("polling")
 
 A lock is not enough: a job of 0.3 s has already released the lock when a machine whose clock is a second late asks for
-it. So a worker also claims a period of `interval` seconds. Only the wall clock of the cluster's leader is used.
+it. So a worker also claims a period of `interval` seconds. Only the cluster's time is used (`Stat.mtime`).
 
 1. Each run has its own period, in which it was claimed. Periods do not overlap.
 2. Runs do not overlap: the body holds a lock, and `run` is its `Held` (`coord_client.recipes.holding`).
@@ -26,9 +26,9 @@ in the next period. The lock of a dead worker stays until its session expires. M
 Long jobs: calls during a run get None. With `wait`, the next run starts when the long run has ended.
 Delays: the time of a claim is the time at which the worker reads the cluster's clock. If a failover or a pause delays
 the worker after that, its run begins later, and so closer to the next run.
-Clock of the leader: a step forward shortens one period. After a step back, the current period ends at most one
-interval after the next call. The election of a leader with a different clock is such a step: if the servers'
-clocks differ by d seconds, two runs can be d seconds closer than stated above. The runs still do not overlap.
+The cluster's time: a step forward shortens one period. After a step back, the current period ends at most one
+interval after the next call. The time follows the leader's clock, on coord a large difference only after ten minutes.
+So if the servers' clocks differ by d seconds, two runs can be d seconds closer than stated above. They do not overlap.
 
 Znodes: the data of `path` is the last claim, as JSON: `last_run` is the time of that claim, and `period_start_ms` is
 the start of its period. Workers write `path/clock` to get the time, and lock `path/lock`.

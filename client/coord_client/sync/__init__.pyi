@@ -503,8 +503,10 @@ class ClusterHistory:
     """The past of the cluster's znodes. `Client.history` is this object.
 
     A *moment* is a zxid (`int`), a time (`datetime`; local if it has no time zone), or a distance into the past
-    (`timedelta`). Times are on the servers' clocks. A moment in the future raises `LocalProtocolError`, except for a
-    time as `until`.
+    (`timedelta`). A moment in the future raises `LocalProtocolError`, except for a time as `until`.
+
+    Times are the cluster's time, which follows the leader's clock. After that clock was set, a query with a time has a
+    gap before this step. Zxids still reach the earlier changes.
 
     A query covers all writes that were acknowledged before the call, unless a client with `read_only` is connected to a
     server without a quorum.

@@ -98,18 +98,19 @@ class HistoryFollower:
                 self._add(await read(since=self._zxid))
                 return
         # This is the first update, or the cluster has written too much since the previous update.
-        start: datetime | None = datetime.now(UTC)
+        loaded: timedelta | None = timedelta(
+            0
+        )  # not a time, because this machine's clock may differ from the cluster's
         with trio.fail_after(QUERY_TIMEOUT):
-            found = await read(since=start)
+            found = await read(since=loaded)
         with trio.move_on_after(LOOK_BACK_TIMEOUT):
             for period in LOOK_BACKS:
-                longer = None if period is None else datetime.now(UTC) - period
-                found, start = await read(since=longer), longer
+                found, loaded = await read(since=period), period
                 if found.gap or len(found.items) == MAX_CHANGES:
-                    start = None
+                    loaded = None
                     break
-        if start is not None:
-            self._events.add(gap_event(ms_of(start), NOT_LOADED))
+        if loaded is not None:
+            self._events.add(gap_event(ms_of(datetime.now(UTC) - loaded), NOT_LOADED))
         self._add(found)
 
     def _add(self, found: History[PastChange]) -> None:

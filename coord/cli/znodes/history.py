@@ -68,7 +68,7 @@ def history(
     and why the holding ended. For other znodes, it lists the changes with time, zxid and author, and a diff for text.
     Values above 64 KiB are left out; `coord get PATH --at ZXID` prints them.
 
-    Times are shown in UTC, as the leader's clock had them. In options, a time without a zone is local.
+    Times are shown in UTC, as the cluster recorded them. In options, a time without a zone is local.
 
     If the result is incomplete, its first lines say so. GAP: the history does not reach back far enough. HIDDEN: ACLs
     hide changes. MORE: --max has left out older items. With --json, see `gap`, `is_filtered` and `is_truncated`.
@@ -146,7 +146,10 @@ def _is_part_of_locking(change: PastChange, locks: set[str], queues: set[str]) -
 def _warnings(report: _Report) -> Iterator[str]:
     if report.gap is not None:
         start = f"{format_time(report.gap.time)} (zxid {report.gap.zxid})"
-        yield f"GAP: changes up to {start} are unknown, because the history does not reach back further"
+        if report.gap.is_clock_step:
+            yield f"GAP: the cluster's clock was set at {start}; for earlier changes, pass zxids instead of times"
+        else:
+            yield f"GAP: changes up to {start} are unknown, because the history does not reach back further"
     if report.is_filtered:
         yield "HIDDEN: ACLs hide changes; set COORD_AUTH to credentials that they allow, or to digest:super:PASSWORD"
     if report.is_truncated:

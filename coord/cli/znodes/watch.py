@@ -133,7 +133,7 @@ def watch(
     that events may be missing, because the connection was renewed or events came too fast. After a GAP, read the znodes
     that you depend on again. This works with servers from ZooKeeper 3.6 on.
 
-    The time is the time of the change, on the leader's clock. If the server cannot tell that time, as ZooKeeper cannot,
+    The time is the cluster's time at the change. If the server cannot tell that time, as ZooKeeper cannot,
     the line has the time at which it is printed, and --json has "is_time_of_change": false.
 
     COMMAND runs once for each event, also for a GAP, one run at a time. Its environment has COORD_EVENT_TYPE,

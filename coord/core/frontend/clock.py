@@ -12,4 +12,4 @@ class TurnClock:
     """Seconds on the monotonic clock."""
 
     wall_ms: int = 0
-    """Milliseconds since 1970, for timestamps and display. No decision depends on this value."""
+    """Milliseconds since 1970, on this machine. It may jump; see `coord.core.replica.cluster_time`."""

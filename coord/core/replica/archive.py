@@ -124,6 +124,9 @@ class Archive(Subsystem):
         reach = HistoryStatus(
             zxid=history.start.complete_after,
             since_ms=history.start_ms,
+            now_ms=self._context.sender.cluster_time.now_ms,
+            step_zxid=self._context.machine.step_zxid,
+            step_ms=self._context.machine.step_ms,
             # The exact size would show whether a client's write was compressed together with an equal secret (CRIME).
             bytes=sum(head.size for head in history.files) // unit * unit,
             max_bytes=self._settings.max_bytes,
@@ -167,9 +170,8 @@ class Archive(Subsystem):
         last_acls = []
         if self._history.last_acls.memory:
             last_acls = [entry for one in segments for row in one.rows if (entry := last_acl_of(row))]
-        end_ms = min(last.end_ms, self._context.clock.wall_ms)  # a leader's clock may be years ahead
         cluster = self._context.machine.cluster
-        limits = first.start, first.start_ms, last.end, end_ms
+        limits = first.start, first.start_ms, last.end, last.end_ms
         paths = filter_of(chain.from_iterable(one.paths for one in segments), first.start.zxid)
         return HistoryFile(FileHead(0 if cluster is None else cluster.id, *limits, len(body), last_acls, paths), body)
 
@@ -209,10 +211,18 @@ class Archive(Subsystem):
         if self._context.clock.now >= self._flushed_at + self._settings.max_age * AGE_PRECISION:
             self._flushed_at = self._context.clock.now
             history.flush(machine.applied_index, machine.wall_ms)
-        until_ms = self._context.clock.wall_ms - round(self._settings.max_age * 1000)
-        while history.files and history.files[0].end_ms < until_ms:
+        time = self._context.sender.cluster_time
+        until_ms = time.now_ms - round(self._settings.max_age * 1000)
+        # A clock may be wrong after a start. The age of the changes before a step is counted from that step.
+        if not time.has_lasted(self._settings.max_age) or until_ms <= machine.step_ms:
+            return
+
+        def is_too_old(part: FileHead | Segment) -> bool:
+            return part.end_ms < until_ms or part.end.zxid <= machine.step_zxid
+
+        while history.files and is_too_old(history.files[0]):
             self._forget_oldest_file()
-        history.forget_segments(until_ms)
+        history.forget_segments(is_too_old)
 
     def _forget_by_size(self, free_bytes: int) -> None:
         history = self._history

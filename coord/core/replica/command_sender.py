@@ -17,6 +17,7 @@ from coord.core.frontend.command_queue import CommandQueue
 from coord.core.frontend.sessions.passwords import SECRET_BYTES
 from coord.core.limits import Limit
 from coord.core.raft import EntryBatch, MalformedMessage, MemberId, Raft
+from coord.core.replica.cluster_time import ClusterTime, LeaderTime
 from coord.core.replica.environment import Environment
 from coord.core.replica.events import ContentRefused, PeerRefused
 from coord.core.replica.leadership.proposer import Proposer
@@ -71,6 +72,7 @@ class CommandSender:
         self._budget = budget
         """Time for the checks of forwarded blocks."""
         self._environment = environment
+        self.cluster_time = ClusterTime(clock, machine)
         self.proposer: Proposer | None = None
         """The proposer while this member is the leader and can propose; otherwise None."""
         self._early_blocks: list[bytes] = []
@@ -116,7 +118,7 @@ class CommandSender:
             self._continue_checks()
         if not queue.receivers and not self._must_resend:  # no command of this member is under way
             if proposer is not None:
-                proposer.propose(now, self._clock.wall_ms)
+                proposer.propose(now)
             return []
         blocks = queue.seal(now)
         if not self._can_send():
@@ -130,7 +132,7 @@ class CommandSender:
             return list(map(Forward, blocks))
         for block in blocks:
             proposer.accept(block)
-        proposer.propose(now, self._clock.wall_ms)
+        proposer.propose(now)
         return []
 
     def on_forward(self, sender: MemberId, message: Forward) -> None:
@@ -213,6 +215,8 @@ class CommandSender:
                 )
         elif not batch.data and raft.is_leader and batch.term == raft.term:
             self._start_proposing()
+        elif batch.data and self._queue.applied:  # earlier batches may be from before this member's start
+            self.cluster_time.observe(batch.term)
         if levels.active < levels.known and not levels.behind(raft.configuration.members):
             self._schedule.wake_now()  # the leader raises the feature level at once, for the first clients
 
@@ -226,8 +230,9 @@ class CommandSender:
     def _start_proposing(self) -> None:
         """Begin to propose. The empty entry of this leader's term is applied, and so are all entries before it."""
         assert self.proposer is None, "leadership starts once in a term"
+        time = LeaderTime(self._clock, self.cluster_time, self._machine.wall_ms)
         proposer = self.proposer = Proposer(
-            self._config, self._raft, self._machine, self._snapshots, self._environment, self._clock.now
+            self._config, self._raft, self._machine, self._snapshots, self._environment, time, self._clock.now
         )
         if self._machine.cluster is None or not self._machine.cluster.secret:
             cluster_id = int.from_bytes(self._environment.entropy(8), "big") >> 1 | 1  # a positive int64

@@ -27,7 +27,7 @@ class Environment:
     """Gets the events for the server's log."""
 
     on_ended: Callable[[Sequence[EndedLease], int], None] = lambda ended, at_ms: None
-    """Gets the sessions and leases that have ended, with the leader's wall clock in ms."""
+    """Gets the sessions and leases that have ended, with the cluster's time in ms."""
 
     unwritten_audit_bytes: Callable[[], int] = lambda: 0
     """Returns the bytes of audit records that wait for their disk; 0 if that disk has failed, so that no client waits

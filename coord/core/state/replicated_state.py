@@ -19,6 +19,8 @@ class ReplicatedState:
     applied_index: int = 0
     clock_ms: int = 0
     wall_ms: int = 0
+    step_zxid: int = 0
+    step_ms: int = 0
     cluster: ClusterIdentity | None = None
     members: Members = field(default_factory=Members)
     merging: bytes = field(default_factory=lambda: Merging().encode())

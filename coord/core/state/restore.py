@@ -99,9 +99,8 @@ def restore_cluster(
         leases.renew(leases.table[session], leases.table[session].ttl_ms, clock_ms)
     first, term = first_index(end.index, bootstrap_ms), Term(end.term + 1)
     machine.applied_index = first - 1
-    machine.apply(
-        EntryBatch(first, 1, term, commands.batch_data(clock_ms, bootstrap_ms, [])), _NO_ORIGIN, _ignore_outcome
-    )
+    data = commands.batch_data(clock_ms, bootstrap_ms, [], is_step=bootstrap_ms < machine.wall_ms)
+    machine.apply(EntryBatch(first, 1, term, data), _NO_ORIGIN, _ignore_outcome)
     assert machine.clock_ms == clock_ms, "the deadlines of the ending leases have passed"
     last = Index(first + 1)
     machine.apply(EntryBatch(last, 1, term, encoded, is_configuration=True), _NO_ORIGIN, _ignore_outcome)

@@ -196,7 +196,8 @@ def probe(member: int, *, skew: float = 0.0, **changes: Any) -> Probe:
 
 def history_of(*, hours: int, share: float) -> HistoryStatus:
     """A history that reaches back `hours`, and has this share of its limit."""
-    return HistoryStatus(since_ms=statuses.LEADER.wall_ms - hours * 3_600_000, bytes=int(share * 1000), max_bytes=1000)
+    now_ms = statuses.LEADER.wall_ms
+    return HistoryStatus(since_ms=now_ms - hours * 3_600_000, now_ms=now_ms, bytes=int(share * 1000), max_bytes=1000)
 
 
 def test_member_whose_disk_hangs_is_bad() -> None:

@@ -1,4 +1,4 @@
-"""Watches and queries at a member whose history is incomplete, or whose clock is wrong."""
+"""Watches and queries at a member whose history is incomplete."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -54,18 +54,3 @@ async def test_watch_ends_if_no_member_has_the_changes() -> None:
         with trio.fail_after(MAX_COPY_WAIT), pytest.raises(HistoryCompacted):
             async with client.watch("/document", after=zxids[0]) as changes:
                 await anext(changes)
-
-
-async def test_time_stands_for_one_moment_although_the_clock_has_stepped_back() -> None:
-    async with coord.simulated(servers=1) as world:
-        client = await world.connect()
-        await client.create("/pair/a", b"0", make_parents=True)
-        await client.create("/pair/b", b"0")
-        for number, step_ms in enumerate([60_000, 60_000, -90_000, 60_000, 60_000], 1):
-            world._cluster.servers[MemberId(1)].clock.set_wall(step_ms)
-            await client.set("/pair/a" if number % 2 else "/pair/b", b"%d" % number)
-        second = (await client.history.changes("/pair/b")).items[1]
-
-        found = await client.history.read("/pair", at=second.time, recursive=True)
-
-        assert (found["/pair/a"].data, found["/pair/b"].data) == (b"3", b"4")

@@ -11,7 +11,7 @@ from lz4.block import decompress
 from msgspec.structs import replace
 
 from coord.core.raft.types import MemberId
-from coord.core.replica import archive
+from coord.core.replica import archive, cluster_time
 from coord.core.replica.disk_requests import DiskRequest, HistoryRead, ReadHistory, WriteHistory
 from coord.core.replica.events import HistoryShortened, PeerRefused
 from coord.core.replica.inputs import FromPeer
@@ -118,7 +118,7 @@ def test_page_unpacks_each_chunk_once(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = world.leader.machine
     machine.history.flush(machine.applied_index, machine.wall_ms)
     world.pass_time(0.1)
-    machine.history.forget_segments(until_ms=2**62)
+    machine.history.forget_segments(lambda _: True)
 
     def record(chunk: memoryview) -> bytes:
         unpacked.append(bytes(chunk))
@@ -515,3 +515,20 @@ def test_last_acls_keep_their_memory_limit(monkeypatch: pytest.MonkeyPatch) -> N
 
     assert 0 < world.leader.machine.history.last_acls.memory < 15_000
     assert user.past("/").has_gap
+
+
+def test_age_of_changes_from_the_future_is_counted_from_the_step_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster_time, "STEP_DELAY", 1)
+    world = small_world(max_age=30.0)
+    world.wall_error_ms = 10**12
+    world.pass_time(2.0, step=0.1)
+    User(world).create("/old", b"forgotten")
+    world.pass_time(10.0, step=0.1)
+    world.wall_error_ms = 0
+
+    world.pass_time(25.0, step=0.1)
+    assert User(world).past("/").values == [b"forgotten"]
+    world.pass_time(15.0, step=0.1)
+
+    assert User(world).past("/").values == []
+    assert b"forgotten" not in stored_bytes(world)

@@ -183,7 +183,7 @@ def test_unknown_log_version_stops_server() -> None:
     machine = Machine(Watches(lambda *event: None))
 
     with pytest.raises(UnreadableLog, match=r"entry 1 .* version 3; this is version 2"):
-        machine.apply(EntryBatch(Index(1), 1, Term(1), b"\3" + bytes(16)), ONE, lambda zxid, outcome: None)
+        machine.apply(EntryBatch(Index(1), 1, Term(1), b"\3" + bytes(17)), ONE, lambda zxid, outcome: None)
 
 
 def test_only_first_cluster_identity_counts() -> None:

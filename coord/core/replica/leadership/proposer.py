@@ -23,6 +23,7 @@ from typing import Final
 
 from coord.core.config import MAX_PROPOSAL_BYTES, ReplicaConfig
 from coord.core.raft import Raft
+from coord.core.replica.cluster_time import LeaderTime
 from coord.core.replica.environment import Environment
 from coord.core.replica.leadership.expiry import LeaseExpiry
 from coord.core.replica.leadership.membership_changes import ChangeGuard, MembershipChanges
@@ -50,8 +51,10 @@ class Proposer:
         machine: Machine,
         snapshots: SnapshotWriter,
         environment: Environment,
+        time: LeaderTime,
         now: float,
     ) -> None:
+        self._time = time
         self._max_step = config.max_clock_step
         self._raft = raft
         assert raft.is_leader, "only a leader proposes"
@@ -85,6 +88,7 @@ class Proposer:
 
     def advance_time(self, now: float) -> None:
         """Advance the lease clock by the time since the last call, but by at most `max_clock_step`."""
+        self._time.advance()
         if now > self._advanced_at:
             self._clock += min(now - self._advanced_at, self._max_step)
         self._advanced_at = now
@@ -135,32 +139,35 @@ class Proposer:
             block = commands.without_growth(block)
         self._blocks.append((block, count))
 
-    def propose(self, now: float, wall_ms: int) -> None:
+    def propose(self, now: float) -> None:
         """Propose all accepted blocks, in entry batches of bounded size. Without blocks, propose an empty batch if a
-        lease is due. The blocks wait during a leadership transfer, and for group commit."""
-        if not (self._blocks or self._is_lease_due) or not self._raft.can_propose:
+        lease is due, or if the time has stepped. The blocks wait during a leadership transfer, and for group commit."""
+        is_due = self._is_lease_due or self._time.has_stepped
+        if not (self._blocks or is_due) or not self._raft.can_propose:
             self._held_until, self._has_waited_for_disk = inf, False
             return
-        if not self._is_lease_due and self._hold_blocks(now):
+        if not is_due and self._hold_blocks(now):
             return
         self._proposed_at, self._held_until, self._has_waited_for_disk = now, inf, False
         self._is_lease_due = False
-        self._clock_in_flight = clock_ms = int(self._clock * 1000)
-        if not self._blocks:
-            self._raft.propose(commands.batch_data(clock_ms, wall_ms, []), 1, now)
-            return
+        self._clock_in_flight = int(self._clock * 1000)
         batch: list[bytes] = []
         size = count = 0
         for block, commands_in_it in self._blocks:
             if batch and size + len(block) > MAX_PROPOSAL_BYTES:
-                self._raft.propose(commands.batch_data(clock_ms, wall_ms, batch), count, now)
+                self._propose_batch(batch, count, now)
                 batch, size, count = [], 0, 0
             batch.append(block)
             size += len(block)
             count += commands_in_it
         assert count >= len(batch), "an entry batch has an index for each command"
-        self._raft.propose(commands.batch_data(clock_ms, wall_ms, batch), count, now)
+        self._propose_batch(batch, max(count, 1), now)
         self._blocks = []
+
+    def _propose_batch(self, blocks: list[bytes], count: int, now: float) -> None:
+        data = commands.batch_data(self._clock_in_flight, self._time.now_ms, blocks, is_step=self._time.has_stepped)
+        self._raft.propose(data, count, now)
+        self._time.has_stepped = False
 
     def _hold_blocks(self, now: float) -> bool:
         """Start or continue a wait for group commit, until `_held_until`. Return False if the blocks must not wait."""

@@ -111,7 +111,7 @@ class ChangeHistory:
 
     @property
     def start_ms(self) -> int:
-        """The leader's wall clock at `start`."""
+        """The cluster's time at `start`."""
         return self._oldest.start_ms
 
     @property
@@ -207,12 +207,12 @@ class ChangeHistory:
 
     # Forgetting
 
-    def forget_segments(self, until_ms: int = 0) -> None:
-        """Remove the oldest segments from memory, as far as the limit or their time `until_ms` requires it."""
+    def forget_segments(self, is_too_old: Callable[[Segment], bool] = lambda _: False) -> None:
+        """Remove the oldest segments from memory, as far as the limit or their age requires it."""
         while len(self.segments) > 1:
             oldest, excess = self.segments[0], self._closed_bytes + self._segment_bytes - self.memory_bytes
             is_stored = oldest.end <= self.stored_until
-            if excess <= (0 if is_stored else MAX_BACKLOG_BYTES) and not (is_stored and oldest.end_ms < until_ms):
+            if excess <= (0 if is_stored else MAX_BACKLOG_BYTES) and not (is_stored and is_too_old(oldest)):
                 break
             self.segments.popleft()
             self._closed_bytes -= max(oldest.memory, CHANGE_BYTES)

@@ -55,7 +55,7 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
     zxid: int
 
     time_ms: int
-    """The leader's wall clock."""
+    """The cluster's time."""
 
     type: int
     """An `EventType`. NONE stands for the replacement of an ACL, which is no event for clients."""
@@ -138,7 +138,7 @@ class Segment:
     start: Position
 
     start_ms: int
-    """The leader's wall clock at `start`; 0 at the beginning of a cluster."""
+    """The cluster's time at `start`; 0 at the beginning of a cluster."""
 
     end: Position
     end_ms: int

@@ -43,7 +43,7 @@ class FileHead(msgspec.Struct, frozen=True, array_like=True):
     end: Position
 
     end_ms: Number
-    """Wall clock from which the file's age is counted."""
+    """The cluster's time from which the file's age is counted."""
 
     size: Number
     """Length of the body in bytes."""

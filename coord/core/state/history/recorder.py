@@ -34,7 +34,7 @@ class Recorder:
         self._tree = tree
         self._leases = leases
         self.time_ms = 0
-        """The leader's wall clock when it created the current entry batch."""
+        """The cluster's time in the current entry batch."""
 
     def written(self, path: str, zxid: int, znode: Znode, old: Znode | None, author: Session | None) -> RecordedChange:
         """Describe a write of data, or a creation if `old` is None."""

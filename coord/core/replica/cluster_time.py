@@ -1,0 +1,103 @@
+"""The cluster's time, which entry batches carry. It is the source of ctime, mtime and the times of the history.
+
+The cluster's time normally equals the leader's wall clock. But a wall clock can be wrong, and queries by time need
+times that do not decrease. So the time continues by the monotonic clock, also across elections, and follows the wall
+clock only by these rules:
+
+    the wall clock is                       the cluster's time
+    ahead by at most MAX_SKEW               advances to it at once
+    behind by at most MAX_SKEW              runs at half speed until they agree
+    further away                            ignores it
+    further away for STEP_DELAY             steps to it
+
+A step is marked in the log, and queries by time report a gap before the last step. Without steps, one wrong time in the
+future would spoil all later times. A median of the members' clocks would not help a single server, nor members that
+share a wrong time server.
+
+After all members were down, only the wall clock can tell how much time has passed. So a leader that has seen no recent
+entry believes its wall clock, unless that clock is behind the log.
+"""
+
+from math import inf
+from typing import Annotated, Final
+
+from coord.core.frontend.clock import TurnClock
+from coord.core.limits import Limit
+from coord.core.state.machine import Machine
+
+MAX_SKEW: Final = 30
+"""Seconds by which two clocks may differ without a step. This also covers the delay with which entries are applied."""
+
+STEP_DELAY: Final[Annotated[int, Limit(smallest=1)]] = 600
+"""Seconds after which a different wall clock is believed. ntpd waits 300 s before it corrects a large error."""
+
+
+class ClusterTime:
+    """A member's estimate of the cluster's time: the time of the last entry batch, plus the time since then."""
+
+    def __init__(self, clock: TurnClock, machine: Machine) -> None:
+        self._clock = clock
+        self._machine = machine
+        self._offset: float | None = None
+        """The cluster's time minus the monotonic clock, in seconds; None until `observe` is called."""
+        self._source = (0, 0)
+        """Term of the last observed batch, and the zxid of the last step before it."""
+        self._jumped_at = inf
+        """Time of the first estimate, or of its last change by more than `MAX_SKEW`."""
+
+    @property
+    def is_known(self) -> bool:
+        """Whether the estimate comes from the log, and not from this member's wall clock."""
+        return self._offset is not None
+
+    @property
+    def now_ms(self) -> int:
+        clock, offset = self._clock, self._offset
+        return max(clock.wall_ms if offset is None else round((clock.now + offset) * 1000), self._machine.wall_ms)
+
+    def has_lasted(self, at_most: float) -> bool:
+        """Return whether the time has run without a jump for `STEP_DELAY`, or for `at_most` seconds if that is less."""
+        return self._clock.now >= self._jumped_at + min(STEP_DELAY, at_most)
+
+    def observe(self, term: int) -> None:
+        """Take the time of the batch that was just applied. That batch must be younger than this process."""
+        machine, now = self._machine, self._clock.now
+        offset, source = machine.wall_ms / 1000 - now, (term, machine.step_zxid)
+        if self._offset is None or abs(offset - self._offset) > MAX_SKEW:
+            if self._offset is not None and offset < self._offset and source == self._source:
+                return  # the batch was delayed, for example because all machines were suspended
+            self._jumped_at = now
+        self._offset, self._source = offset, source
+
+
+class LeaderTime:
+    """The time that a leader gives to its entry batches during one term."""
+
+    def __init__(self, clock: TurnClock, estimate: ClusterTime, logged_ms: int) -> None:
+        """`logged_ms` is the time of the last batch in the log; 0 in a new cluster."""
+        self._clock = clock
+        self._ms: float = estimate.now_ms
+        self._advanced_at = clock.now
+        self._step_at = inf
+        """Time of the next step; infinite while the wall clock agrees."""
+        self._logged_ms = logged_ms
+        self._unsure_until = clock.now + STEP_DELAY if logged_ms and not estimate.is_known else -inf
+        """Time until which the wall clock may take back the downtime that it has claimed, without a delay. Machines
+        often start with a wrong clock, and correct it soon."""
+        self.has_stepped = False
+        """Whether a step is still to be marked in the log. The proposer resets this flag."""
+
+    @property
+    def now_ms(self) -> int:
+        return int(self._ms)
+
+    def advance(self) -> None:
+        """Advance the time to the present turn, by the rules of this module."""
+        now, wall_ms = self._clock.now, self._clock.wall_ms
+        elapsed_ms, self._advanced_at = (now - self._advanced_at) * 1000, now
+        if abs(self._ms + elapsed_ms - wall_ms) <= MAX_SKEW * 1000:
+            self._ms, self._step_at = max(wall_ms, self._ms + elapsed_ms / 2), inf
+        elif now >= self._step_at or (now < self._unsure_until and self._logged_ms <= wall_ms < self._ms):
+            self._ms, self._step_at, self._unsure_until, self.has_stepped = wall_ms, inf, -inf, True
+        else:
+            self._ms, self._step_at = self._ms + elapsed_ms, min(self._step_at, now + STEP_DELAY)
