@@ -25,6 +25,7 @@ from tests.sim.faults.kinds import (
     Kill,
     KillAll,
     LoseWrites,
+    SetWall,
     SlowDisk,
     Split,
     Upgrade,
@@ -206,6 +207,10 @@ CHANGES_IN_SHORT_HISTORY = CHANGES.but(limits=_SHORT_HISTORY)
 CHANGES_IN_FILES = CHANGES.but(limits={"core.state.history.change_history.MEMORY_BYTES": 20_000})
 CHANGES_DURING_RESTARTS = recipe("changes", *[kill(at, 1, 0.05) for at in times(1.0, 0.8, 4)]).but(
     think=0.04, **SNAPSHOTS
+)
+_WRONG_CLOCKS = SetWall(1.0, LEADER, 0.4, -7_200_000), SetWall(1.6, LEADER, 1000.0, 864_000_000)
+CHANGES_WITH_WRONG_CLOCKS = recipe("changes", *_WRONG_CLOCKS).but(
+    think=0.02, limits={"core.replica.cluster_time.STEP_DELAY": 1}
 )
 CHANGES_DURING_EXPIRIES = recipe("changes", *_EXPIRIES).but(think=0.04)
 

@@ -83,6 +83,8 @@ REPLICATION_SITUATIONS = {
     "change set across sessions": scenarios.CHANGES_DURING_EXPIRIES,
     "watch position too old": scenarios.CHANGES_IN_SHORT_HISTORY,
     "past too old": scenarios.CHANGES_IN_SHORT_HISTORY,
+    "past read by time": scenarios.CHANGES_WITH_WRONG_CLOCKS,
+    "past before a step": scenarios.CHANGES_WITH_WRONG_CLOCKS,
     "past read": scenarios.CHANGES_IN_FILES,
 }
 

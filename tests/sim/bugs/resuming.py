@@ -9,11 +9,13 @@ import pytest
 
 from coord.core.frontend.handlers import changes
 from coord.core.replica import archive
+from coord.core.replica.cluster_time import ClusterTime, LeaderTime
 from coord.core.state.history.change_history import ChangeHistory
 from coord.core.state.history.changes import Position, RecordedChange, Segment
 from coord.core.state.history.recorder import Recorder
 from coord.core.state.transaction import Transaction
 from coord.core.state.znode import Znode
+from coord_client._history.pages import Bound
 from coord_client._operations.changes import HistoryCursor, TransactionReader
 from coord_client._session.request import Request
 from coord_client._session.watches import Change, Watches
@@ -22,6 +24,7 @@ from coord_protocol.extensions import ChangeRecord, HistoryPage
 from coord_protocol.records import EventType
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
+from tests.sim.programs.past import BY_TIME
 
 # -- the server
 
@@ -104,7 +107,25 @@ def gap_looks_like_no_changes(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(changes, "_add_history", without_gap)
 
 
+@bug(scenarios.CHANGES_WITH_WRONG_CLOCKS, "times decrease only at a step", is_slow=True)
+def leader_records_its_wall_clock(patch: pytest.MonkeyPatch) -> None:
+    """A clock that is late for a moment hides all earlier changes from queries by time."""
+    patch.setattr(LeaderTime, "now_ms", property(lambda self: self._clock.wall_ms))
+
+
+@bug(scenarios.CHANGES_WITH_WRONG_CLOCKS, BY_TIME, is_slow=True)
+def present_is_the_wall_clock_of_the_member(patch: pytest.MonkeyPatch) -> None:
+    """At a member with a wrong clock, "the last ten minutes" are other minutes."""
+    patch.setattr(ClusterTime, "now_ms", property(lambda self: self._clock.wall_ms))
+
+
 # -- the client
+
+
+@bug(scenarios.CHANGES_WITH_WRONG_CLOCKS, BY_TIME, is_slow=True)
+def step_of_the_time_is_no_gap(patch: pytest.MonkeyPatch) -> None:
+    """A query for a time before a step answers with the state at that step."""
+    patch.setattr(Bound, "gap", None)
 
 
 @bug(scenarios.CHANGES, "a watch misses no event", is_slow=True)

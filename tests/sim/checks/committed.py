@@ -5,7 +5,9 @@ changes depend neither on the servers' watches nor on the history that the serve
 """
 
 import re
+from bisect import bisect_right
 from collections.abc import Mapping, Sequence
+from operator import attrgetter
 from typing import Any, NamedTuple
 from unittest.mock import ANY
 
@@ -30,6 +32,13 @@ class Change(NamedTuple):
     path: str
     znode: Znode
     """The znode directly after the change; for a delete, the znode before the change."""
+
+
+class Stamp(NamedTuple):
+    """The cluster's time in the entry batch that begins at `zxid`."""
+
+    zxid: int
+    ms: int
 
 
 class _RecordedZnodes(dict[str, Znode]):
@@ -66,6 +75,9 @@ class Committed:
         self._znodes = self._machine.znodes = self._machine.tree.znodes = _RecordedZnodes(self._machine.znodes)
         self._machine.tree.index_all()
         self._changes: list[Change] = []
+        self._stamps = [Stamp(0, 0)]
+        self._step = 0
+        """Index in `_stamps` of the latest step of the cluster's time."""
         self._logs: dict[str, CommittedLog] = {}
         self.beginning: int = self._machine.applied_index
         """Zxid of the cluster's initial state."""
@@ -77,12 +89,30 @@ class Committed:
         for batch in self._batches[self._applied :]:
             self._applied += 1
             if batch.data and not batch.is_configuration:
+                self._add_stamp(batch)
                 # First the head alone, which ends sessions and leases. These changes stay if the first command fails.
                 self._machine.apply(EntryBatch(batch.first, 0, batch.term, batch.data[: BATCH_HEAD.size]), ANY, _ignore)
                 self._on_outcome(batch.first, None)
             self._machine.apply(batch, ANY, self._on_outcome)  # `ANY` equals the origin of each command
             self._on_outcome(batch.first, None)
         return self._changes
+
+    def _add_stamp(self, batch: EntryBatch) -> None:
+        _, _, ms, is_step = BATCH_HEAD.unpack_from(batch.data)
+        if is_step:
+            self._step = len(self._stamps)
+        elif ms < self._stamps[-1].ms:
+            raise Violation("times decrease only at a step", f"{batch.first} has {ms}, after {self._stamps[-1]}")
+        self._stamps.append(Stamp(batch.first, ms))
+
+    def stamps(self) -> Sequence[Stamp]:
+        """Return the times from the latest step on. Without a step, the first item has only zeros."""
+        self.changes()
+        return self._stamps[self._step :]
+
+    def time_of(self, zxid: int) -> int:
+        """Return the cluster's time at the zxid of a change."""
+        return self._stamps[bisect_right(self._stamps, zxid, key=attrgetter("zxid")) - 1].ms
 
     def _on_outcome(self, zxid: int, outcome: Outcome) -> None:
         if not isinstance(outcome, Code | MultiFailed):  # a refused multi has written znodes, and then restored them

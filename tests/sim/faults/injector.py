@@ -264,7 +264,9 @@ class FaultInjector:
             case ChangeRate():
                 _change_rate(self._server(fault.member), fault.rate)
             case SetWall():
-                self._server(fault.member).clock.set_wall(fault.by_ms)
+                clock = self._server(fault.member).clock
+                clock.set_wall(fault.by_ms)
+                self._timeline.after(fault.lasts, clock.set_wall, -fault.by_ms)
             case CutClient():
                 self._cut_client(fault)
             case BreakClient():

@@ -247,8 +247,11 @@ class ChangeRate:
 
 @dataclass(frozen=True, slots=True)
 class SetWall:
+    """Move a wall clock, and move it back after `lasts` seconds."""
+
     at: float
     member: int
+    lasts: float
     by_ms: int
 
 

@@ -599,6 +599,12 @@ def _crash_after_policy(draw: _Draw) -> Fault:
     return CrashAfterPolicy(draw.at, draw.member(), 10 ** draw.rng.uniform(-4, -1), draw.rng.uniform(0.1, 1.0))
 
 
+def _set_wall(draw: _Draw) -> Fault:
+    """Return an error of a second up to four months, which is brief or outlasts the run."""
+    by_ms = draw.rng.choice((-1, 1)) * round(10 ** draw.rng.uniform(3, 10))
+    return SetWall(draw.at, draw.member(), draw.rng.choice((draw.lasts(), 1000.0)), by_ms)
+
+
 MAKERS: dict[str, Maker] = {
     "kill": _kill,
     "kill all": lambda draw: KillAll(draw.at, draw.lasts()),
@@ -614,7 +620,7 @@ MAKERS: dict[str, Maker] = {
     "fail sync": lambda draw: FailSync(draw.at, draw.member(), draw.lasts()),
     "fill disk": lambda draw: FillDisk(draw.at, draw.member(), draw.lasts()),
     "change rate": lambda draw: ChangeRate(draw.at, draw.any_member(), draw.rng.uniform(*draw.profile.rates)),
-    "set wall": lambda draw: SetWall(draw.at, draw.any_member(), draw.rng.randint(-10_000_000, 10_000_000)),
+    "set wall": _set_wall,
     "cut client": lambda draw: CutClient(draw.at, draw.client(), draw.rng.choice((0, draw.any_member())), draw.lasts()),
     "break client": _break_client,
     "damage snapshot": lambda draw: DamageSnapshot(draw.at, draw.any_member(), draw.lasts()),
