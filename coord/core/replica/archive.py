@@ -29,7 +29,7 @@ from coord.core.replica.subsystem import Subsystem
 from coord.core.state.history.change_history import FileRead, last_acl_of
 from coord.core.state.history.changes import Position, Segment
 from coord.core.state.history.files import FileHead, decode_body, decode_head, encode_body, encode_head, encode_segment
-from coord.core.state.history.path_filter import filter_of
+from coord.core.state.history.path_filter import SECRET_BYTES, filter_of
 from coord_protocol.status import HistoryStatus, ServerStatus
 
 FILE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 1024 * 1024
@@ -172,7 +172,9 @@ class Archive(Subsystem):
             last_acls = [entry for one in segments for row in one.rows if (entry := last_acl_of(row))]
         cluster = self._context.machine.cluster
         limits = first.start, first.start_ms, last.end, last.end_ms
-        paths = filter_of(chain.from_iterable(one.paths for one in segments), first.start.zxid)
+        paths = filter_of(
+            chain.from_iterable(one.paths for one in segments), self._context.environment.entropy(SECRET_BYTES)
+        )
         return HistoryFile(FileHead(0 if cluster is None else cluster.id, *limits, len(body), last_acls, paths), body)
 
     def _on_written(self, written: HistoryWritten) -> None:

@@ -2,10 +2,13 @@
 
 import sys
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
+from random import Random
 
 import pytest
 
+from coord.core.raft.types import MemberId
 from coord_protocol.extensions import NameSessionRequest
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
@@ -173,6 +176,19 @@ def test_work_of_a_query_does_not_reveal_the_letters_of_a_hidden_name(query: Cal
     guesses = "/payroll/tok", "/payroll/tox", "/payroll/xxx"
 
     assert len({calls_of(partial(query, stranger, guess)) for guess in guesses}) == 1
+
+
+def test_skipped_files_do_not_follow_from_the_names() -> None:
+    """Otherwise a client could compare the skipped files with those of each name that it can think of."""
+    world = small_world(3)
+    for member, replica in world.replicas.items():
+        replica.context.environment = replace(replica.context.environment, entropy=Random(member).randbytes)
+    User(world).count("/hidden", 60)
+
+    first, second = (world.replicas[MemberId(member)].machine.history.files[1] for member in (1, 2))
+
+    assert (first.start, first.end) == (second.start, second.end)
+    assert any(first.may_have(f"/{guess}") != second.may_have(f"/{guess}") for guess in range(2000))
 
 
 def test_member_that_copied_the_files_knows_the_last_acls() -> None:

@@ -50,8 +50,8 @@ class FileHead(msgspec.Struct, frozen=True, array_like=True):
 
     last_acls: list[LastAcl]
 
-    paths: Annotated[bytes, msgspec.Meta(min_length=1)]
-    """Filter of the changes' paths (`coord.core.state.history.path_filter`). Its salt is the zxid of `start`."""
+    paths: Annotated[bytes, msgspec.Meta(min_length=path_filter.SECRET_BYTES + 1)]
+    """Filter of the changes' paths (`coord.core.state.history.path_filter`)."""
 
     @property
     def name(self) -> str:
@@ -63,7 +63,7 @@ class FileHead(msgspec.Struct, frozen=True, array_like=True):
 
     def may_have(self, root: str) -> bool:
         """Return False only if the file has no change at `root` or below it."""
-        return path_filter.may_have(self.paths, self.start.zxid, root)
+        return path_filter.may_have(self.paths, root)
 
     def without_changes(self) -> Segment:
         """Return the file's range as an empty segment, for a query that needs none of the file's changes."""
