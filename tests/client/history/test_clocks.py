@@ -232,6 +232,7 @@ async def test_cluster_that_was_down_for_days_has_the_right_time_and_forgets_old
     async with story_of(servers) as story:
         await story.write()
         await story.store()
+        await story.client.create("/after-the-snapshot")
 
         await story.restart(10 * DAY)  # no server can tell this from a downtime
         await story.write()

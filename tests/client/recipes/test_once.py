@@ -11,6 +11,7 @@ import pytest
 import trio
 
 import coord
+from coord.core.replica import cluster_time
 from coord.testing.sim.timing.clock import MachineClock
 from coord_client import Client, ConnectionLost, LocalProtocolError, LockLost, MarshallingError, SessionExpired
 from tests.client.inline_server import InlineServer
@@ -158,6 +159,7 @@ async def test_run_of_a_dead_worker_is_not_repeated_in_its_period() -> None:
 
 @pytest.mark.parametrize("step_ms", [YEAR_MS, -YEAR_MS])
 async def test_runs_continue_after_a_step_of_the_leaders_clock(step_ms: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster_time, "STEP_DELAY", 0)
     job, wall_ms = Job(), MachineClock.wall_ms
     async with workers(job, wait=True):
         await trio.sleep(INTERVAL / 2)
@@ -197,12 +199,14 @@ async def test_runs_keep_their_distance_under_faults(seed: int, monkeypatch: pyt
 
 async def test_record_has_the_time_and_the_worker_of_the_last_run(monkeypatch: pytest.MonkeyPatch) -> None:
     """The period begins half a day before the run. After a step of the clock, another worker rewrites the record."""
+    monkeypatch.setattr(cluster_time, "STEP_DELAY", 0)
     wall_ms, day = MachineClock.wall_ms, 24 * HOUR
     async with coord.simulated(servers=1) as world:
         runner, other = await world.connect("runner"), await world.connect("other")
         assert await gets_run(runner, day)
         claim = await runner.get(PATH)
         monkeypatch.setattr(MachineClock, "wall_ms", lambda clock: wall_ms(clock) - 1000 * day)
+        await trio.sleep(1)
         assert not await gets_run(other, day)
         rewritten = await other.get(PATH)
 
