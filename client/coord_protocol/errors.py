@@ -416,6 +416,8 @@ class StaleState(ExtensionError):
 class HistoryCompacted(ExtensionError):
     """The history does not reach back to the position of a watch, or to the moment of a read.
 
+    The history may also have dropped a large value that the watch or the read needs.
+
     After this error of a watch, read the znodes again, and watch from there.
     """
 

@@ -467,10 +467,17 @@ class Actor(Record):
 
 
 class ZnodeVersion(Record):
-    """A znode at one moment. `stat.data_length` is the length of the data before it was cut."""
+    """A znode at one moment. `stat.data_length` is the length of the data before it was cut.
+
+    `data` is null although that length is positive if the history has dropped the value to save space.
+    """
 
     data: buffer
     stat: StatField
+
+
+DROPPED_ACL: Final = (ACL(0, "dropped", ""),)
+"""Stands for a long ACL that the history has dropped to save space. It grants nothing, and no znode can have it."""
 
 
 class HistoryRecord(Record):
@@ -483,7 +490,7 @@ class HistoryRecord(Record):
     `owner`: the session or lease that owns the znode.
 
     `old_znode`, `new_znode`: the znode before and after the change, each as a list of at most one item. For a new ACL,
-    both have no data. `old_acl`: the ACL before the change, as getACL would have shown it.
+    both have no data. `old_acl`: the ACL before the change, as getACL would have shown it, or `DROPPED_ACL`.
     """
 
     zxid: int64

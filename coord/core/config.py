@@ -193,7 +193,7 @@ class HistorySettings:
     max_bytes: int = setting(
         MAX_HISTORY_BYTES,
         "Maximum size in bytes of the history on disk; 0 turns it off.",
-        "The server removes the oldest changes at this limit, and also before the disk is full. With 0, the server "
+        "At this limit, the server drops old large values first, and then the oldest changes. With 0, the server "
         "removes its files, and the history has only the changes in memory.",
     )
     memory_bytes: int = setting(MEMORY_BYTES, "Memory in bytes for the newest changes of the history.")

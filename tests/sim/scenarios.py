@@ -205,6 +205,16 @@ CHANGES = recipe("changes").but(duration=3.0, think=0.04)
 CHANGES_IN_SMALL_PAGES = CHANGES.but(limits={"core.frontend.handlers.changes.MAX_PAGE_WORK": 30})
 CHANGES_IN_SHORT_HISTORY = CHANGES.but(limits=_SHORT_HISTORY)
 CHANGES_IN_FILES = CHANGES.but(limits={"core.state.history.change_history.MEMORY_BYTES": 20_000})
+CHANGES_WITH_DROPPED_VALUES = CHANGES.but(
+    limits={
+        "core.state.history.change_history.MEMORY_BYTES": 5000,
+        "core.state.history.change_history.MAX_BACKLOG_BYTES": 20_000,
+        "core.state.history.large_parts.MAX_SMALL_BYTES": 1,
+        "core.config.MAX_HISTORY_BYTES": 10_000,
+        "core.replica.archive.LARGE_SHARE": 0,
+        "core.replica.archive.FILE_BYTES": 200,
+    }
+)
 CHANGES_DURING_RESTARTS = recipe("changes", *[kill(at, 1, 0.05) for at in times(1.0, 0.8, 4)]).but(
     think=0.04, **SNAPSHOTS
 )

@@ -18,7 +18,14 @@ from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import ExtensionUnavailable, LocalProtocolError
-from coord_protocol.extensions import DeletionReason, HistoryPage, HistoryRecord, HistoryScope, ReadHistoryRequest
+from coord_protocol.extensions import (
+    DROPPED_ACL,
+    DeletionReason,
+    HistoryPage,
+    HistoryRecord,
+    HistoryScope,
+    ReadHistoryRequest,
+)
 from coord_protocol.records import EventType
 from coord_protocol.requests import OpCode
 
@@ -147,12 +154,13 @@ async def _read_page(record: ReadHistoryRequest, session: Session) -> HistoryPag
 
 
 def _past_change(record: HistoryRecord, chroot: Chroot) -> PastChange:
+    old_acl = None if record.old_acl == DROPPED_ACL else record.old_acl
     return PastChange(
         record.zxid,
         time_of(record.time_ms),
         EventType(record.type),
         chroot.to_client(record.path),
-        next((PastZnode(old.data, old.stat, record.old_acl) for old in record.old_znode), None),
+        next((PastZnode(old.data, old.stat, old_acl) for old in record.old_znode), None),
         next((PastZnode(new.data, new.stat, None) for new in record.new_znode), None),
         record.author if record.author.kind else None,
         record.owner if record.owner.kind else None,

@@ -50,7 +50,8 @@ class ClusterHistory:
         that a session or lease owns. `limit`: return only the newest changes, at most this many. `max_data_bytes`:
         length to which the data of each version is cut.
 
-        Check `gap` and `is_filtered` of the result before you conclude that nothing has changed.
+        Check `gap` and `is_filtered` of the result before you conclude that nothing has changed. An old large
+        value may be missing; see `PastZnode.is_data_dropped`.
         """
         for name, number, least in (("limit", limit, 1), ("max_data_bytes", max_data_bytes, 0)):
             require_type(name, number, int, optional=True)
@@ -99,8 +100,8 @@ class ClusterHistory:
         `recursive`: also return its descendants, all at the same moment. The servers' own znodes in /zookeeper are left
         out. `with_acls`: also return the ACLs.
 
-        Raises `HistoryCompacted` if the server's history begins after `at`, and `NoAuth` if ACLs hide a znode or one
-        of its changes since then.
+        Raises `HistoryCompacted` if the server's history begins after `at`, or has dropped a large value of that
+        moment. Raises `NoAuth` if ACLs hide a znode or one of its changes since then.
 
         `Stat.pzxid` is only an upper bound if children were created or deleted later. Without `recursive`, the fields
         about children can be from a later time if ACLs hide a child. A CRDT znode can show writes that are not merged

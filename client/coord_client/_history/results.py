@@ -25,13 +25,19 @@ class PastZnode(NamedTuple):
     """A znode at one moment."""
 
     data: bytes | None
-    """None if the znode has null as its data, which Java clients distinguish from empty data."""
+    """None if the znode has null as its data, which Java clients distinguish from empty data. Also None if
+    `is_data_dropped`."""
 
     stat: Stat
     """Metadata. `data_length` is the whole length, also if `data` was cut."""
 
     acl: tuple[ACL, ...] | None
-    """The ACL, as `Client.get_acl` would have shown it; None if it was not read."""
+    """The ACL, as `Client.get_acl` would have shown it; None if it was not read, or if the history has dropped it."""
+
+    @property
+    def is_data_dropped(self) -> bool:
+        """Whether the history no longer has this large value. `stat.data_length` is still its length."""
+        return self.data is None and self.stat.data_length > 0
 
 
 class PastChange(NamedTuple):

@@ -123,11 +123,18 @@ async def read_znodes(
                 await _Rewind(reader, children, start, moment).run(_Undo(own).take_back)
                 if path in own and own[path].stat.mzxid == scanned[path].stat.mzxid:
                     scanned[path] = scanned[path]._replace(stat=own[path].stat)
-    return {
+    found = {
         each: znode if with_acls else znode._replace(acl=None)
         for each, znode in sorted(scanned.items())
         if not is_left_out(client, path, each)
     }
+    for each, znode in found.items():
+        if znode.is_data_dropped or (with_acls and znode.acl is None):
+            part = f"large value of {znode.stat.data_length:,} bytes" if znode.is_data_dropped else "long ACL"
+            raise HistoryCompacted(
+                each, f"the history has dropped this {part} to save space; choose a later moment, or use a backup"
+            )
+    return found
 
 
 async def read_children(reader: HistoryReader, path: str, at: Moment) -> list[str]:

@@ -167,6 +167,9 @@ def _lines_of_change(change: PastChange) -> Iterator[ZnodeLine]:
     if change.type is EventType.NONE:
         return
     old, new = (each.stat.data_length if each else 0 for each in (change.old, change.new))
+    if any(each and each.is_data_dropped for each in (change.old, change.new)):
+        yield ZnodeLine(f"large data, no longer kept: {count(old)} bytes -> {count(new)} bytes")
+        return
     if max(old, new) > MAX_SHOWN_BYTES:
         yield ZnodeLine(f"large data: {count(old)} bytes -> {count(new)} bytes")
         return

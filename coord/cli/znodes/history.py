@@ -140,7 +140,7 @@ def _is_part_of_locking(change: PastChange, locks: set[str], queues: set[str]) -
         return False
     if change.owner is not None and parent_of(change.path) in queues:
         return True
-    return change.path in locks and not any(znode and znode.data for znode in (change.old, change.new))
+    return change.path in locks and not any(znode and znode.stat.data_length for znode in (change.old, change.new))
 
 
 def _warnings(report: _Report) -> Iterator[str]:
@@ -190,6 +190,9 @@ def _lines(change: PastChange) -> Iterator[str]:
 
 def _differences(old: PastZnode | None, new: PastZnode | None) -> Iterator[str]:
     old_size, new_size = (znode.stat.data_length if znode else 0 for znode in (old, new))
+    if any(znode and znode.is_data_dropped for znode in (old, new)):
+        yield f"large data, no longer kept: {old_size:,} bytes -> {new_size:,} bytes"
+        return
     if max(old_size, new_size) > MAX_DATA_BYTES:
         yield f"large data: {old_size:,} bytes -> {new_size:,} bytes"
         return
@@ -253,10 +256,10 @@ def _change_document(change: PastChange) -> dict[str, Any]:
 
 
 def _znode_document(znode: PastZnode | None, *, has_data: bool) -> dict[str, Any] | None:
-    """Return a version of a znode. A value that was cut has no key `data`, so that no script takes it for the whole."""
+    """Return a version of a znode. A cut or dropped value has no key `data`, so no script takes it for the whole."""
     if znode is None:
         return None
-    is_whole = has_data and znode.stat.data_length <= MAX_DATA_BYTES
+    is_whole = has_data and not znode.is_data_dropped and znode.stat.data_length <= MAX_DATA_BYTES
     return {**(data_document(znode.data or b"") if is_whole else {}), "stat": stat_document(znode.stat)}
 
 

@@ -58,7 +58,7 @@ class ReplicaContext:
         if config.history.max_bytes:
             machine.history.use_files(history)
         else:
-            machine.history.obsolete += history
+            machine.history.discard_files(history)
         self.raft = raft = Raft(config.raft, stored, now, environment.jitter)
         self.command_queue = queue = CommandQueue(raft.member, config.raft.incarnation, config.max_outstanding_bytes)
         self.read_index = ReadIndexWaiters()

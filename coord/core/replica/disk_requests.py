@@ -121,10 +121,13 @@ class HistoryFile(msgspec.Struct, frozen=True, gc=False):
 
 
 class WriteHistory(msgspec.Struct, frozen=True, gc=False):
-    """Remove the `obsolete` files of the history, then write `file`, and measure the free space."""
+    """Remove the `obsolete` files of the history, then write `file` or thin files, and measure the free space."""
 
     obsolete: list[FileHead]
     file: HistoryFile | None
+
+    to_thin: Sequence[FileHead] = ()
+    """Consecutive files. The first is replaced by one file with all their changes, without the large parts."""
 
 
 class ReadHistory(msgspec.Struct, frozen=True, gc=False):
@@ -232,6 +235,9 @@ class HistoryWritten(msgspec.Struct, frozen=True, gc=False):
     free_bytes: int
     error: str
 
+    thinned: FileHead | None = None
+    """The file that has the changes of `to_thin`; None if it was not written."""
+
 
 class HistoryRead(msgspec.Struct, frozen=True, gc=False):
     """Answer to `ReadHistory`. `body` is None if the file could not be read."""
@@ -241,6 +247,9 @@ class HistoryRead(msgspec.Struct, frozen=True, gc=False):
 
     is_damaged: bool = False
     """Whether a later read would fail too."""
+
+    is_disk_error: bool = False
+    """Whether the disk has reported an error, which may be temporary."""
 
 
 HistoryAnswer = HistoryWritten | HistoryRead

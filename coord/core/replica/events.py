@@ -64,7 +64,7 @@ class SnapshotInstalled(msgspec.Struct, frozen=True, gc=False):
 
 
 class HistoryShortened(msgspec.Struct, frozen=True, gc=False):
-    """The history on the disk has lost the changes up to `zxid`, for another reason than its configured limits."""
+    """The history has lost changes, or may soon, although it is within its settings. It begins after `zxid`."""
 
     zxid: int
     reason: str

@@ -173,7 +173,7 @@ def _log_cluster_event(event: Event) -> None:
                 before,
             )
         case HistoryShortened(zxid, reason):
-            log.warning("the history on the disk begins after zxid %d: %s", zxid, reason)
+            log.warning("the history may lose changes, and now begins after zxid %d: %s", zxid, reason)
         case ContentRefused(sender, reason):
             log.warning("member %d sent unusable data: %s", sender, reason)
         case DiskFull(members) if members:

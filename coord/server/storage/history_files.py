@@ -3,24 +3,32 @@
 A file consists of two pieces in the format of snapshots, each with a checksum: the head and the body.
 
 The history is derived data, so no error of these files stops the server. A file has its final name from the start. If a
-crash leaves it incomplete, it is newer than the newest snapshot, and the next start removes it.
+crash leaves it incomplete, it is newer than the newest snapshot, and the next start removes it. A thinned file
+replaces an older file, so it is written under another name first.
 """
 
 import errno
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
 from coord.core.replica.disk_requests import HistoryFile, HistoryRead, HistoryWritten, ReadHistory, WriteHistory
 from coord.core.state.history.changes import Position
-from coord.core.state.history.files import SUFFIX, FileHead, decode_body, decode_head, encode_head, name_of
+from coord.core.state.history.files import SUFFIX, FileHead, decode_body, decode_head, encode_head, name_of, thinned
 from coord.server.storage.files import Files
-from coord.server.storage.snapshot_format import PIECE_HEAD, STATE, Piece, encode_piece, intact_piece, piece_head
+from coord.server.storage.snapshot_format import PIECE_HEAD, STATE, encode_piece, intact_piece, piece_head
 
 HISTORY_NAME: Final = "history"
+
+_UNFINISHED: Final = f"unfinished{SUFFIX}"
+"""Name of a thinned file while it is written. A start removes it, like all files whose heads have other names."""
 
 _HEAD: Final = 1
 _BODY: Final = 2
 """Numbers of the two pieces. The number 0 is reserved for the head of a snapshot."""
+
+_SHORTAGES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
+"""Errors that say nothing about a file."""
 
 
 class HistoryFiles:
@@ -60,9 +68,9 @@ class HistoryFiles:
 
     def write(self, request: WriteHistory) -> HistoryWritten:
         """Remove files and write a file, durably. A removal that fails is repeated in each later call."""
-        errors, is_stored = [], False
+        errors, is_stored, thin = [], False, None
         self._obsolete.update(dict.fromkeys(head.name for head in request.obsolete))
-        is_changed = bool(self._obsolete) or request.file is not None
+        is_changed = bool(self._obsolete) or request.file is not None or bool(request.to_thin)
         for name in [*self._obsolete]:
             try:
                 with suppress(FileNotFoundError):
@@ -73,19 +81,31 @@ class HistoryFiles:
         try:
             if request.file is not None:
                 self._obsolete.pop(request.file.head.name, None)
-                self._write(request.file)
+                self._write(request.file.head.name, request.file)
+            if request.to_thin:
+                thin = self._thin(request.to_thin)
             if is_changed:
                 self._files.sync_directory()
             is_stored = True
+        except ValueError as error:
+            errors.append(f"a file in {self._path} is damaged: {error}")
         except OSError as error:
             errors.append(f"cannot write to {self._path}: {error.strerror}")
             self.close()  # the next write creates the directory again, if an operator has removed it
         with suppress(OSError):
             self._free_bytes = self._parent.free_bytes()
-        return HistoryWritten(is_stored, self._free_bytes, errors[-1] if errors else "")
+        return HistoryWritten(is_stored, self._free_bytes, errors[-1] if errors else "", thin)
 
-    def _write(self, file: HistoryFile) -> None:
-        name = file.head.name
+    def _thin(self, heads: Sequence[FileHead]) -> FileHead:
+        """Replace the first file. The other files are removed by a later request, after the new name is durable."""
+        file = HistoryFile(*thinned(heads, map(self._body_of, heads)))
+        self._obsolete[_UNFINISHED] = None  # in case of a failure
+        self._write(_UNFINISHED, file)
+        self._files.rename(_UNFINISHED, file.head.name)
+        del self._obsolete[_UNFINISHED]
+        return file.head
+
+    def _write(self, name: str, file: HistoryFile) -> None:
         heads = encode_piece(0, _HEAD, STATE, encode_head(file.head)) + piece_head(0, _BODY, STATE, file.body)
         self._files.create(name, len(heads) + len(file.body))
         self._files.write(name, 0, heads)
@@ -95,27 +115,30 @@ class HistoryFiles:
     def read(self, request: ReadHistory) -> HistoryRead:
         """Return the body of a file, if it is intact."""
         try:
-            with suppress(ValueError):
-                if body := self._piece(request.head.name, _BODY, request.head.size):
-                    return HistoryRead(body.data, decode_body(request.head, body.data))
-        except OSError:
-            return HistoryRead(None)
-        return HistoryRead(None, is_damaged=True)
+            body = self._body_of(request.head)
+            return HistoryRead(body, decode_body(request.head, body))
+        except (ValueError, FileNotFoundError):
+            return HistoryRead(None, is_damaged=True)
+        except OSError as error:
+            return HistoryRead(None, is_disk_error=error.errno not in _SHORTAGES)
+
+    def _body_of(self, head: FileHead) -> bytes:
+        """Raises `ValueError` and `OSError`."""
+        size = self._files.size(head.name)
+        piece = intact_piece(self._files, head.name, max(size - head.size - PIECE_HEAD.size, 0), size, _BODY, None)
+        if piece is None:
+            raise ValueError(f"the checksum of {head.name} differs")
+        return piece.data
 
     def _head_of(self, name: str) -> FileHead | None:
-        with suppress(ValueError):
-            if piece := self._piece(name, _HEAD):
-                return decode_head(piece.data)
-        return None
-
-    def _piece(self, name: str, number: int, body_bytes: int = 0) -> Piece | None:
-        """Return None if the piece is damaged or missing. Raises `OSError` if the process lacks resources."""
+        """Return None if the head is damaged or unreadable. Raises `OSError` if the process lacks resources."""
         try:
-            size = self._files.size(name)
-            offset = 0 if number == _HEAD else max(size - body_bytes - PIECE_HEAD.size, 0)
-            return intact_piece(self._files, name, offset, size, number, None)
+            piece = intact_piece(self._files, name, 0, self._files.size(name), _HEAD, None)
+            return None if piece is None else decode_head(piece.data)
+        except ValueError:
+            return None
         except OSError as error:
-            if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
+            if error.errno in _SHORTAGES:
                 raise
             return None
 

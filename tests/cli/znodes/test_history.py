@@ -15,6 +15,7 @@ from coord_client.sync import Client, connect
 from coord_client.sync.recipes import Log, Queue
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from tests.cli.commands import Shell
+from tests.client.history.dropping import LENGTH, PATHS, shrink_backlog
 
 pytestmark = pytest.mark.e2e
 
@@ -70,6 +71,23 @@ def test_lock_lists_its_holders_and_why_they_lost_it(shell: Shell, client: Clien
     assert document["changes"] == []
     (row,) = (line for line in text.splitlines() if "old worker" in line)
     assert all(str(holders[1][key]) in row for key in ("token", "from", "until", "reason"))
+
+
+def test_dropped_value_is_not_shown_as_empty(shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    shrink_backlog(monkeypatch)
+    client.create("/config", b"x" * 1000)
+    before, transaction = now(client), client.transaction()
+    for path in "/config", *PATHS:
+        if path in PATHS:
+            client.create(path, bytes(LENGTH))
+        transaction.delete(path)
+    transaction.commit()
+
+    deletion = shell.ask("history", "/config", "--json").document["changes"][-1]
+
+    assert (deletion["old"].keys(), deletion["old"]["stat"]["data_length"]) == ({"stat"}, 1000)
+    assert "large data, no longer kept: 1,000 bytes -> 0 bytes" in shell.ask("history", "/config").text
+    assert "dropped this large value" in shell.ask("get", "/config", "--at", before).stderr
 
 
 def test_subtree_shows_holders_and_the_changes_of_other_znodes(shell: Shell, client: Client) -> None:

@@ -1,9 +1,14 @@
 """A cluster whose history has many small files, and functions that read that history with raw requests."""
 
+import os
+from collections.abc import Callable
 from typing import Any, Final, NamedTuple
+
+import pytest
 
 from coord.core.config import HistorySettings
 from coord.core.raft.types import MemberId
+from coord.core.replica.disk_requests import DiskRequest
 from coord.server.storage.history_files import HISTORY_NAME
 from coord.server.storage.memory import MemoryFiles
 from coord_protocol.extensions import (
@@ -19,6 +24,8 @@ from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateRequest, DeleteRequest, OpCode, SetACLRequest, SetDataRequest
 from tests.core.world import Client, World
 
+FIRST: Final = MemberId(1)
+
 SMALL_MEMORY: Final = 20_000
 """Bytes for about 15 changes. A file then has about 10 changes."""
 
@@ -32,6 +39,46 @@ def small_world(size: int = 1, **settings: Any) -> World:
 
 def files_of(world: World, member: int = 1) -> MemoryFiles:
     return world.disks[MemberId(member)].directory.subdirectory(HISTORY_NAME)
+
+
+def cluster_of(world: World) -> int:
+    cluster = world.leader.machine.cluster
+    assert cluster is not None
+    return cluster.id
+
+
+def stored_bytes(world: World, member: int = 1) -> bytes:
+    files = files_of(world, member)
+    return b"".join(files.read(name, 0, files.size(name)) for name in files.names())
+
+
+def stall(world: World, kind: type, patch: pytest.MonkeyPatch) -> Callable[[], None]:
+    """Let the first member's disk answer no requests of a kind. Return the function that ends the stall."""
+    disk, waiting = world.disks[FIRST], list[DiskRequest]()
+    work = disk.work
+
+    def hold(item: DiskRequest) -> list[Any]:
+        if type(item) is not kind:
+            return work(item)
+        waiting.append(item)
+        return []
+
+    patch.setattr(disk, "work", hold)
+
+    def end() -> None:
+        patch.setattr(disk, "work", work)
+        for item in waiting:
+            world.give(FIRST, *work(item))
+        world.settle()
+
+    return end
+
+
+def failing(number: int) -> Callable[..., None]:
+    def fail(*_: object) -> None:
+        raise OSError(number, os.strerror(number))
+
+    return fail
 
 
 class Past(NamedTuple):

@@ -1,10 +1,7 @@
 """The history on the disk: its limits, its failures, and its copies between members."""
 
 import errno
-import os
-from collections.abc import Callable
 from itertools import accumulate
-from typing import Any
 
 import pytest
 from lz4.block import decompress
@@ -12,12 +9,12 @@ from msgspec.structs import replace
 
 from coord.core.raft.types import MemberId
 from coord.core.replica import archive, cluster_time
-from coord.core.replica.disk_requests import DiskRequest, HistoryRead, ReadHistory, WriteHistory
+from coord.core.replica.disk_requests import HistoryRead, ReadHistory, WriteHistory
 from coord.core.replica.events import HistoryShortened, PeerRefused
 from coord.core.replica.inputs import FromPeer
 from coord.core.replica.messages import FetchHistory, HistoryCopy
 from coord.core.replica.replica import Replica
-from coord.core.state.history import change_history
+from coord.core.state.history import change_history, last_acls
 from coord.core.state.history.files import encode_head
 from coord.server.storage.history_files import HistoryFiles
 from coord_protocol.errors import Code
@@ -33,37 +30,18 @@ from coord_protocol.multi import encode_multi_request
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode
-from tests.core.history.reading import SMALL_MEMORY, User, files_of, small_world
+from tests.core.history.reading import (
+    FIRST,
+    SMALL_MEMORY,
+    User,
+    cluster_of,
+    failing,
+    files_of,
+    small_world,
+    stall,
+    stored_bytes,
+)
 from tests.core.world import TIMEOUT_MS, World
-
-FIRST = MemberId(1)
-
-
-def stored_bytes(world: World, member: int = 1) -> bytes:
-    files = files_of(world, member)
-    return b"".join(files.read(name, 0, files.size(name)) for name in files.names())
-
-
-def stall(world: World, kind: type, patch: pytest.MonkeyPatch) -> Callable[[], None]:
-    """Let the first member's disk answer no requests of a kind. Return the function that ends the stall."""
-    disk, waiting = world.disks[FIRST], list[DiskRequest]()
-    work = disk.work
-
-    def hold(item: DiskRequest) -> list[Any]:
-        if type(item) is not kind:
-            return work(item)
-        waiting.append(item)
-        return []
-
-    patch.setattr(disk, "work", hold)
-
-    def end() -> None:
-        patch.setattr(disk, "work", work)
-        for item in waiting:
-            world.give(FIRST, *work(item))
-        world.settle()
-
-    return end
 
 
 def record_reads(patch: pytest.MonkeyPatch) -> list[ReadHistory]:
@@ -293,68 +271,96 @@ def test_file_that_is_erased_before_the_reply_is_not_served(
     assert (read_at >= erased_at, HistoryPage.decode(body).changes == []) == (is_congested, is_congested)
 
 
-@pytest.mark.parametrize(("spare_bytes", "keeps_files"), [(100_000, False), (900_000, True)])
+def leave_free(world: World, spare_bytes: int, patch: pytest.MonkeyPatch) -> None:
+    """Let another program take all space of the first member's disk, except for the reserve and `spare_bytes`."""
+    capacity = archive.RESERVED_DISK_BYTES + spare_bytes + len(stored_bytes(world))
+    patch.setattr(world.disks[FIRST].directory, "free_bytes", lambda: capacity - len(stored_bytes(world)))
+
+
+@pytest.mark.parametrize(("spare_bytes", "has_gap"), [(100_000, True), (900_000, False)])
 def test_history_leaves_room_for_a_snapshot(
-    spare_bytes: int, monkeypatch: pytest.MonkeyPatch, *, keeps_files: bool
+    spare_bytes: int, monkeypatch: pytest.MonkeyPatch, *, has_gap: bool
 ) -> None:
+    monkeypatch.setattr(archive, "MIN_DISK_BYTES", 3000)
     world = small_world()
     user = User(world)
     for number in range(50):
         user.create(f"/record-{number}", bytes(10_000))
     user.count("/a", 200)
 
-    monkeypatch.setattr(world.disks[FIRST].directory, "free_bytes", lambda: archive.RESERVED_DISK_BYTES + spare_bytes)
-    world.pass_time(archive.CHECK_INTERVAL + 0.1, step=0.1)
+    leave_free(world, spare_bytes, monkeypatch)
+    world.pass_time(archive.MAX_BRIEF_TROUBLE + 2 * archive.CHECK_INTERVAL + 1, step=0.2)
 
-    assert bool(files_of(world).names()) == keeps_files
+    assert User(world).past("/a").has_gap == has_gap
 
 
-def test_history_gives_way_before_the_disk_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_history_gives_way_only_to_a_lasting_shortage_of_space(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(archive, "MIN_DISK_BYTES", 3000)
     world = small_world()
-    user = User(world)
-    user.count("/a", 200)
+    values = User(world).count("/a", 200)
 
-    with monkeypatch.context() as patch:
-        patch.setattr(world.disks[FIRST].directory, "free_bytes", lambda: archive.RESERVED_DISK_BYTES // 2)
-        world.pass_time(archive.CHECK_INTERVAL + 0.1, step=0.1)
-        user.count("/b", 100)
-        assert files_of(world).names() == []
-        assert user.past("/a") == ([], True, False)
-    world.pass_time(archive.CHECK_INTERVAL + 0.1, step=0.1)
+    for _ in range(2):
+        with monkeypatch.context() as patch:
+            leave_free(world, -archive.RESERVED_DISK_BYTES, patch)
+            world.pass_time(archive.MAX_BRIEF_TROUBLE - 1, step=0.2)
+        world.pass_time(archive.CHECK_INTERVAL + 1, step=0.2)
+    assert User(world).past("/a").values == values
+    leave_free(world, -archive.RESERVED_DISK_BYTES, monkeypatch)
+    world.pass_time(archive.MAX_BRIEF_TROUBLE + 2 * archive.CHECK_INTERVAL + 1, step=0.2)
 
-    values = user.count("/c", 100)
-    assert user.past("/c").values == values
-    assert len([event for event in world.events if isinstance(event, HistoryShortened)]) == 1
-
-
-def failing(number: int) -> Callable[..., None]:
-    def fail(*_: object) -> None:
-        raise OSError(number, os.strerror(number))
-
-    return fail
+    assert User(world).past("/a").has_gap
+    assert 0 < sum(head.size for head in world.leader.machine.history.files) <= 3000
+    assert len([event for event in world.events if isinstance(event, HistoryShortened)]) == 3
 
 
-@pytest.mark.parametrize(("members", "seconds", "is_complete"), [(1, 0.1, True), (1, 2.0, False), (3, 2.0, True)])
-def test_failed_writes_are_repeated_or_copied_later(
-    members: int, seconds: float, is_complete: bool, monkeypatch: pytest.MonkeyPatch
+def test_history_stops_growing_during_a_shortage_of_space(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(archive, "MIN_DISK_BYTES", 3000)
+    world = small_world()
+    leave_free(world, -1, monkeypatch)
+
+    User(world).count("/a", 400)
+
+    assert len(stored_bytes(world)) < 3 * 3000
+
+
+@pytest.mark.parametrize("number", [errno.EIO, errno.ENOSPC])
+@pytest.mark.parametrize("seconds", [0.1, 20.0])
+def test_failed_writes_are_repeated_and_do_not_stop_a_snapshot(
+    number: int, seconds: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    world = small_world(members)
+    world = small_world()
     user = User(world)
     values = user.count("/a", 100)
     with monkeypatch.context() as patch:
-        patch.setattr(files_of(world), "sync", failing(errno.EIO))
-        user.count("/b", 50)
+        patch.setattr(files_of(world), "sync", failing(number))
+        values += user.count("/b", 50)
         User(world, is_operator=True).client.request(OpCode.SNAPSHOT)
-        world.pass_time(seconds)
-        assert bool(world.replicas[FIRST].status().snapshot.index) == (seconds > 1)
+        world.pass_time(seconds, step=0.1)
+        assert bool(world.leader.status().snapshot.index) == (seconds > 1)
 
-    for number in range(3):
-        world.pass_time(archive.CHECK_INTERVAL, step=0.1)
-        User(world).count(f"/later-{number}", 50)
+    world.pass_time(archive.CHECK_INTERVAL + 1, step=0.1)
+
+    assert (User(world).past("/").values[-150:], User(world).past("/").has_gap) == (values, False)
+    after_restart = HistoryFiles(world.disks[FIRST].directory, world.leader.status().snapshot.index, cluster_of(world))
+    assert after_restart.heads[-1].start == (0, 0)
+
+
+@pytest.mark.parametrize("is_lasting", [False, True])
+def test_file_counts_as_damaged_only_after_lasting_read_errors(
+    monkeypatch: pytest.MonkeyPatch, *, is_lasting: bool
+) -> None:
+    world = small_world()
+    values = User(world).count("/a", 200)
+    request = ReadHistoryRequest("/a", HistoryScope.ZNODE, False, 30, 0, 0, 0, 0, -1)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(files_of(world), "read", failing(errno.EIO))
+        User(world).client.call(OpCode.READ_HISTORY, request, HistoryPage)
+        world.pass_time(archive.MAX_BRIEF_TROUBLE + (1 if is_lasting else -1), step=0.2)
+        User(world).client.call(OpCode.READ_HISTORY, request, HistoryPage)
 
     past = User(world).past("/a")
-    assert (past.values, past.has_gap) == ((values, False) if is_complete else ([], True))
-    assert len(User(world).past("/later-2").values) == 50
+    assert (past.has_gap, past.values == values) == (is_lasting, not is_lasting)
 
 
 def test_erased_file_that_cannot_be_removed_is_removed_later(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -461,15 +467,14 @@ def test_start_keeps_only_the_files_that_lead_up_to_the_snapshot() -> None:
     files.write(before_snapshot[1], 25, b"\xff\xff")
     files.create("stray", 3)
 
-    directory, cluster = world.disks[FIRST].directory, world.leader.machine.cluster
-    assert cluster is not None
+    directory, cluster = world.disks[FIRST].directory, cluster_of(world)
 
-    opened = HistoryFiles(directory, index, cluster.id)
+    opened = HistoryFiles(directory, index, cluster)
 
     assert [head.name for head in reversed(opened.heads)] == before_snapshot[2:]
     assert files.names() == [*before_snapshot[2:], "stray"]
     assert (opened.heads[0].end, opened.lost) == ((index, 0), 2)
-    assert HistoryFiles(directory, index, cluster.id + 1).heads == []
+    assert HistoryFiles(directory, index, cluster + 1).heads == []
 
 
 def test_writes_do_not_wait_for_a_stalled_history(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -504,7 +509,7 @@ def test_client_that_waits_for_a_stalled_read_gets_an_empty_page(monkeypatch: py
 
 
 def test_last_acls_keep_their_memory_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(archive, "MAX_LAST_ACL_BYTES", 10_000)
+    monkeypatch.setattr(last_acls, "MAX_LAST_ACL_BYTES", 10_000)
     world = small_world()
     user = User(world)
 

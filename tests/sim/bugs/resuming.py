@@ -15,6 +15,7 @@ from coord.core.state.history.changes import Position, RecordedChange, Segment
 from coord.core.state.history.recorder import Recorder
 from coord.core.state.transaction import Transaction
 from coord.core.state.znode import Znode
+from coord_client import PastZnode
 from coord_client._history.pages import Bound
 from coord_client._operations.changes import HistoryCursor, TransactionReader
 from coord_client._session.request import Request
@@ -117,6 +118,12 @@ def leader_records_its_wall_clock(patch: pytest.MonkeyPatch) -> None:
 def present_is_the_wall_clock_of_the_member(patch: pytest.MonkeyPatch) -> None:
     """At a member with a wrong clock, "the last ten minutes" are other minutes."""
     patch.setattr(ClusterTime, "now_ms", property(lambda self: self._clock.wall_ms))
+
+
+@bug(scenarios.CHANGES_WITH_DROPPED_VALUES, "the past is as it was", is_slow=True)
+def dropped_value_looks_like_null(patch: pytest.MonkeyPatch) -> None:
+    """A read of the past returns null for a value that the history has dropped."""
+    patch.setattr(PastZnode, "is_data_dropped", False)
 
 
 # -- the client

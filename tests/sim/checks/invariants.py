@@ -40,6 +40,7 @@ from coord.core.replica.inputs import ReplicaReady
 from coord.core.replica.messages import ChainReport, Deltas, PeerMessage
 from coord.core.replica.replica import Replica
 from coord.core.state.history.change_history import ChangeHistory
+from coord.core.state.history.files import FileHead
 from coord.core.state.leases import EndReason, Lease
 from coord.core.state.machine import Machine, OnOutcome, Origin
 from coord.core.state.members import Members
@@ -151,6 +152,8 @@ class Invariants:
         """Sessions that their own clients have closed."""
         self._histories: list[ChangeHistory] = []
         """Histories for watches of all processes that have ever run."""
+        self._thinned_until = 0
+        """Highest zxid whose large parts a process has dropped."""
         self.living: dict[int, float] = {}
         """Sessions and leases in the newest state that any member has reached, with their length in seconds."""
 
@@ -239,7 +242,7 @@ class Invariants:
         replica = parts.replica
         machine, raft = replica.machine, replica.raft
         self.consensus.started(raft)
-        self._histories.append(machine.history)
+        self._observe_history(machine.history)
         self._rafts[server.member] = raft
         self.chain.on_replica(server, parts)
         self._configurations[server.member] = raft.configuration, raft.configuration
@@ -295,10 +298,25 @@ class Invariants:
 
         return observed
 
+    def _observe_history(self, history: ChangeHistory) -> None:
+        self._histories.append(history)
+        on_thinned, thin_backlog = history.on_thinned, history._thin_backlog
+
+        def observed_files(old: Sequence[FileHead], new: FileHead) -> None:
+            on_thinned(old, new)
+            self._thinned_until = max(self._thinned_until, new.end.complete_after)
+
+        def observed_backlog() -> None:
+            thin_backlog()
+            if history._thinned:
+                self._thinned_until = max(self._thinned_until, history.segments[history._thinned].start.complete_after)
+
+        history.on_thinned, history._thin_backlog = observed_files, observed_backlog  # type: ignore[method-assign]
+
     @property
     def newest_history_start(self) -> int:
         """Lowest zxid from which each process so far could resume a watch."""
-        return max((history.start.complete_after for history in self._histories), default=0)
+        return max([self._thinned_until, *(history.start.complete_after for history in self._histories)])
 
     def may_lose_snapshot(self, member: MemberId, newest: Index) -> bool:
         """Return whether a stopped member can recover without its snapshot at `newest`. If so, the model drops it."""

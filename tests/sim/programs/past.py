@@ -92,7 +92,7 @@ class PastReader:
                 raise Violation(BY_TIME, f"the last {period} of {root} lack the change {change.zxid}")
 
     def _on_gap(self, zxid: int, evidence: object) -> None:
-        self._world.cluster.trace.mark("past too old")
+        self._world.cluster.trace.mark("past value dropped" if "large value" in str(evidence) else "past too old")
         if zxid >= self._world.cluster.invariants.newest_history_start:
             raise Violation("only a forgotten position is too old", f"{zxid}: {evidence}")
 

@@ -36,6 +36,7 @@ from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
+    DROPPED_ACL,
     Actor,
     ChangeRecord,
     ChangesPage,
@@ -100,6 +101,8 @@ class _Selection:
         self._work = 0
         self.size = 0
         """Length of the paths and data in the page."""
+        self.has_met_dropped_acl = False
+        """Whether a change was hidden only because the history no longer has one of its ACLs."""
         self._is_locked_out = not _may_read(caller, _nearest_znode(machine, root))
         """Whether the root is deleted, and its nearest ancestor is closed. An operator cannot replace the ACL of a
         deleted znode, so that ancestor's ACL must end a client's access."""
@@ -137,7 +140,9 @@ class _Selection:
         acls = [change.acl, *(acl for length, acl in change.ancestor_acls if length >= len(self._root))]
         acls += self._later_acls(change)
         self._work += change.path.count("/") + sum(map(len, acls))
-        return all(permits(acl, READ, self._caller.identities) for acl in acls)
+        refusing = [acl for acl in acls if not permits(acl, READ, self._caller.identities)]
+        self.has_met_dropped_acl |= bool(refusing) and all(acl == DROPPED_ACL for acl in refusing)
+        return not refusing
 
     def _later_acls(self, change: RecordedChange) -> Iterator[Acl]:
         path = change.path
@@ -314,12 +319,18 @@ def _add_changes(
             if not request.is_recursive and change.path != request.path and change.type not in _CHANGES_OF_CHILDREN:
                 continue
             is_deletion = change.type == EventType.DELETED
-            if change.type == EventType.NONE or not selection.may_see(change, shows_data=not is_deletion):
+            is_shown = change.type != EventType.NONE and selection.may_see(change, shows_data=not is_deletion)
+            data = None if request.omits_data or is_deletion or not is_shown else change.data
+            if isinstance(data, int) or selection.has_met_dropped_acl:
+                if page.changes:
+                    return segment.position_before(index)
+                text = f"this server no longer has a large value or a long ACL of zxid {change.zxid}"
+                raise RequestRefused(Code.HISTORY_COMPACTED, f"{text}; read the znodes again, and watch from there")
+            if not is_shown:
                 page.is_partial = True
                 continue
-            data = None if request.omits_data or is_deletion else change.data
             selection.size += len(change.path.encode()) + len(data or b"")
-            stat = change.znode().stat()
+            stat = change.znode().stat
             page.changes.append(ChangeRecord(change.zxid, change.time_ms, change.type, change.path, data, stat))
         position = segment.end
         if selection.is_full:
@@ -358,10 +369,10 @@ def _add_history(
 
 
 def _record_of(change: RecordedChange, selection: _Selection, caller: Caller, max_data_bytes: int) -> HistoryRecord:
-    def version_of(znode: Znode) -> list[ZnodeVersion]:
+    def version_of(znode: ZnodeVersion) -> list[ZnodeVersion]:
         data = znode.data if znode.data is None or max_data_bytes < 0 else znode.data[:max_data_bytes]
         selection.size += len(data or b"")
-        return [ZnodeVersion(data, znode.stat())]
+        return [ZnodeVersion(data, znode.stat)]
 
     selection.size += len(change.path.encode()) + memory_of(change.acl)
     return HistoryRecord(

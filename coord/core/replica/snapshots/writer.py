@@ -198,7 +198,7 @@ class SnapshotWriter:
 
     @property
     def _may_write_piece(self) -> bool:
-        has_history = self._machine.history.stored_until.zxid >= self._current.log_id.index
+        has_history = self._machine.history.is_stored_or_failing(self._current.log_id.index)
         return has_history and self._pieces_under_way < PIECES_UNDER_WAY
 
     def _is_due(self, now: float) -> bool:

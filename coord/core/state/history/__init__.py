@@ -13,6 +13,7 @@ A member's history is one range without holes, from its start to the present:
     recorder         describes the changes of the state machine
     change_history   the range that this member has: segments in memory, and the list of files
     files            the format of a file
+    large_parts      the long values and ACLs, which are dropped before any change is removed
     path_filter      the subtrees that a file may have changes of
     last_acls        the ACLs with which znodes were deleted
 

@@ -2,11 +2,13 @@
 
 The range has no holes. Whatever removes a part of the history, such as a limit or a damaged file, also removes all
 older parts. So one position says how far the history reaches, and a missing change never looks like no change.
+
+Only this class changes the list of files. The archive decides when, and tells it what the disk has done.
 """
 
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict, deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
 from operator import attrgetter
@@ -16,6 +18,7 @@ from coord.core.limits import Limit
 from coord.core.state.acl import READ, memory_of, permits
 from coord.core.state.history.changes import Position, RecordedChange, RepeatedWrite, Row, Segment
 from coord.core.state.history.files import FileHead
+from coord.core.state.history.large_parts import drop_large_parts
 from coord.core.state.history.last_acls import LastAcl, LastAcls
 from coord.core.state.leases import Session
 from coord.core.state.znode import Znode
@@ -25,8 +28,11 @@ MEMORY_BYTES: Final[Annotated[int, Limit(smallest=5000)]] = 16 * 1024 * 1024
 """Default memory limit for the newest changes: about 20,000 changes of small znodes."""
 
 MAX_BACKLOG_BYTES: Final[Annotated[int, Limit(smallest=20_000)]] = 256 * 1024 * 1024
-"""Further memory for changes that wait for the disk. One transaction can delete that much data at once. Above this
-limit the history begins anew, because writes never wait for it."""
+"""Further memory for changes that wait for the disk. Above three quarters of this limit, the oldest of them lose their
+large parts. Above the limit the history begins anew, because writes never wait for it."""
+
+MAX_THINNED_SEGMENTS: Final = 8
+"""Number of segments that lose their large parts when one segment ends: at most about 20 ms."""
 
 SEGMENT_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 2 * 1024 * 1024
 """Memory at which a segment ends. Encoding a segment takes two or three milliseconds. Each znode's first write in a
@@ -34,6 +40,9 @@ segment is no `RepeatedWrite`, so small segments make writes slower."""
 
 MAX_CACHED_FILES: Final[Annotated[int, Limit(smallest=1)]] = 4
 """Number of files that stay in memory after a read. A client often needs several pages of one file."""
+
+MAX_ATTEMPTS: Final = 3
+"""Number of failed writes of a file after which a snapshot no longer waits for that file."""
 
 CHANGE_BYTES: Final = 600
 """Estimated memory of a recorded change in bytes, without path, data and ACLs."""
@@ -63,6 +72,11 @@ class FileRead:
     waiters: list[Callable[[], None]] = field(default_factory=list)
     """Functions to call when the disk has answered, or has taken too long."""
 
+    def wake(self) -> None:
+        waiters, self.waiters = self.waiters, []
+        for waiter in waiters:
+            waiter()
+
 
 @dataclass(slots=True)
 class _Run:
@@ -87,13 +101,17 @@ class ChangeHistory:
         """The segments in memory, the oldest first. The last segment is open, and ends at `PRESENT`."""
         self._closed_bytes = 0
         """Memory of all segments except the open segment."""
+        self._thinned = 0
+        """Number of the oldest segments that have lost their large parts."""
         self.files: deque[FileHead] = deque()
         """The files on the disk, the oldest first. The last file ends at `stored_until`."""
         self.stored_until = PRESENT
         """Position up to which no segment waits for the disk; `PRESENT` if the history is kept only in memory."""
         self.flush_until = Position(0)
         """Position up to which segments are to be stored at once, even in a small file."""
-        self.obsolete: list[FileHead] = []
+        self.failed_writes = 0
+        """Number of failed writes of files since the last successful write."""
+        self._obsolete: list[FileHead] = []
         """Files that are no longer a part of the history, and are still on the disk."""
         self.reads: OrderedDict[str, FileRead] = OrderedDict()
         """The reads that wait for the disk, by the name of the file."""
@@ -102,7 +120,9 @@ class ChangeHistory:
         self.is_being_copied = False
         """Whether older files are about to arrive from other members. The archive sets this flag."""
         self.has_work = False
-        """Whether the archive may have new work. The archive resets this flag."""
+        """Whether the archive may have new work since its last tick."""
+        self._acl_room = 0
+        """Room in bytes that the open segment has got for its longest ACLs."""
         self._open(Position(0), 0)
 
     @property
@@ -126,15 +146,13 @@ class ChangeHistory:
         self._rows.append(change)
         self._zxids.append(change.zxid)
         self._paths.append(path)
-        size = CHANGE_BYTES + 4 * len(path) + len(change.data or b"")  # a character takes up to four bytes
-        if replaced is not None:
-            size += len(replaced[0] or b"")
+        size = CHANGE_BYTES + 4 * len(path)  # a character takes up to four bytes
+        if isinstance(change.data, bytes):
+            size += len(change.data)
+        if replaced is not None and isinstance(replaced[0], bytes):
+            size += len(replaced[0])
         if change.access is not None:
-            size += 8 * len(change.ancestor_acls)
-            if len(self._rows) > 1:
-                size += self._record_acls(change)
-            else:  # otherwise each write below a long ACL would fill a segment, and each segment stores that ACL again
-                self._segment_bytes += self._record_acls(change)
+            size += 8 * len(change.ancestor_acls) + self._record_acls(change)
         if change.type == _NEW_ACL:
             self._runs.clear()  # the descendants of the znode have other `ancestor_acls` now
         self._room -= size
@@ -165,14 +183,21 @@ class ChangeHistory:
         return segment.position_after(len(self._zxids) - 1) if self._zxids else segment.start
 
     def _record_acls(self, change: RecordedChange) -> int:
-        """Keep the last ACL of a deleted znode. Return the memory of the ACLs that are new in the open segment."""
-        if (entry := last_acl_of(change)) is not None:
-            self.last_acls.add_newest(entry)
+        """Keep the last ACL of a deleted znode, and return the room that the change's ACLs take in the open segment.
+
+        The change with the longest new ACLs gets additional room for them. Otherwise each write below a long ACL would
+        fill a segment, and each segment would store that ACL again.
+        """
+        if change.aversion and change.type == EventType.DELETED and not permits(change.acl, READ, ()):
+            self._last_acls.append(self.last_acls.add_newest(LastAcl(change.path, change.zxid, change.acl)))
         size = 0
         for acl in change.acl, *[acl for _, acl in change.ancestor_acls]:
             if id(acl) not in self._acl_ids:
                 self._acl_ids.add(id(acl))
                 size += memory_of(acl)
+        if size > self._acl_room:
+            self._segment_bytes += size - self._acl_room
+            size, self._acl_room = self._acl_room, size
         return size
 
     def flush(self, zxid: int, time_ms: int) -> None:
@@ -184,9 +209,9 @@ class ChangeHistory:
     def restart(self, zxid: int, time_ms: int) -> None:
         """Forget all changes, and begin after `zxid`."""
         self.segments.clear()
-        self._closed_bytes = 0
+        self._closed_bytes = self._thinned = 0
         self._open(Position(zxid), time_ms)
-        self.skip_storing(Position(zxid))
+        self._skip_storing(Position(zxid))
 
     def _open(self, start: Position, time_ms: int) -> None:
         self._rows: list[Row] = []
@@ -194,8 +219,13 @@ class ChangeHistory:
         self._zxids: list[int] = []
         self._paths: list[str] = []
         self._acl_ids: set[int] = set()
-        self._room = self._segment_bytes = min(SEGMENT_BYTES, self.memory_bytes // 8)
-        self.segments.append(Segment(start, time_ms, PRESENT, 0, self._zxids, self._paths, self._rows))
+        self._acl_room = 0
+        self._last_acls: list[LastAcl] = []
+        self._segment_bytes: int = min(SEGMENT_BYTES, self.memory_bytes // 8)
+        self._room = self._segment_bytes
+        self.segments.append(
+            Segment(start, time_ms, PRESENT, 0, self._zxids, self._paths, self._rows, 0, self._last_acls)
+        )
 
     def _close(self, end: Position, time_ms: int) -> None:
         segment = self.segments[-1]
@@ -203,9 +233,22 @@ class ChangeHistory:
         self._closed_bytes += max(segment.memory, CHANGE_BYTES)
         self._open(end, time_ms)
         self.has_work = True
+        self._thin_backlog()
         self.forget_segments()
 
     # Forgetting
+
+    def _thin_backlog(self) -> None:
+        """Drop the large parts of the oldest segments, if too many changes wait for the disk."""
+        for _ in range(min(MAX_THINNED_SEGMENTS, len(self.segments) - 1 - self._thinned)):
+            is_backlog = self.segments[0].end > self.stored_until
+            if not is_backlog or self._closed_bytes <= self.memory_bytes + MAX_BACKLOG_BYTES * 3 // 4:
+                return
+            segment = self.segments[self._thinned]
+            self._closed_bytes -= max(segment.memory, CHANGE_BYTES)
+            drop_large_parts(segment)
+            self._closed_bytes += max(segment.memory, CHANGE_BYTES)
+            self._thinned += 1
 
     def forget_segments(self, is_too_old: Callable[[Segment], bool] = lambda _: False) -> None:
         """Remove the oldest segments from memory, as far as the limit or their age requires it."""
@@ -215,20 +258,21 @@ class ChangeHistory:
             if excess <= (0 if is_stored else MAX_BACKLOG_BYTES) and not (is_stored and is_too_old(oldest)):
                 break
             self.segments.popleft()
+            self._thinned = max(self._thinned - 1, 0)
             self._closed_bytes -= max(oldest.memory, CHANGE_BYTES)
             if not is_stored:
-                self.skip_storing(oldest.end)
+                self._skip_storing(oldest.end)
         self.last_acls.forget_until(self.start.zxid)
 
     def forget_files(self, until: Position) -> None:
         """Remove the files that end at `until` or earlier."""
         while self.files and self.files[0].end <= until:
-            self.obsolete.append(self.files.popleft())
+            self._obsolete.append(self.files.popleft())
         self._cache.clear()
         self.last_acls.forget_until(self.start.zxid)
         self.has_work = True
 
-    def skip_storing(self, until: Position) -> None:
+    def _skip_storing(self, until: Position) -> None:
         """Give up storing the changes before `until`. The older files are removed, because a hole would follow them."""
         self.stored_until = max(self.stored_until, until)
         self.forget_files(PRESENT)
@@ -241,11 +285,48 @@ class ChangeHistory:
         for head in heads:
             self.add_oldest_file(head)
 
-    def add_newest_file(self, head: FileHead) -> None:
-        assert head.start == self.stored_until, "the files have no hole"
-        self.files.append(head)
-        self.stored_until = head.end
-        self.forget_segments()
+    def discard_files(self, heads: Iterable[FileHead]) -> None:
+        """Let the archive remove files that are no part of the history."""
+        self._obsolete += heads
+
+    @property
+    def obsolete_bytes(self) -> int:
+        return sum(head.size for head in self._obsolete)
+
+    def take_obsolete(self) -> list[FileHead]:
+        """Return the files that the disk is to remove."""
+        obsolete, self._obsolete = self._obsolete, []
+        return obsolete
+
+    def on_archive_tick(self) -> None:
+        self.has_work = False
+
+    def wake_archive(self) -> None:
+        self.has_work = True
+
+    def on_written(self, head: FileHead, *, is_stored: bool) -> None:
+        """Add a file at the end where it fits. The history may have begun anew while the disk wrote the file."""
+        self.failed_writes = 0 if is_stored else self.failed_writes + 1
+        if is_stored and head.start == self.stored_until:
+            self.files.append(head)
+            self.stored_until = head.end
+            self.forget_segments()
+        elif is_stored and head.precedes(self.stored_from):
+            self.add_oldest_file(head)
+        else:
+            self._obsolete.append(head)
+
+    def on_thinned(self, old: Sequence[FileHead], new: FileHead) -> None:
+        """Replace consecutive files. `new` has the first file's name, so it is obsolete if that file is obsolete."""
+        if old[0] in self.files:
+            files, first = [*self.files], self.files.index(old[0])
+            self.files = deque([*files[:first], new, *files[first + len(old) :]])
+            self._obsolete += old[1:]
+            self._cache.clear()
+
+    def is_stored_or_failing(self, zxid: int) -> bool:
+        """Return whether a snapshot at `zxid` may be written. A disk that refuses the files does not stop snapshots."""
+        return self.stored_until.zxid >= zxid or self.failed_writes >= MAX_ATTEMPTS
 
     @property
     def stored_from(self) -> Position:
@@ -279,14 +360,11 @@ class ChangeHistory:
         self.has_work = True
         return self.reads.setdefault(head.name, FileRead(head))
 
-    def cache(self, read: FileRead) -> None:
-        self._cache.append(read)
-        while len(self._cache) > MAX_CACHED_FILES:
-            self._cache.popleft()
-
-
-def last_acl_of(change: Row) -> LastAcl | None:
-    """Return the entry that `LastAcls` needs for a change, or None."""
-    if isinstance(change, RepeatedWrite) or not change.aversion or change.type != EventType.DELETED:
-        return None
-    return None if permits(change.acl, READ, ()) else LastAcl(change.path, change.zxid, change.acl)
+    def on_read(self, read: FileRead, body: bytes | None, segments: Sequence[Segment]) -> None:
+        """End a read. `body` is None if the disk could not read the file."""
+        del self.reads[read.head.name]
+        if body is not None and read.head.start >= self.stored_from:  # the file may have been erased meanwhile
+            read.body, read.segments = body, segments
+            self._cache.append(read)
+            while len(self._cache) > MAX_CACHED_FILES:
+                self._cache.popleft()

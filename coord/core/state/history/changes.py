@@ -3,19 +3,24 @@
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import ClassVar, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from coord.core.raft.types import Number
 from coord.core.state.acl import OPEN, Acl
+from coord.core.state.history.last_acls import LastAcl
 from coord.core.state.leases import Identification
 from coord.core.state.tree import AncestorAcls
 from coord.core.state.znode import NO_EXPIRY, Znode
+from coord_protocol.extensions import ZnodeVersion
 
 SEPARATOR: Final = "\0"
 """A character that no path contains."""
+
+Data = bytes | int | None
+"""A value of a znode, or the length of a value that was dropped (`coord.core.state.history.large_parts`)."""
 
 
 class Position(NamedTuple):
@@ -75,7 +80,7 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
     """None if the znode has the open ACL, and every client may list its ancestors."""
 
     # The znode after a creation or a write, or before a deletion. For a new ACL, the old znode without its data.
-    data: bytes | None
+    data: Data
     czxid: int
     mzxid: int
     pzxid: int
@@ -86,7 +91,7 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
     creates: int
     child_count: int
 
-    replaced: tuple[bytes | None, int, int, int, int] | None
+    replaced: tuple[Data, int, int, int, int] | None
     """The values that a write has replaced: data, mzxid, mtime_ms, version and creates. None for other changes."""
 
     @property
@@ -97,18 +102,20 @@ class RecordedChange(msgspec.Struct, array_like=True, gc=False, tag_field="row",
     def ancestor_acls(self) -> AncestorAcls:
         return () if self.access is None else self.access.ancestor_acls
 
-    def znode(self) -> Znode:
+    def znode(self) -> ZnodeVersion:
         """Return the znode that the fields from `data` on describe."""
-        zxids, times = (self.czxid, self.mzxid, self.pzxid), (self.ctime_ms, self.mtime_ms)
-        counters, owner = (self.version, self.aversion, self.creates), 0 if self.owner is None else self.owner.id
-        return Znode(self.data, self.acl, *zxids, *times, *counters, owner, NO_EXPIRY, None, self.child_count)
+        return self._znode_with(self.data, self.mzxid, self.mtime_ms, self.version, self.creates)
 
-    def old_znode(self) -> Znode:
+    def old_znode(self) -> ZnodeVersion:
         """Return the znode before the change, which must not be a creation."""
-        if self.replaced is None:
-            return self.znode()
-        data, mzxid, mtime_ms, version, creates = self.replaced
-        return replace(self.znode(), data=data, mzxid=mzxid, mtime_ms=mtime_ms, version=version, creates=creates)
+        return self.znode() if self.replaced is None else self._znode_with(*self.replaced)
+
+    def _znode_with(self, data: Data, mzxid: int, mtime_ms: int, version: int, creates: int) -> ZnodeVersion:
+        zxids, times = (self.czxid, mzxid, self.pzxid), (self.ctime_ms, mtime_ms)
+        counters, owner = (version, self.aversion, creates), 0 if self.owner is None else self.owner.id
+        value = None if isinstance(data, int) else data
+        stat = Znode(value, self.acl, *zxids, *times, *counters, owner, NO_EXPIRY, None, self.child_count).stat()
+        return ZnodeVersion(value, stat._replace(data_length=data) if isinstance(data, int) else stat)
 
 
 class RepeatedWrite(msgspec.Struct, array_like=True, gc=False, tag_field="row", tag=1):
@@ -118,7 +125,7 @@ class RepeatedWrite(msgspec.Struct, array_like=True, gc=False, tag_field="row", 
     zxid: int
     time_ms: int
     author: Identification
-    data: bytes | None
+    data: Data
     version: int
 
     first: int
@@ -126,6 +133,9 @@ class RepeatedWrite(msgspec.Struct, array_like=True, gc=False, tag_field="row", 
 
     previous: int
     """Index of the write that this write has replaced."""
+
+    replaced: ClassVar[None] = None
+    """The row at `previous` has the replaced values."""
 
 
 Row = RecordedChange | RepeatedWrite
@@ -151,6 +161,9 @@ class Segment:
 
     memory: int = 0
     """Estimated memory of the changes in bytes; 0 in a file."""
+
+    last_acls: Sequence[LastAcl] = ()
+    """The entries that the changes have added to `LastAcls`; empty in a file, whose head has these entries."""
 
     def paths_of(self, indexes: range) -> Sequence[str]:
         """Return the paths of the changes at consecutive indexes."""

@@ -2,12 +2,16 @@
 
 A file is written once, and read as a whole. A change is decoded only when a request needs it, because a search for
 one path leaves out nearly all changes.
+
+A segment stores its large parts (`coord.core.state.history.large_parts`) apart from its changes. So `thinned` drops
+these parts without decoding a change.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
+from itertools import chain, groupby
 from math import ceil
-from typing import Annotated, Any, Final, Self, TypeVar
+from typing import Annotated, Any, Final, NamedTuple, Self, TypeVar
 
 import msgspec
 from lz4.block import compress, decompress
@@ -18,7 +22,9 @@ from coord.core.raft.types import Number
 from coord.core.state.acl import Acl, shared
 from coord.core.state.history import path_filter
 from coord.core.state.history.changes import SEPARATOR, Access, Position, Row, Segment
+from coord.core.state.history.large_parts import LargeValue, long_acls, split_values, with_value
 from coord.core.state.history.last_acls import LastAcl
+from coord_protocol.extensions import DROPPED_ACL
 
 _T = TypeVar("_T")
 
@@ -47,6 +53,9 @@ class FileHead(msgspec.Struct, frozen=True, array_like=True):
 
     size: Number
     """Length of the body in bytes."""
+
+    large_bytes: Number
+    """The part of `size` that the large parts take."""
 
     last_acls: list[LastAcl]
 
@@ -84,11 +93,32 @@ class _StoredSegment(msgspec.Struct, array_like=True, gc=False):
     end_ms: int
     zxids: list[int]
     paths: str
+
     acls: Raw
+    """The list of the distinct ACLs, with `DROPPED_ACL` in the places of the long ACLs."""
 
     chunks: list[memoryview]
     """The rows, as lists of `_ROWS_PER_CHUNK` that are compressed with LZ4. A search for one path unpacks only a few
     chunks, so most of its time depends on the size of the file."""
+
+    long_acls: memoryview
+    """The long ACLs by their indexes; empty if the segment has no long ACLs, or if they were dropped."""
+
+    values: dict[int, memoryview]
+    """The compressed `_Values` by the number of their chunk; empty if they were dropped."""
+
+
+_Values = tuple[list[bytes], list[tuple[int, bool, int]]]
+"""The distinct large values of a chunk, and each `LargeValue` with an index into that list instead of its value."""
+
+
+class EncodedSegment(NamedTuple):
+    """A segment as `encode_body` takes it."""
+
+    raw: bytes
+
+    large_bytes: int
+    """The part of `raw` that the large parts take."""
 
 
 class _StoredRows(Sequence[Row]):
@@ -98,10 +128,14 @@ class _StoredRows(Sequence[Row]):
         self._stored = stored
         self._unpacked: dict[int, list[Raw]] = {}
         """Rows of the chunks that were used, by the number of the chunk. A `RepeatedWrite` needs up to three chunks."""
+        self._values: dict[tuple[int, bool], bytes] = {}
+        """Large values of these chunks, by the index of the row and by whether the row's write has replaced them."""
 
     @cached_property
     def _decoder(self) -> "msgspec.msgpack.Decoder[Row]":
         acls = _decode_acls(self._stored.acls)
+        for index, acl in _decode_long_acls(self._stored.long_acls).items() if self._stored.long_acls else ():
+            acls[index] = acl
 
         def access_of(_: type, indexes: Any) -> Access:
             acl, ancestors = indexes
@@ -115,12 +149,21 @@ class _StoredRows(Sequence[Row]):
     def __getitem__(self, index: Any) -> Any:
         chunk, number = divmod(index, _ROWS_PER_CHUNK)
         if chunk not in self._unpacked:
-            self._unpacked[chunk] = _decode_list(decompress(self._stored.chunks[chunk]))
-        return self._decoder.decode(self._unpacked[chunk][number])
+            self._unpack(chunk)
+        row = self._decoder.decode(self._unpacked[chunk][number])
+        for is_old in (False, True) if self._values else ():
+            if (index, is_old) in self._values:
+                row = with_value(row, self._values[index, is_old], is_old=is_old)
+        return row
+
+    def _unpack(self, chunk: int) -> None:
+        self._unpacked[chunk] = _decode_list(decompress(self._stored.chunks[chunk]))
+        if chunk in self._stored.values:
+            values, places = _decode_values(decompress(self._stored.values[chunk]))
+            self._values.update(((index, is_old), values[number]) for index, is_old, number in places)
 
 
-def encode_segment(segment: Segment) -> bytes:
-    """Return a segment as `encode_body` takes it."""
+def encode_segment(segment: Segment) -> EncodedSegment:
     acls: list[Acl] = []
     indexes: dict[int, int] = {}  # by identity, because hashing a long ACL for each change would take too long
 
@@ -133,11 +176,27 @@ def encode_segment(segment: Segment) -> bytes:
     def indexes_of(access: Access) -> object:
         return index_of(access.acl), [(length, index_of(acl)) for length, acl in access.ancestor_acls]
 
-    encode, rows = msgspec.msgpack.Encoder(enc_hook=indexes_of).encode, segment.rows
+    encode, (rows, large) = msgspec.msgpack.Encoder(enc_hook=indexes_of).encode, split_values(segment.rows)
     starts = range(0, len(rows), _ROWS_PER_CHUNK)
     chunks = [compress(encode(rows[start : start + _ROWS_PER_CHUNK])) for start in starts]
+    values, long = _encode_values(large), long_acls(acls, len(rows))
+    short, encoded_long = (
+        [DROPPED_ACL if n in long else acl for n, acl in enumerate(acls)],
+        _encode(long) if long else b"",
+    )
     limits = segment.start, segment.start_ms, segment.end, segment.end_ms
-    return _encode((*limits, segment.zxids, SEPARATOR.join(segment.paths), acls, chunks))
+    raw = _encode((*limits, segment.zxids, SEPARATOR.join(segment.paths), short, chunks, encoded_long, values))
+    return EncodedSegment(raw, len(encoded_long) + sum(map(len, values.values())))
+
+
+def _encode_values(large: Iterable[LargeValue]) -> dict[int, bytes]:
+    """Return `_StoredSegment.values`. A value is often also the replaced value of a later row, and is stored once."""
+    encoded = {}
+    for chunk, group in groupby(large, lambda one: one[0] // _ROWS_PER_CHUNK):
+        distinct: dict[int, tuple[int, bytes]] = {}  # by identity, as the ACLs
+        places = [(row, is_old, distinct.setdefault(id(one), (len(distinct), one))[0]) for row, is_old, one in group]
+        encoded[chunk] = compress(_encode(([value for _, value in distinct.values()], places)))
+    return encoded
 
 
 def encode_body(segments: Iterable[bytes]) -> bytes:
@@ -146,18 +205,39 @@ def encode_body(segments: Iterable[bytes]) -> bytes:
 
 def decode_body(head: FileHead, body: bytes) -> list[Segment]:
     """Return the segments from `head.start` to `head.end`. Raises `ValueError` if the body does not have them."""
-    segments, position = [], head.start
+    return [
+        Segment(one.start, one.start_ms, one.end, one.end_ms, one.zxids, one.paths, _StoredRows(one))
+        for one in _stored_segments(head, body)
+    ]
+
+
+def _stored_segments(head: FileHead, body: bytes) -> Iterator[_StoredSegment]:
+    position = head.start
     for stored in _decode(_SEGMENTS, body):
         has_all_paths = stored.paths.count(SEPARATOR) + bool(stored.paths) == len(stored.zxids)
         has_all_rows = len(stored.chunks) == ceil(len(stored.zxids) / _ROWS_PER_CHUNK)
         if stored.start != position or stored.end <= position or not has_all_paths or not has_all_rows:
             break
-        end, rows = min(stored.end, head.end), _StoredRows(stored)
-        segments.append(Segment(position, stored.start_ms, end, stored.end_ms, stored.zxids, stored.paths, rows))
-        if end == head.end:
-            return segments
-        position = end
+        position = stored.end = min(stored.end, head.end)
+        yield stored
+        if position == head.end:
+            return
     raise ValueError(f"the changes after zxid {position.zxid} are missing")
+
+
+def thinned(heads: Sequence[FileHead], bodies: Iterable[bytes]) -> tuple[FileHead, bytes]:
+    """Return one file with the changes of consecutive files, without their large parts. Raises `ValueError`."""
+    segments: list[bytes] = []
+    paths: set[str] = set()
+    for head, body in zip(heads, bodies, strict=True):
+        for stored in _stored_segments(head, body):
+            segments.append(_encode(replace(stored, long_acls=b"", values={})))
+            paths.update(stored.paths.split(SEPARATOR))
+    first, body = heads[0], encode_body(segments)
+    last_acls = [*chain.from_iterable(head.last_acls for head in heads)]
+    limits = first.start, first.start_ms, heads[-1].end, heads[-1].end_ms
+    joined_paths = path_filter.filter_of(paths, secret=first.paths[: path_filter.SECRET_BYTES])
+    return FileHead(first.cluster, *limits, len(body), 0, last_acls, joined_paths), body
 
 
 def encode_head(head: FileHead) -> bytes:
@@ -180,4 +260,6 @@ _encode: Final = msgspec.msgpack.Encoder().encode
 _HEAD: Final = msgspec.msgpack.Decoder(FileHead)
 _SEGMENTS: Final = msgspec.msgpack.Decoder(list[_StoredSegment])
 _decode_acls: Final = msgspec.msgpack.Decoder(list[Acl]).decode
+_decode_long_acls: Final = msgspec.msgpack.Decoder(dict[int, Acl]).decode
+_decode_values: Final = msgspec.msgpack.Decoder(_Values).decode
 _decode_list: Final = msgspec.msgpack.Decoder(list[Raw]).decode

@@ -7,11 +7,19 @@ recorded change has the ACL of its own time.
 
 from collections import deque
 from collections.abc import Iterable
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 from sortedcontainers import SortedList
 
+from coord.core.limits import Limit
 from coord.core.state.acl import Acl, memory_of
+from coord_protocol.extensions import DROPPED_ACL
+
+MAX_LAST_ACL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 32 * 1024 * 1024
+"""Memory limit for the entries: about 50,000 deleted znodes whose ACLs were replaced."""
+
+MAX_SHORT_ACL_BYTES: Final = 2048
+"""Memory of an ACL with about seven entries. Longer ACLs may fill only a quarter of the limit."""
 
 _ENTRY_BYTES: Final = 200
 """Memory of an entry in bytes, without its path and ACL."""
@@ -38,9 +46,17 @@ class LastAcls:
         self.memory = 0
         """Memory of all entries in bytes."""
 
-    def add_newest(self, entry: LastAcl) -> None:
+    @property
+    def is_over_limit(self) -> bool:
+        return self.memory > MAX_LAST_ACL_BYTES
+
+    def add_newest(self, entry: LastAcl) -> LastAcl:
+        """Add an entry, and return it as it is kept. A long ACL is dropped if it would take the room of short ACLs."""
+        if memory_of(entry.acl) > MAX_SHORT_ACL_BYTES and self.memory + entry.memory > MAX_LAST_ACL_BYTES // 4:
+            entry = entry._replace(acl=DROPPED_ACL)
         self._by_age.append(entry)
         self._index(entry)
+        return entry
 
     def add_oldest(self, entries: Iterable[LastAcl]) -> None:
         """Add the entries of a file, which precedes all other entries."""

@@ -1,0 +1,74 @@
+"""The large parts of recorded changes: long values, and long ACLs. They are dropped before any change is removed.
+
+Without its large parts, a change still says who has created, written or deleted which znode, and when. A dropped value
+leaves its length. A dropped ACL leaves `DROPPED_ACL`, so only operators see the changes that this ACL has protected.
+
+A short request can cause large parts: it can delete a long value, or write below a long ACL. The rest of a change is
+about as long as its request.
+"""
+
+from collections.abc import Sequence
+from typing import Annotated, Final
+
+from msgspec.structs import replace
+
+from coord.core.limits import Limit
+from coord.core.state.acl import Acl, memory_of
+from coord.core.state.history.changes import Access, Data, RecordedChange, Row, Segment
+from coord_protocol.extensions import DROPPED_ACL
+
+MAX_SMALL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 512
+"""Length of the longest value that stays as long as its change. The names of holders are shorter."""
+
+KEPT_ACL_BYTES: Final = 8192
+KEPT_ACL_BYTES_PER_CHANGE: Final = 512
+"""Memory of the ACLs that stay with a segment: about 30 entries, and two more entries for each change."""
+
+LargeValue = tuple[int, bool, bytes]
+"""The index of a row, whether the row's write has replaced the value, and the value."""
+
+
+def split_values(rows: Sequence[Row]) -> tuple[list[Row], list[LargeValue]]:
+    """Return the rows with lengths instead of their large values, and these values."""
+    large: list[LargeValue] = []
+    for index, row in enumerate(rows):
+        if isinstance(data := row.data, bytes) and len(data) > MAX_SMALL_BYTES:
+            large.append((index, False, data))
+        if row.replaced and isinstance(data := row.replaced[0], bytes) and len(data) > MAX_SMALL_BYTES:
+            large.append((index, True, data))
+    small = list(rows)
+    for index, is_old, value in large:
+        small[index] = with_value(small[index], len(value), is_old=is_old)
+    return small, large
+
+
+def with_value(row: Row, data: Data, *, is_old: bool) -> Row:
+    """Return a row with another value, or with another replaced value."""
+    return replace(row, replaced=(data, *row.replaced[1:])) if is_old and row.replaced else replace(row, data=data)
+
+
+def long_acls(acls: Sequence[Acl], changes: int) -> dict[int, Acl]:
+    """Return the large parts among the distinct ACLs of a segment, by their indexes. The shortest ACLs stay."""
+    room, found = KEPT_ACL_BYTES + KEPT_ACL_BYTES_PER_CHANGE * changes, {}
+    for memory, index in sorted((memory_of(acl), index) for index, acl in enumerate(acls)):
+        room -= memory
+        if room < 0:
+            found[index] = acls[index]
+    return found
+
+
+def drop_large_parts(segment: Segment) -> None:
+    """Drop the large parts of a closed segment in memory, and lower its `memory`."""
+    rows, values = split_values(segment.rows)
+    guarded = [(index, row) for index, row in enumerate(rows) if isinstance(row, RecordedChange) and row.access]
+    acls = {id(acl): acl for _, row in guarded for _, acl in ((0, row.acl), *row.ancestor_acls)}
+    dropped = {id(acl): acl for acl in long_acls([*acls.values()], len(rows)).values()}
+
+    def kept(acl: Acl) -> Acl:
+        return DROPPED_ACL if id(acl) in dropped else acl
+
+    for index, row in guarded if dropped else ():
+        ancestor_acls = tuple((length, kept(acl)) for length, acl in row.ancestor_acls)
+        rows[index] = replace(row, access=Access(kept(row.acl), ancestor_acls))
+    segment.rows = rows
+    segment.memory -= sum(len(value) for _, _, value in values) + sum(map(memory_of, dropped.values()))
