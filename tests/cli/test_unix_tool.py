@@ -61,7 +61,7 @@ ROWS: Final = [
     Row("top --once --interval 0.1", LONG),
     Row("doctor", "127.0.0.1"),
     Row("member list", "leader"),
-    Row("member add 2 127.0.0.1:1 --no-wait", ""),
+    Row("member add 1 127.0.0.1:1 --no-wait", ""),
     # The server refuses the next four changes, because it has no member 2.
     Row("member move 2 127.0.0.1:1", "", 1),
     Row("member remove 2", "", 1),

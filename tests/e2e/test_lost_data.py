@@ -204,24 +204,6 @@ async def test_old_copy_does_not_help_to_elect_leader_without_acknowledged_write
             assert (await client.get("/paid")).data == b"order 4711"
 
 
-async def test_emptied_sole_founder_stops_at_each_start(tmp_path: Path) -> None:
-    async with running(tmp_path, size=1) as cluster:
-        new = await cluster.add()
-        await cluster.start_soon(new)
-        command = ["member", "add", str(new), cluster.peer_address(new), "--servers", cluster.address(1)]
-        await trio.run_process([sys.executable, "-m", "coord", *command])
-        await cluster.kill(1)
-        shutil.rmtree(tmp_path / "member-1")
-
-        for _ in range(2):
-            process = await cluster.start_soon(1)
-
-            assert await process.wait() == 1
-            assert "--join" in cluster.log_tail(1)
-            await cluster.kill(1)
-        assert "Traceback" not in cluster.log(1).read_text()
-
-
 async def test_two_members_of_three_elect_a_leader_after_chown(tmp_path: Path) -> None:
     """An init container sets the owner of all files before each start, on volumes that have `lost+found`."""
     for member in (1, 2, 3):

@@ -118,7 +118,9 @@ def test_join_and_health_check_work_while_the_first_name_server_is_down(tmp_path
             return stack.enter_context(started([*inside, *command], {}, tmp_path / f"{name}.log"))
 
         start("dns", sys.executable, "-c", NAME_SERVERS).until_logged("ready")
-        start("1", *serve(tmp_path, 1, "--members", "1=127.0.0.1:2281")).until_logged("became leader")
+        members = "--members=1=127.0.0.1:2281,3=127.0.0.1:2283"
+        start("3", *serve(tmp_path, 3, members, "--client=127.0.0.1:2183"))
+        start("1", *serve(tmp_path, 1, members)).until_logged("this is cluster")
         start("2", *serve(tmp_path, 2, "--peer=127.0.0.1:2282", "--client=127.0.0.1:2182", "--join=one.test:2281"))
         adding = start("add", *COORD, "member", "add", "2", "two.test:2282")
 

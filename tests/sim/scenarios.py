@@ -30,7 +30,7 @@ from tests.sim.faults.kinds import (
     Split,
     Upgrade,
 )
-from tests.sim.faults.moves import Add, Mistype, Remove, Replace, ReplaceAll, Return, Wipe
+from tests.sim.faults.moves import Add, Clone, Mistype, PutBack, Remove, Replace, ReplaceAll, Return, Wipe
 from tests.sim.generator.swarm import FOR_EVER, Profile, draw_undisturbed
 from tests.sim.run import RunResult, run
 
@@ -298,12 +298,12 @@ LAGGING_WITH_CLIENTS = scenario(
 
 # -- changes of members and releases
 
-VOTERS_JOIN = scenario("queue", 1.5, Add(0.6, 2, False, 0.0), members=1, network=SLOW_NETWORK)
-LEARNERS_JOIN = scenario("queue", 1.5, SlowDisk(0.5, 1, 9.0, 0.05), Add(0.6, 2, True, 0.0), members=1)
-SLOW_VOTER_IS_REPLACED = scenario("", 2.0, SlowDisk(0.5, 1, 9.0, 0.05), ReplaceAll(0.6), members=1)
-NEW_MEMBER_WAITS = scenario("", 2.5, Add(0.6, 1, False, 0.0), Freeze(0.6, 1, 1.2), members=1)
+VOTERS_JOIN = scenario("queue", 2.0, Add(1.0, 3, False, 0.0), members=2, network=SLOW_NETWORK)
+LEARNERS_JOIN = scenario("queue", 2.0, SlowDisk(0.9, 1, 9.0, 0.05), Add(1.0, 3, True, 0.0), members=2)
+SLOW_VOTER_IS_REPLACED = scenario("", 2.5, SlowDisk(0.9, 1, 9.0, 0.05), ReplaceAll(1.0), members=2)
+NEW_MEMBER_WAITS = scenario("", 3.0, Add(1.0, 1, False, 0.0), Freeze(1.0, 1, 1.2), Freeze(1.0, 2, 1.2), members=2)
 RESTART_AFTER_JOIN = scenario(
-    "pair pair", 2.5, Add(0.5, 1, False, 0.0), KillAll(2.0, 0.1), members=1, think=0.03, **SNAPSHOTS
+    "pair pair", 3.0, Add(0.9, 1, False, 0.0), KillAll(2.5, 0.1), members=2, think=0.03, **SNAPSHOTS
 )
 WRONG_ADDRESS = scenario("", 2.0, Mistype(1.0))
 WRONG_MEMBER = scenario("", 3.0, Replace(1.5, 2, is_dead=True, mistake=3))
@@ -347,6 +347,12 @@ SLOW_RECOVERY = scenario(
 )
 LOST_WRITES = scenario("queue", 2.5, LoseWrites(1.5, 2, 0.1))
 LOST_CLUSTER = scenario("queue", 2.0, cut(1.2, 1, 9.0), is_lost=True, snapshot_log_bytes=1000)
+
+# -- stray copies
+
+FIRST_SERVER_IS_REINSTALLED = scenario("queue", 3.0, Add(0.6, 2, False, 0.0), Wipe(2.0, 1, 0.1), members=1)
+FIRST_SERVER_IS_PUT_BACK = scenario("queue", 3.5, PutBack(0.5, 1, 0.05, 2.0), Add(0.8, 2, False, 0.0), members=1)
+CLONE = scenario("", 2.0, Clone(1.2, 2, 0.8))
 
 # -- chain subtrees
 

@@ -78,4 +78,5 @@ def test_seeds_reach_all_rare_situations() -> None:
         "volume rolled back", "link stays cut", "crash after a partition", "crash after a policy",
         "append passed on", "dirty read", "chain read without a lease", "read lease expired",
         "read lease refused for lag", "outcome recalled", "write sent again", "served during lasting faults",
+        "clone started",
     }  # fmt: skip

@@ -123,7 +123,7 @@ def test_operator_waits_for_a_change_whose_batch_is_partly_applied() -> None:
     """The reply can leave in the middle of the batch. The operator once took the change as given up then, and switched
     off the new member."""
     additions = [Add(at, 1, as_learners=True, late=0.0) for at in times(0.7, 0.2, 6)]
-    long_batches = scenario("bulk register register", 2.5, *additions, members=1, think=0.02, client_delay=0.0001)
+    long_batches = scenario("bulk register register", 2.5, *additions, members=2, think=0.02, client_delay=0.0001)
     in_small_steps = long_batches.but(
         limits={"core.state.outcomes.STEP_BYTES": 1}, hardware=Hardware(turn=0.005, disk=0.02)
     )

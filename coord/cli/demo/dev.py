@@ -29,7 +29,7 @@ COLOURS: Final = ("cyan", "magenta", "green", "yellow", "blue", "red", "white")
 )
 @click.option(
     "--data", type=click.Path(file_okay=False, path_type=Path), default=Path("coord-data/dev"), show_default=True,
-    help="Directory for the members' data; existing data is used again.",
+    help="Directory for the members' data; existing data is used again, and needs the same members and ports.",
 )  # fmt: skip
 def dev(*, first_port: int, members: int, data: Path) -> None:
     """Run a cluster on this machine until Ctrl-C, and print the members' logs.

@@ -1,4 +1,4 @@
-"""`coord recovery rebuild`: create a new cluster from the remaining members after the loss of a majority."""
+"""`coord recovery rebuild`: create a new cluster from the data directories of stopped servers."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -22,17 +22,20 @@ from coord.server.storage.files import StoppedFiles
 from coord_protocol.printable import printable
 
 
-@click.command(short_help="Create a new cluster after the loss of a majority.")
+@click.command(short_help="Create a new cluster from the directories of stopped servers.")
 @directories_argument
 @yes_option
 @bootstrap_options
 def rebuild(plan: BootstrapPlan, *, directories: tuple[Path, ...], yes: bool) -> None:
     """Create the data directory of one member of a new cluster from the directories of the remaining members.
 
-    Use this when a majority is permanently lost. Name all remaining directories, or copies of them; their servers must
-    be stopped. The most up-to-date directory is used, and none is changed. The command reports what may be lost, and
-    asks for confirmation. Then run it for the other members of the new cluster, as described in `coord restore --help`.
-    Members of the old cluster that come back are refused.
+    Use this when a majority is permanently lost, to turn a single server into a cluster or back, or to run a copy of a
+    cluster at other addresses.
+
+    Name all remaining directories, or copies of them; their servers must be stopped. The most up-to-date directory is
+    used, and none is changed. The command reports what may be lost, and asks for confirmation. Then run it for the
+    other members of the new cluster, as described in `coord restore --help`. Members of the old cluster that come back
+    are refused.
 
     Only the log is recovered: CRDT subtrees lack the unmerged writes.
 
@@ -85,7 +88,9 @@ def _report_losses(survivors: Sequence[Survivor], best: Survivor, machine: Machi
             )
     for warning in warnings:
         click.echo(warning, err=True)
-    if lost.is_complete and warnings:
+    if lost.is_complete and len(lost.members) == 1:
+        click.echo("This is a single server. Never start it again: it would serve beside the new cluster.", err=True)
+    elif lost.is_complete and warnings:
         click.echo(
             "These directories are a majority, so no recovery is needed: start these members again, and replace the "
             "others. That keeps their unmerged writes.",

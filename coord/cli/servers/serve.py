@@ -26,21 +26,12 @@ from coord.server.configuration.zookeeper.translation import Translation, is_zoo
 from coord.server.configuration.zookeeper_data import require_import
 from coord.server.logs.log_lines import log_to_stderr
 from coord.server.network.listeners import CannotListen
-from coord.server.peers.handshake import SecondCluster
 from coord.server.process import serve_until_signal
 from coord.server.storage.errors import StorageError
 
 log = logging.getLogger("coord.server")
 
-EXPECTED_ERRORS: Final = (
-    ConfigError,
-    CannotListen,
-    SecondCluster,
-    StorageError,
-    UnreadableLog,
-    CannotApply,
-    DamagedState,
-)
+EXPECTED_ERRORS: Final = (ConfigError, CannotListen, StorageError, UnreadableLog, CannotApply, DamagedState)
 """Errors that end the server without a traceback, because their messages tell the operator what to do."""
 
 TYPES: Final[Mapping[Any, Any]] = {int: int, float: float, Seconds: Duration(min=0), bool: bool}

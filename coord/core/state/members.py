@@ -7,6 +7,9 @@
     3. done       The newest configuration has the target members; or the leader gave up, and the change is reverted.
 
 A new leader continues from `target`, so a change survives the loss of its leader.
+
+A single server stays single, and a cluster keeps at least two voters, as in ZooKeeper by default. An only voter needs
+no other vote. So an old copy of its directory, or its command with an empty directory, would serve beside the cluster.
 """
 
 import hmac
@@ -215,6 +218,8 @@ class Members:
             return MembersRefusal(
                 Code.BAD_ARGUMENTS, "this would leave no voter, and the cluster could not commit anything"
             )
+        if refusal := _find_only_voter(present, voters, learners):
+            return MembersRefusal(Code.BAD_ARGUMENTS, refusal)
         if len(voters | learners) > MAX_MEMBERS:
             return MembersRefusal(Code.BAD_ARGUMENTS, f"more than {MAX_MEMBERS} members")
         known = {info.member: info for info in present.infos}
@@ -280,6 +285,18 @@ def _find_problem(change: MembersChange, present: Configuration) -> str:
         if member not in present.members and not change.is_reconfig:
             return f"member {member} does not exist; the members are {_listed(present.members)}"
     return ""
+
+
+def _find_only_voter(present: Configuration, voters: set[MemberId], learners: set[MemberId]) -> str:
+    """Return the refusal for a change that begins or ends with one voter, or "". A single server may change its
+    addresses."""
+    if len(present.voters) > 1:
+        problem = "" if len(voters) > 1 else "a cluster keeps at least two voters: to make a single server of it"
+    elif voters | learners != set(present.voters):
+        problem = "a single server gets no other members: to make a cluster of it"
+    else:
+        problem = ""
+    return problem and f"{problem}, stop it and run `coord recovery rebuild`"
 
 
 def _info_of(member: MemberId, joining: Joining | None, known: MemberInfo | None) -> MemberInfo:

@@ -1,17 +1,14 @@
-"""Settings that a member takes from its data directory, so that it starts with `coord serve --data DIRECTORY` alone."""
+"""Compare the settings with the data directory."""
 
 from contextlib import suppress
 from pathlib import Path
 
-from coord.core.raft.membership import Configuration, decode_configuration
+from coord.core.raft.membership import Configuration
 from coord.core.raft.types import MemberId
-from coord.core.state.snapshots import Loader
-from coord.server.configuration.settings import ConfigError
+from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.storage.errors import StorageError
 from coord.server.storage.files import StoppedFiles
 from coord.server.storage.identity import read_identity
-from coord.server.storage.store import Store
-from coord_protocol.address import Address
 
 
 def stored_member(data: Path) -> MemberId | None:
@@ -22,27 +19,21 @@ def stored_member(data: Path) -> MemberId | None:
     return None
 
 
-def stored_peer_address(store: Store, member: MemberId) -> Address | None:
-    """Return the address at which the other members expect this member; None if there are no other members, or if this
-    member was removed. Raises `ConfigError` if the configuration lacks the address."""
-    configuration = _stored_configuration(store)
-    if member not in configuration.members or len(configuration.members) == 1:
-        return None
-    for info in configuration.infos:
-        if info.member == member and info.address:
-            return Address.parse(info.address)
-    raise ConfigError(
-        f"member {member} in {store.directory} belongs to a cluster of {len(configuration.members)}, and has no address"
-        " for the other members: give it with --peer"
-    )
+def check_stored_members(settings: Settings, stored: Configuration) -> None:
+    """Raise `ConfigError` if the settings describe a single server and the directory a cluster, or the reverse.
 
-
-def _stored_configuration(store: Store) -> Configuration:
-    """Return the newest configuration in the log, or else in the snapshot. It has no members in a new directory."""
-    for batch in reversed(store.stored.batches):
-        if batch.is_configuration:
-            return decode_configuration(batch.data)
-    loader = Loader()
-    if (head := next(store.read_state(), None)) is not None:
-        loader.add(head)
-    return loader.members.membership.configuration
+    The settings decide what a server does after the loss of its directory. With the settings of a single server, a
+    member would then serve an empty tree beside its cluster, and grant locks that other clients hold.
+    """
+    is_single = stored.members == (settings.id,)
+    if settings.is_single and not is_single:
+        listed = ",".join(f"{info.member}={info.address}" for info in stored.infos)
+        raise ConfigError(
+            f"{settings.data} belongs to a member of a cluster, but the settings describe a single server, which would"
+            f" serve an empty tree after the loss of that directory: give --members {listed}, or --peer and --join"
+        )
+    if is_single and not settings.is_single:
+        raise ConfigError(
+            f"{settings.data} has the data of a single server, but the settings describe a member of a cluster: to keep"
+            " the data, make a cluster of it with `coord recovery rebuild`; otherwise empty that directory"
+        )

@@ -4,7 +4,7 @@ import logging
 
 from coord.core.raft.membership import NO_MEMBERS, Configuration, Membership
 from coord.core.raft.types import BEFORE_FIRST, MemberId
-from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.configuration.settings import Settings
 
 log = logging.getLogger("coord.server")
 
@@ -50,36 +50,14 @@ class MembershipLog:
         self._was_member = is_member
 
     def _compare(self, configuration: Configuration) -> None:
-        """Log if the settings `members` or `join` disagree with the cluster's configuration. These settings matter
-        mainly at the first start, but an operator may expect them to change the members.
-
-        Raises `ConfigError` if a server that has always been alone is given other members. These would form a second
-        cluster, and clients of the same servers could hold the same lock.
-        """
-        settings = self._settings
-        if settings.join is not None:
-            if configuration.members == (self._member,):
-                log.warning(
-                    "member %d is a cluster of its own, because it was first started without --join: to join another"
-                    " one, start it with an empty data directory",
-                    self._member,
-                )
-            else:
-                log.info("this member has already joined: --join is not needed any more")
-        elif settings.members:
-            is_alone = configuration.members == (self._member,) and not any(one.address for one in configuration.infos)
-            if is_alone and len(settings.members) > 1:
-                raise ConfigError(
-                    f"{settings.data} has the data of a single server, but the settings list {len(settings.members)}"
-                    " members: to form a new cluster, empty that directory; to keep the data, start this server with"
-                    " --peer and without the list, and add the other members with `coord member add`"
-                )
-            listed = {MemberId(member): str(address) for member, address in settings.members.items()}
-            if listed != {info.member: info.address for info in configuration.infos}:
-                log.info(
-                    "[members] differs from the cluster's configuration: its addresses are used for members that cannot"
-                    " be reached otherwise; store them with `coord member move`"
-                )
+        """Log if the setting `members` disagrees with the cluster's configuration. The setting matters mainly at the
+        first start, but an operator may expect it to change the members."""
+        listed = {MemberId(member): str(address) for member, address in self._settings.members.items()}
+        if listed and listed != {info.member: info.address for info in configuration.infos}:
+            log.info(
+                "[members] differs from the cluster's configuration: its addresses are used for members that cannot"
+                " be reached otherwise; store them with `coord member move`"
+            )
 
 
 def _described(configuration: Configuration) -> str:

@@ -5,7 +5,7 @@ import logging
 import os
 import socket
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 import trio
@@ -105,11 +105,6 @@ async def listen(settings: Settings, resources: ExitStack) -> Listeners:
         tuple(port for port in (admin, metrics) if port is not None),
         open_operator_socket([address_of(port) for port in (clients, tls_clients) if port is not None], resources),
     )
-
-
-async def with_members(listeners: Listeners, address: Address, resources: ExitStack) -> Listeners:
-    """Return `listeners` with a socket for other members, which `resources` closes. Raises `CannotListen`."""
-    return replace(listeners, members=resources.enter_context(await _listen("members", address)))
 
 
 def address_of(listener: socket.socket) -> Address:

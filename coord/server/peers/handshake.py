@@ -95,10 +95,6 @@ class LocalRemoved(LinkRefused):
     """The other member reports that this member was removed from the cluster."""
 
 
-class SecondCluster(LinkRefused):
-    """This server is a cluster of its own, but another cluster counts it as a member. The server must stop."""
-
-
 _SENT_REFUSALS: dict[type[LinkRefused], bytes] = {PeerDataLost: LOSS_MAGIC, PeerRemoved: REMOVAL_MAGIC}
 _RECEIVED_REFUSALS = {REFUSAL_MAGIC: LinkRefused, LOSS_MAGIC: LocalDataLost, REMOVAL_MAGIC: LocalRemoved}
 
@@ -232,10 +228,26 @@ class HandshakeState:
     known_of: Callable[[MemberId], KnownData]
     """Returns what this member knows about another member's data. A directory id in `membership` takes precedence."""
 
+    address: str
+    """HOST:PORT at which this server listens for members, according to its settings."""
+
     incarnation_before: int = 0
     is_recovering: bool = False
 
     versions: Versions = SUPPORTED_VERSIONS
+
+    @property
+    def address_to_verify(self) -> str:
+        """This member's address in the configuration if it differs from `address`; otherwise "". The server must dial
+        no member until it has reached itself at that address (`coord.server.peers.links`)."""
+        info = self.membership.configuration.info_of(self.member)
+        is_stored = self.membership.index > BEFORE_FIRST
+        return info.address if is_stored and info is not None and info.address != self.address else ""
+
+    def is_own_hello(self, hello: LinkHello) -> bool:
+        """Return whether this process has sent the hello to itself. A clone has another incarnation."""
+        is_same_start = (hello.directory, hello.incarnation) == (self.directory, self.incarnation)
+        return is_same_start and hello.sender == hello.receiver == self.member
 
     def hello_to(self, receiver: MemberId) -> LinkHello:
         return LinkHello(
@@ -350,28 +362,10 @@ def check_dialler(hello: LinkHello, me: HandshakeState) -> None:
         )
     if sender == me.member:
         raise LinkRefused(
-            f"member {me.member} was dialled by a member {sender}: another server runs with this id, or has this "
-            "member's address configured for another member"
-        )
-    if _is_second_cluster(hello, me):
-        raise SecondCluster(
-            f"member {me.member} has founded a cluster of its own, but member {sender} of cluster {hello.cluster:016x} "
-            f"counts it as a member: start member {me.member} with an empty data directory and --join, or remove it "
-            "from that cluster"
+            f"member {me.member} was dialled by a member {sender}: another server runs with this id, such as a "
+            "clone, or has this member's address configured for another member"
         )
     _check(hello, me)
-
-
-def _is_second_cluster(hello: LinkHello, me: HandshakeState) -> bool:
-    """Return whether this server is alone, and the dialler's configuration has it as a member of another cluster.
-
-    The sole founder of a cluster that has grown is in this state after the loss of its disk. A server from
-    `coord recovery rebuild` is not: its configuration is newer than each configuration of the old cluster.
-    """
-    if me.membership.configuration.members != (hello.receiver,) or hello.configuration <= me.membership.index:
-        return False
-    is_joining = me.cluster == UNKNOWN_CLUSTER and me.membership.index > BEFORE_FIRST
-    return not is_joining and hello.cluster not in (UNKNOWN_CLUSTER, me.cluster)
 
 
 def check_acceptor(hello: LinkHello, me: HandshakeState, peer: MemberId) -> None:
@@ -416,6 +410,11 @@ def _check(hello: LinkHello, me: HandshakeState) -> None:
     """Raise `LinkRefused` unless the sender belongs to this cluster, is a member, and either still has its data or
     knows that it has lost data."""
     sender = hello.sender
+    if me.membership.configuration.members == (me.member,):
+        raise LinkRefused(
+            f"member {me.member} is a single server, which has no other members: to add it to a cluster, start it with"
+            " an empty data directory and --join; to make a cluster of it, run `coord recovery rebuild`"
+        )
     if UNKNOWN_CLUSTER not in (hello.cluster, me.cluster) and hello.cluster != me.cluster:
         raise LinkRefused(
             f"member {sender} belongs to cluster {hello.cluster:016x} and member {me.member} to cluster "

@@ -8,9 +8,11 @@ from coord.server.peers.handshake import HandshakeState, KnownData
 from coord.server.storage.store import Store
 
 
-def handshake_state_of(replica: Replica, store: Store, stored_incarnations: StoredIncarnations) -> HandshakeState:
+def handshake_state_of(
+    replica: Replica, store: Store, stored_incarnations: StoredIncarnations, address: str
+) -> HandshakeState:
     """Return this member's current state for a handshake. `stored_incarnations` has the incarnations of members that
-    were in the log when this server started."""
+    were in the log when this server started. For `address`, see `HandshakeState`."""
     machine = replica.machine
     members, origins = machine.members.announced, machine.origins
 
@@ -27,6 +29,7 @@ def handshake_state_of(replica: Replica, store: Store, stored_incarnations: Stor
         machine.cluster.id if machine.cluster is not None else store.cluster_id,
         replica.raft.log.memberships[-1],
         known_of,
+        address,
         store.incarnation_before,
         replica.raft.integrity is not Integrity.INTACT,
     )

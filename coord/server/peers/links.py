@@ -7,7 +7,12 @@ way.
 An attempt tries each known IP address of a name. It does not wait for a slow name server (`coord_protocol.dns`).
 
 If a member cannot be reached at its address in the configuration, its address from this server's settings is tried as
-well. All members may have moved while they were stopped, and only a majority can change the configuration.
+well. That member may have moved, and the majority that can change the configuration may need it.
+
+A clone of a member's volume has the member's id, credentials and configuration. Only its address tells it from the
+original. So a server dials the other members only if it has the address that the configuration lists for it. If its
+settings name another address, it dials the listed address first, which may be another name or a proxy. Until it reaches
+itself there, it only accepts links. The other members dial a member that has moved, and never dial a clone.
 
 The member with the lower id dials. If there is no link after a while, the other member dials as well: it may have the
 newer address, or may be the only one that knows the other. So two links can be made at the same time. Then both sides
@@ -40,7 +45,6 @@ from coord.server.peers.handshake import (
     LocalDataLost,
     LocalRemoved,
     PeerNotAuthenticated,
-    SecondCluster,
     check_acceptor,
     check_dialler,
     encode_verdict,
@@ -74,6 +78,8 @@ LASTING_SECONDS = 1.0  # after a link that lasted this long, the next dial start
 # Seconds that the member with the higher id waits before each of its dials. This is far longer than the pauses of the
 # member with the lower id, so the two members seldom dial at the same time.
 HIGHER_ID_PAUSE = 1.0
+
+VERIFICATION_PAUSE = 1.0  # seconds between two attempts of a server to reach itself; a clone tries for ever
 
 # Time for which a link to a former member stays open: many heartbeats, enough for the Append that contains its removal.
 CLOSE_DELAY_SECONDS = 1.0
@@ -144,6 +150,8 @@ class LinkState:
         """Members that have a dialling task."""
         self.addresses: dict[MemberId, str] = {}
         """Addresses of the other members in the newest configuration."""
+        self.own_problem = ""
+        """Why this server dials no member; "" if it dials them."""
 
     def is_linked(self, member: MemberId) -> bool:
         """Return whether this member has a link to `member`."""
@@ -153,7 +161,7 @@ class LinkState:
         """Return why the last attempt to dial `member` failed; "" if there is a link, or no attempt has failed."""
         if member in self.established or member not in self.dialled:
             return ""
-        problem = self.dialled[member].problems.get(self.addresses.get(member, ""), "")
+        problem = self.own_problem or self.dialled[member].problems.get(self.addresses.get(member, ""), "")
         return printable(problem)[:MAX_PROBLEM_LENGTH]
 
 
@@ -188,14 +196,16 @@ class Links:
         self._join = join
         self._state = state
         self._changed = trio.Event()
+        self._may_dial = trio.Event()
         self._pending: dict[trio.CancelScope, str] = {}
         """Handshakes of accepted connections, the oldest first, with the host that dialled."""
 
     async def run(self, listener: trio.abc.Listener[trio.SocketStream]) -> None:
         """Keep a link to every other member, until cancelled. `listener` accepts connections to this member's peer
-        address. Raises `SecondCluster`."""
+        address."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_accepting, listener, nursery)
+            nursery.start_soon(self._verify_own_address)
             if self._join:
                 nursery.start_soon(self._keep_joining)
             await self._follow_membership(nursery)
@@ -294,6 +304,8 @@ class Links:
 
         try:
             peer = await meet_dialler(stream, me, self._credentials())
+            if me.is_own_hello(peer.hello):
+                return None  # see `_verify_own_address`
             await self._send_verdict(peer, check)
             await self._receive_acceptance(peer)
             return peer
@@ -301,8 +313,6 @@ class Links:
             # The log folds lines with the same format. A stranger's lines must not displace the lines about members.
             log.warning("refused %s, which is not authenticated: %s", host, refusal)
             await stream.send_all(encode_verdict(refusal))
-        except SecondCluster:
-            raise  # ends the server
         except LinkRefused as refusal:
             level = logging.DEBUG if isinstance(refusal, _AlreadyLinked) else logging.WARNING
             log.log(level, "refused %s: %s", host, refusal)
@@ -333,9 +343,28 @@ class Links:
 
     # -- dialling
 
+    async def _verify_own_address(self) -> None:
+        """Allow dials as soon as this server has the address that the configuration lists for it."""
+        while address := self._handshake_state().address_to_verify:
+            failures = await self._dial_each_ip(self._me, address, _Attempts("itself"))
+            if not failures:
+                break
+            problem = (
+                f"member {self._me} dials no member, because it does not reach itself at its address {address}: if it"
+                f" has moved, run `coord member move {self._me} HOST:PORT`; to use a clone, run"
+                " `coord recovery rebuild`"
+            )
+            if problem != self._state.own_problem:
+                log.warning("%s (%s)", problem, " | ".join(failure.problem for failure in failures.values()))
+            self._state.own_problem = problem
+            await trio.sleep(VERIFICATION_PAUSE)
+        self._state.own_problem = ""
+        self._may_dial.set()
+
     async def _keep_dialling(self, peer: MemberId) -> None:
         """Keep a link to `peer` for as long as it is a member."""
         attempts = self._state.dialled[peer]
+        await self._may_dial.wait()
         while (address := self._addresses().get(peer)) is not None:
             if peer in self._state.established:
                 attempts.problems.clear()
@@ -394,7 +423,7 @@ class Links:
 
     async def _dial_once(self, member: MemberId, target: Address, timeout: float) -> float:
         """Make a link to `member` at an IP address, which has `timeout` seconds to accept the connection. Return when
-        the link is lost, with the number of seconds that it lasted."""
+        the link is lost, with the number of seconds that it lasted. A dial to this member itself makes no link."""
         try:
             with trio.fail_after(timeout):
                 stream = await trio.open_tcp_stream(*target)
@@ -404,6 +433,10 @@ class Links:
             me = self._handshake_state()
             with trio.fail_after(HANDSHAKE_SECONDS):
                 peer = await meet_acceptor(stream, me, self._credentials(), member)
+                if member == self._me:
+                    if not me.is_own_hello(peer.hello):
+                        raise LinkRefused(f"another server runs there, as member {peer.hello.sender}")
+                    return 0.0
                 await self._receive_acceptance(peer)
                 await self._send_verdict(peer, lambda hello: check_acceptor(hello, me, member))
             if peer.hello.sender < self._me and peer.hello.sender in self._state.established:

@@ -85,29 +85,35 @@ def test_added_member_may_start_later() -> None:
     assert parts(world) == ([1, 2, 3, 4], [])
 
 
-def test_cluster_of_one_grows_to_three() -> None:
+@pytest.mark.parametrize(("is_learner", "leaving"), [(False, ()), (True, ()), (False, (1,))])
+def test_single_server_gets_no_other_member(is_learner: bool, leaving: tuple[int, ...]) -> None:
     world = World(1)
-    client = operator(world)
-    client.ask(OpCode.CREATE, CreateRequest("/a", b"x", OPEN_ACL_UNSAFE, CreateMode.PERSISTENT))
-    for member in (2, 3):
-        world.join(member)
-        assert change(client, (member, address_of(member))) == ""
-        world.pass_time(SECONDS)
-    world.cut_off.add(MemberId(1))
+    world.join(2)
+
+    refusal = change(operator(world), (2, address_of(2), is_learner), leaving=leaving)
     world.pass_time(SECONDS)
-    other = world.client(2)
-    other.connect()
-    assert other.call(OpCode.GET_DATA, GetDataRequest("/a", False), GetDataResponse).data == b"x"
+
+    assert "a single server gets no other members" in refusal
+    assert parts(world) == ([1], [])
+
+
+def test_single_server_may_change_its_address() -> None:
+    assert change(operator(World(1)), (1, "moved:9")) == ""
+
+
+@pytest.mark.parametrize(("joining", "leaving"), [([], (2,)), ([(2, "", True)], ()), ([(3, "host3:2281")], (1, 2))])
+def test_cluster_keeps_two_voters(joining: list[tuple[int, str]], leaving: tuple[int, ...]) -> None:
+    assert "a cluster keeps at least two voters" in change(operator(World(2)), *joining, leaving=leaving)
 
 
 def test_several_members_are_added_at_once() -> None:
-    world = World(1)
+    world = World(2)
     client = operator(world)
-    for member in (2, 3):
+    for member in (3, 4):
         world.join(member)
-    change(client, (2, address_of(2)), (3, address_of(3)))
+    change(client, (3, address_of(3)), (4, address_of(4)))
     world.pass_time(SECONDS)
-    assert parts(world) == ([1, 2, 3], [])
+    assert parts(world) == ([1, 2, 3, 4], [])
 
 
 def test_learner_serves_clients_but_never_votes() -> None:
@@ -277,14 +283,15 @@ def test_member_that_is_told_of_its_removal_serves_only_its_status() -> None:
 
 
 def test_leader_that_removes_itself_disconnects_its_clients() -> None:
-    world = World(1)
-    client = operator(world)
-    world.join(2)
+    world = World(2)
+    client = operator(world, world.leader.member)
+    world.join(3)
+    world.join(4)
 
-    change(client, (2, address_of(2)), leaving=(1,))
+    change(client, (3, address_of(3)), (4, address_of(4)), leaving=(1, 2))
     world.pass_time(1.0)
 
-    assert parts(world, 2) == ([2], [])
+    assert parts(world, 3) == ([3, 4], [])
     assert client.is_closed
 
 

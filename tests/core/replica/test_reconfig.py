@@ -69,7 +69,7 @@ def test_reconfig_checks_the_version_before_the_rights() -> None:
 
 def test_reconfig_may_follow_the_super_password_directly() -> None:
     """ZooKeeper's Java client sends its next request without waiting for the answer to `auth`."""
-    world = World(super_digest="super:D/InIHSb7yEEbrWz8b9l71RjZJU=")
+    world = World(2, super_digest="super:D/InIHSb7yEEbrWz8b9l71RjZJU=")
     client = world.client()
     client.connect()
     client.request(OpCode.AUTH, AuthPacket(0, "digest", b"super:test"), -4)
@@ -174,12 +174,19 @@ def test_version_stays_when_an_added_server_starts() -> None:
 
 
 def test_reconfig_fails_if_the_new_voters_need_a_server_that_never_starts() -> None:
-    world = World(1)
+    world = World(2)
     client = operator(world)
-    client.request(OpCode.RECONFIG, ReconfigRequest("server.4=nowhere:1:2", "", "", -1))
+    client.request(OpCode.RECONFIG, ReconfigRequest("server.4=nowhere:1:2", "2", "", -1))
     world.pass_time(MEMBER_CHANGE_TIMEOUT + 0.4)
     assert client.take()[2] == Code.NEW_CONFIG_NO_QUORUM
-    assert parts(world) == ([1], [])
+    assert parts(world) == ([1, 2], [])
+
+
+@pytest.mark.parametrize(
+    ("size", "joining", "leaving"), [(1, "server.4=a:1:2", ""), (1, "server.4=a:1:2:observer", ""), (2, "", "2")]
+)
+def test_reconfig_neither_begins_nor_ends_with_one_voter(size: int, joining: str, leaving: str) -> None:
+    assert reconfig(operator(World(size)), joining, leaving)[0] == Code.BAD_ARGUMENTS
 
 
 def test_reconfig_does_not_remove_a_voter_that_the_quorum_needs() -> None:

@@ -1,26 +1,22 @@
-"""A member that was imported, restored or recovered starts with `coord serve --data DIRECTORY` alone."""
+"""The settings must fit the data directory."""
 
-from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
+import trio
 
 from coord.backup.bootstrap import NewMember, bootstrap_member
 from coord.backup.zookeeper_import.conversion import convert
 from coord.cli.servers.serve import settings_of
-from coord.core.raft.membership import encode_configuration
-from coord.core.raft.ready import NO_TOKEN, Persist
-from coord.core.raft.types import EntryBatch, Index, LogId, MemberId
-from coord.server.configuration.settings import ConfigError
-from coord.server.configuration.stored import stored_peer_address
+from coord.core.raft.types import LogId, MemberId
+from coord.server.configuration.settings import ConfigError, Settings
+from coord.server.configuration.stored import check_stored_members
+from coord.server.server import serve
 from coord.server.storage.files import RealFiles
-from coord.server.storage.store import Store
-from coord.testing.local.ports import LOOPBACK, free_ports
+from coord.testing.local.ports import LOOPBACK
 from coord_protocol.address import Address
 from tests.backup.building import BOOTSTRAP_MS
-from tests.backup.zookeeper_import.keeper import client_of
 from tests.backup.zookeeper_import.old_trees import FINGERPRINT, tree_with
-from tests.cli.commands import Shell
 
 MEMBER = MemberId(2)
 
@@ -34,11 +30,6 @@ def bootstrapped(directory: Path, new: NewMember) -> LogId:
     return bootstrap_member(*convert(tree_with({}), 9, FINGERPRINT), new, RealFiles(str(directory))).log_id
 
 
-def address_in(directory: Path) -> Address | None:
-    with closing(Store.open(RealFiles(str(directory)), MEMBER)) as store:
-        return stored_peer_address(store, MEMBER)
-
-
 def test_id_comes_from_the_directory_unless_it_is_given(tmp_path: Path) -> None:
     bootstrapped(tmp_path, member_of({2: ""}))
 
@@ -46,41 +37,42 @@ def test_id_comes_from_the_directory_unless_it_is_given(tmp_path: Path) -> None:
     assert settings_of(None, {"data": str(tmp_path), "id": 1}).id == 1, "the server then refuses the directory"
 
 
-def test_single_server_opens_no_peer_port(tmp_path: Path) -> None:
-    bootstrapped(tmp_path, member_of({2: "b:2281"}))
-
-    assert address_in(tmp_path) is None
+LISTED = {1: Address("a", 2281), 2: Address("b", 2281)}
 
 
-def test_peer_address_comes_from_the_newest_configuration(tmp_path: Path) -> None:
-    end = bootstrapped(tmp_path, member_of({1: "a:2281", 2: "b:2281"}))
-    assert address_in(tmp_path) == Address("b", 2281)
-    moved = encode_configuration(member_of({1: "a:2281", 2: "c:2281"}).configuration)
-
-    with closing(Store.open(RealFiles(str(tmp_path)), MEMBER)) as store:
-        batch = EntryBatch(Index(end.index + 1), 1, end.term, moved, is_configuration=True)
-        store.write([Persist(NO_TOKEN, None, None, [batch])])
-
-    assert address_in(tmp_path) == Address("c", 2281)
+@pytest.mark.parametrize(
+    "settings", [Settings(id=2), Settings(id=2, peer=LISTED[2]), Settings(id=2, members={2: LISTED[2]})]
+)
+def test_member_refuses_the_settings_of_a_single_server(settings: Settings) -> None:
+    with pytest.raises(ConfigError, match="give --members 1=a:2281,2=b:2281"):
+        check_stored_members(settings, member_of({1: "a:2281", 2: "b:2281"}).configuration)
 
 
-def test_member_without_a_stored_address_is_asked_for_it(tmp_path: Path) -> None:
-    bootstrapped(tmp_path, member_of({1: "a:2281", 2: ""}))
+@pytest.mark.parametrize("settings", [Settings(id=2, members=LISTED), Settings(id=2, peer=LISTED[2], join=LISTED[1])])
+@pytest.mark.parametrize("address", ["", "b:2281"])
+def test_single_server_refuses_the_settings_of_a_member(settings: Settings, address: str) -> None:
+    with pytest.raises(ConfigError, match="has the data of a single server"):
+        check_stored_members(settings, member_of({2: address}).configuration)
 
-    with pytest.raises(ConfigError, match="give it with --peer"):
-        address_in(tmp_path)
+
+async def test_restored_member_does_not_serve_without_its_list(tmp_path: Path) -> None:
+    bootstrapped(tmp_path, member_of({1: "a:2281", 2: "b:2281"}))
+
+    with pytest.raises(ConfigError, match="belongs to a member of a cluster"):
+        await serve(Settings(id=2, data=tmp_path, client=Address(LOOPBACK, 0)), lambda address: trio.sleep(0))
 
 
-@pytest.mark.e2e
-@pytest.mark.ci
-def test_members_meet_at_their_stored_addresses(tmp_path: Path) -> None:
-    one, two, *clients = (f"{LOOPBACK}:{port}" for port in free_ports(4))
-    with ExitStack() as servers:
-        for member, address in enumerate(clients, 1):
-            data = tmp_path / str(member)
-            bootstrapped(data, member_of({1: one, 2: two}, member))
-            server = servers.enter_context(Shell(address).start("serve", "--data", str(data), "--client", address))
-            servers.callback(server.kill)
-
-        with client_of(clients[1]) as client:
-            assert client.create("/written") == "/written"
+@pytest.mark.parametrize(
+    ("peer", "members", "address"),
+    [
+        (None, LISTED, "b:2281"),
+        (Address("0.0.0.0", 2281), LISTED, "b:2281"),
+        (Address("0.0.0.0", 9), LISTED, "b:9"),
+        (Address("clone", 2281), LISTED, "clone:2281"),
+        (Address("0.0.0.0", 2281), {}, "0.0.0.0:2281"),
+    ],
+)
+def test_list_of_members_does_not_hide_another_listening_address(
+    peer: Address | None, members: dict[int, Address], address: str
+) -> None:
+    assert Settings(id=2, peer=peer, members=members).listening_address == address

@@ -41,6 +41,7 @@ def handshake_state(
         cluster,
         known,
         lambda other: KnownData(directories.get(other, 0), 0),
+        "",
         incarnation_before=2,
         versions=versions,
     )

@@ -154,6 +154,7 @@ class Member:
             self.cluster,
             self.membership,
             lambda one: KnownData(self.directories.get(one, 0), 0),
+            self.address,
         )
 
     def _count_loss(self, report: DataLost | Removed) -> None:

@@ -21,9 +21,7 @@ from coord.server.peers.handshake import (
     LinkRefused,
     LocalDataLost,
     PeerDataLost,
-    SecondCluster,
     Versions,
-    check_dialler,
     encode_verdict,
     sender_of,
     verdict_steps,
@@ -350,19 +348,9 @@ def test_proxy_can_read_sender_of_hello(sender: int, cut: int) -> None:
     assert sender_of(encoded[:cut]) in (None, sender)
 
 
-@pytest.mark.parametrize(
-    ("cluster", "index", "must_stop"),
-    [(0, 0, True), (8, 4, True), (0, 4, False), (7, 4, False), (8, 1000, False)],
-    ids=["founding", "founded", "joining", "lagging", "recovered"],
-)
-def test_single_server_stops_if_another_cluster_has_it_as_a_member(cluster: int, index: int, must_stop: bool) -> None:
-    hello = handshake_state(TWO, 7, membership(20)).hello_to(ONE)
+@pytest.mark.parametrize(("cluster", "index"), [(0, 0), (8, 4)], ids=["founding", "founded"])
+@pytest.mark.parametrize("other", [membership(20), UNKNOWN_MEMBERSHIP], ids=["member", "joining"])
+def test_single_server_links_to_no_other_server(cluster: int, index: int, other: Membership) -> None:
     single = handshake_state(ONE, cluster, membership(index, Configuration((ONE,))))
-    refusal = None
 
-    try:
-        check_dialler(hello, single)
-    except LinkRefused as error:
-        refusal = error
-
-    assert isinstance(refusal, SecondCluster) == must_stop
+    assert_refused(single, handshake_state(TWO, 0, other), "member 1 is a single server")

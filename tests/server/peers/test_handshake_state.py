@@ -19,7 +19,7 @@ def test_restarted_member_knows_the_latest_starts_from_its_log() -> None:
     world.pass_time(1.0, step=0.05)
     before = world.replicas[MemberId(3)]
     store = cast("Store", SimpleNamespace(incarnation=9, directory_id=3, cluster_id=1, incarnation_before=3))
-    known = handshake_state_of(before, store, StoredIncarnations([])).known_of(MemberId(2)).incarnation
+    known = handshake_state_of(before, store, StoredIncarnations([]), "").known_of(MemberId(2)).incarnation
     assert known > 0
 
     stored = Stored(HardState(before.raft.term, before.raft.voted_for), list(before.raft.log.batches))
@@ -27,4 +27,4 @@ def test_restarted_member_knows_the_latest_starts_from_its_log() -> None:
     after = build_server(before.config, stored, world.now, Environment(lambda: 0.5, bytes)).replica
 
     assert after.machine.applied_index == 0
-    assert handshake_state_of(after, store, starts).known_of(MemberId(2)).incarnation == known
+    assert handshake_state_of(after, store, starts, "").known_of(MemberId(2)).incarnation == known

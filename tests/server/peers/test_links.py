@@ -255,16 +255,16 @@ async def test_link_stays_if_other_side_has_newer_configuration(monkeypatch: pyt
     """Member 2 has a newer configuration with both members. Member 1 must not close the link because of its older
     one."""
     monkeypatch.setattr(links, "CLOSE_DELAY_SECONDS", 0.1)
-    async with member(ONE) as one, member(TWO) as two, running(one) as nursery:
+    async with member(ONE) as one, member(TWO) as two, running(one, three="") as nursery:
         two.learn(9, configuration(one, two))
         nursery.start_soon(two.run)
         await one.next_link()
 
-        one.learn(8, configuration(one))
+        one.learn(8, configuration(one, three=""))
         await trio.sleep(0.3)
         assert one.standing == [TWO]
 
-        one.learn(10, configuration(one))
+        one.learn(10, configuration(one, three=""))
         await until(lambda: one.standing == [])
 
 
@@ -295,6 +295,50 @@ async def test_other_side_dials_if_address_is_wrong(
 
         assert (await one.next_link()).member == TWO
         assert await is_steady(one, two)
+
+
+async def test_clone_dials_no_member(journal: Journal) -> None:
+    """The clone has the original's configuration, and another address. It finds first the original at its stored
+    address, and then no server."""
+    async with member(ONE) as clone, member(TWO) as two, trio.open_nursery() as nursery:
+        clone.incarnation += 1
+        async with member(ONE) as original, running(original):
+            for each in (clone, two):
+                each.learn(3, configuration(original, two))
+            nursery.start_soon(clone.run)
+            await journal.wait_for("WARNING member 1 dials no member", "another server runs there")
+        nursery.start_soon(two.run)
+        await trio.sleep(links.VERIFICATION_PAUSE + 0.2)
+
+        assert two.links == []
+        assert "coord recovery rebuild" in clone.problem_with(TWO)
+        nursery.cancel_scope.cancel()
+
+
+async def test_member_dials_if_its_stored_address_is_another_name_of_it(journal: Journal) -> None:
+    """Member 2 knows no address of member 1, so only member 1 can make the link."""
+    async with member(ONE) as one, member(TWO) as two, running(two, one="") as nursery:
+        one.learn(3, configuration(two, one=one.address.replace(HOST, "localhost")))
+        nursery.start_soon(one.run)
+
+        assert (await one.next_link()).member == TWO
+        assert not journal.matching("WARNING refused")
+
+
+async def test_member_that_has_moved_dials_when_it_learns_its_new_address(journal: Journal) -> None:
+    """The operator has told the cluster while member 1 was down. Only member 2 knows the new address."""
+    async with member(ONE) as one, member(TWO) as two, member(THREE) as three, running() as nursery:
+        for each in (one, three):
+            each.learn(3, configuration(two, three, one=f"{HOST}:1"))
+        two.learn(4, configuration(one, two, three))
+        for each in (one, two, three):
+            nursery.start_soon(each.run)
+        await journal.wait_for("WARNING member 1 dials no member", "coord member move 1")
+        assert (await one.next_link()).member == TWO
+
+        one.learn(4, configuration(one, two, three))
+
+        assert (await one.next_link()).member == THREE
 
 
 # Simultaneous dials
@@ -405,7 +449,7 @@ async def test_removed_member_logs_remedy_and_dials_rarely(journal: Journal) -> 
     async with member(ONE) as one, member(TWO) as two, running(one, two):
         await one.next_link()
         two.learn(7, configuration(one, two))
-        one.learn(8, configuration(one))
+        one.learn(8, configuration(one, three=""))
         await until(lambda: two.standing == [])
 
         await journal.wait_for(

@@ -13,6 +13,7 @@ from coord.core.raft.types import Index
 from coord.core.replica.command_sender import CommandSender
 from coord.core.replica.leadership.membership_changes import MembershipChanges
 from coord.core.state.members import Members
+from coord.server.peers.handshake import HandshakeState
 from tests.sim import scenarios
 from tests.sim.bugs.registry import bug
 from tests.sim.bugs.snapshots import forget_when_adopting
@@ -153,3 +154,28 @@ def configuration_is_deleted_with_the_log(patch: pytest.MonkeyPatch) -> None:
         self.memberships = [first]
 
     patch.setattr(Log, "compact", compact_all)
+
+
+# -- stray copies
+
+
+def _let_single_server_grow(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr("coord.core.state.members._find_only_voter", lambda present, voters, learners: "")
+
+
+@bug(scenarios.FIRST_SERVER_IS_REINSTALLED, "Election Safety")
+def single_server_grows_and_is_reinstalled(patch: pytest.MonkeyPatch) -> None:
+    """Its old command founds a second cluster."""
+    _let_single_server_grow(patch)
+
+
+@bug(scenarios.FIRST_SERVER_IS_PUT_BACK, "Election Safety")
+def single_server_grows_and_is_put_back(patch: pytest.MonkeyPatch) -> None:
+    """The copy from the time before it grew needs no other vote, and leads beside the cluster."""
+    _let_single_server_grow(patch)
+
+
+@bug(scenarios.CLONE, "a clone gets no link")
+def clone_dials_the_stored_addresses(patch: pytest.MonkeyPatch) -> None:
+    """It takes the place of the original member."""
+    patch.setattr(HandshakeState, "address_to_verify", "")

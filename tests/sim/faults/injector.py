@@ -10,6 +10,7 @@ from coord.core.replica.inputs import TransferLeadership
 from coord.testing.sim.servers.process import Process
 from coord.testing.sim.servers.server import Server
 from tests.sim.cluster import Backup, CheckedCluster
+from tests.sim.faults.clones import start_clone
 from tests.sim.faults.damage import corrupt, damage_log, lose_writes
 from tests.sim.faults.kinds import (
     LEADER,
@@ -43,6 +44,7 @@ from tests.sim.faults.kinds import (
 )
 from tests.sim.faults.moves import (
     Add,
+    Clone,
     DamageLog,
     Mistype,
     Outage,
@@ -119,23 +121,18 @@ class FaultInjector:
             self._trace.mark("several members wiped")
         for member in members:
             server = self._servers[member]
-            # A server that bootstrapped the cluster alone would bootstrap another one: its operator must let it join.
-            has_grown = server.initial_members == (member,) != self._cluster.configuration.members
-            self._cluster.change_disk(server, () if has_grown else server.initial_members, is_lost=True)
+            self._cluster.change_disk(server, server.initial_members, is_lost=True)
             self._trace.mark("member wiped")
             self._timeline.after(fault.lasts, server.start)
 
     def _copy_disk(self, fault: PutBack) -> None:
         server = self._server(fault.member)
-        was_alone = self._cluster.configuration.voters == (server.member,)
         backup = self._cluster.back_up(server)
         self._timeline.after(fault.lasts, server.start)
-        self._timeline.after(fault.lasts + fault.age, self._put_back, server, backup, fault.lasts, was_alone)
+        self._timeline.after(fault.lasts + fault.age, self._put_back, server, backup, fault.lasts)
 
-    def _put_back(self, server: Server, backup: Backup, lasts: float, was_alone: bool) -> None:
-        # The copy of an only voter needs no other vote, and would lead beside the cluster. The guide on recovery warns.
-        has_grown = was_alone and self._cluster.configuration.members != (server.member,)
-        if self.is_healed or has_grown or not self._cluster.may_lose(server.member):
+    def _put_back(self, server: Server, backup: Backup, lasts: float) -> None:
+        if self.is_healed or not self._cluster.may_lose(server.member):
             return
         self._cluster.change_disk(server, server.initial_members, is_lost=True, backup=backup)
         self._trace.mark("old copy put back")
@@ -278,6 +275,8 @@ class FaultInjector:
                 self._lose_disk(fault)
             case PutBack():
                 self._copy_disk(fault)
+            case Clone():
+                start_clone(self._cluster, self._server(fault.member), fault.lasts)
             case DamageLog():
                 self._damage_log(fault)
             case LoseWrites():

@@ -72,7 +72,7 @@ class Return:
 
 @dataclass(frozen=True, slots=True)
 class Wipe:
-    """A member loses its disk and restarts with an empty one, as if nothing had happened.
+    """A member loses its disk and restarts with an empty one and its old command, as after a reinstallation.
 
     The other members tell it, and it restores its data from them.
     """
@@ -98,6 +98,15 @@ class PutBack:
 
 
 @dataclass(frozen=True, slots=True)
+class Clone:
+    """A snapshot of a member's volume is started elsewhere, with other addresses."""
+
+    at: float
+    member: int
+    lasts: float
+
+
+@dataclass(frozen=True, slots=True)
 class DamageLog:
     """A stopped member finds a part of its log damaged."""
 
@@ -117,4 +126,4 @@ class Outage:
 Order: TypeAlias = Add | Mistype | SwapPart | Remove | Replace | ReplaceAll | Return
 """Moves that the simulated operator executes."""
 
-Move: TypeAlias = Order | Outage | Wipe | PutBack | DamageLog
+Move: TypeAlias = Order | Outage | Wipe | PutBack | Clone | DamageLog

@@ -6,6 +6,7 @@ from random import Random
 from tests.sim.faults.kinds import LEADER
 from tests.sim.faults.moves import (
     Add,
+    Clone,
     DamageLog,
     Mistype,
     Move,
@@ -43,6 +44,7 @@ MAKERS: dict[str, Callable[[Random, float], Move]] = {
     "return": lambda rng, at: Return(at, rng.random() < 0.6),
     "wipe": _wipe,
     "put back": lambda rng, at: PutBack(at, _member(rng), rng.uniform(0.1, 1.0), rng.uniform(0.5, 4.0)),
+    "clone": lambda rng, at: Clone(at, _member(rng), rng.uniform(0.5, 4.0)),
     "damage log": lambda rng, at: DamageLog(at, _member(rng), rng.uniform(0.1, 1.5)),
     "outage": lambda rng, at: Outage(at, rng.uniform(2.0, 6.0)),
 }

@@ -28,7 +28,7 @@ class Recorder:
 
     def __init__(self, member: MemberId, membership: Membership = INITIAL_MEMBERS, directory: int = 0) -> None:
         self.handshake_state = HandshakeState(
-            member, 1, directory or 100 + member, 0, membership, lambda member: KnownData(0, 0)
+            member, 1, directory or 100 + member, 0, membership, lambda member: KnownData(0, 0), ""
         )
         self.frames: list[bytes] = []
         self.hints: list[tuple[str, int]] = []
@@ -243,7 +243,7 @@ def test_new_member_is_linked_when_members_learn_of_it(profile: NetworkProfile) 
 
 def replace_membership(network: Network, member: MemberId, now: Membership) -> HandshakeState:
     old = network.members[member].handshake_state
-    return HandshakeState(member, old.incarnation, old.directory, old.cluster, now, old.known_of)
+    return HandshakeState(member, old.incarnation, old.directory, old.cluster, now, old.known_of, old.address)
 
 
 def test_links_to_removed_members_end_after_a_delay() -> None:

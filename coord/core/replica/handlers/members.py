@@ -72,7 +72,7 @@ class MemberRequests(Subsystem):
         if target == raft.member:
             raise RequestRefused(Code.CHANGE_REFUSED, f"member {target} is already the leader")
         if not others:
-            raise RequestRefused(Code.CHANGE_REFUSED, f"member {raft.member} is the only voter; add another member")
+            raise RequestRefused(Code.CHANGE_REFUSED, f"member {raft.member} is a single server")
         if target and target not in others:
             listed = ", ".join(map(str, others))
             raise RequestRefused(

@@ -242,7 +242,7 @@ def _client(entries: Entries, own: _Server | None, given: Mapping[str, Any]) -> 
 
 
 def _members(entries: Entries, servers: Mapping[int, _Server], member: int) -> dict[str, Any]:
-    """Return the settings for a cluster. A single server has none, unless it expects `reconfig` to add members."""
+    """Return the settings for a cluster. A single server has none, unless it answers `reconfig` with its own line."""
     if len(servers) < 2 and not (servers and _is_on(entries, "reconfigEnabled")):
         return {}
     members = {}

@@ -14,14 +14,14 @@ from coord.server.peers.handshake import (
 )
 
 
-def _would_dial(one: HandshakeState, other: HandshakeState) -> bool:
+def would_dial(one: HandshakeState, other: HandshakeState) -> bool:
     """Return whether `one` would dial `other`.
 
     `one` dials if its configuration contains both members. It also dials if it has no configuration yet: it then wants
-    to join, and was given an address.
+    to join, and was given an address. A simulated machine has only one address, so it fails to verify any other.
     """
     members = one.membership.configuration.members
-    return not members or (one.member in members and other.member in members)
+    return not members or (one.member in members and other.member in members and not one.address_to_verify)
 
 
 def can_link(
@@ -32,7 +32,7 @@ def can_link(
     `report` is called for each member that is refused because it has lost data, or was removed.
     """
     for dialler, acceptor in ((one, other), (other, one)):
-        if _would_dial(dialler, acceptor):
+        if would_dial(dialler, acceptor):
             checked = dialler.member
             try:
                 check_dialler(dialler.hello_to(acceptor.member), acceptor)

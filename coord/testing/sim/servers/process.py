@@ -188,7 +188,8 @@ class Process:
 
     @property
     def handshake_state(self) -> HandshakeState:
-        return handshake_state_of(self.replica, self.disk.store, self._stored_incarnations)
+        address = self.replica.config.peer_address
+        return handshake_state_of(self.replica, self.disk.store, self._stored_incarnations, address)
 
     def on_linked(self, member: MemberId) -> None:
         if self._observer is not None:
