@@ -153,7 +153,7 @@ class RelayedAppend(WireStruct, frozen=True, tag=78):
 
 
 class FetchHistory(WireStruct, frozen=True, tag=79):
-    """Asks for the file of the history that precedes a position (`coord.core.replica.archive`)."""
+    """Asks for the file of the history that precedes a position (`coord.core.replica.backfill`)."""
 
     zxid: Number
     skip: Number

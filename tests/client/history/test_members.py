@@ -9,7 +9,8 @@ import trio
 
 import coord
 from coord.core.raft.types import MemberId
-from coord.core.replica.archive import MAX_COPY_WAIT, Archive
+from coord.core.replica.archive import Archive
+from coord.core.replica.backfill import MAX_COPY_WAIT
 from coord.testing.sim.simulated import SimulatedWorld
 from coord_client import Client, HistoryCompacted
 

@@ -8,7 +8,7 @@ from lz4.block import decompress
 from msgspec.structs import replace
 
 from coord.core.raft.types import MemberId
-from coord.core.replica import archive, cluster_time
+from coord.core.replica import archive, backfill, cluster_time
 from coord.core.replica.disk_requests import HistoryRead, ReadHistory, WriteHistory
 from coord.core.replica.events import HistoryShortened, PeerRefused
 from coord.core.replica.inputs import FromPeer
@@ -433,7 +433,7 @@ def test_query_reports_a_gap_if_the_member_with_the_files_is_silent() -> None:
     began = world.now
 
     assert user.past("/a").has_gap
-    assert world.now - began == pytest.approx(archive.MAX_COPY_WAIT, abs=archive.FETCH_TIMEOUT + 0.2)
+    assert world.now - began == pytest.approx(backfill.MAX_COPY_WAIT, abs=backfill.FETCH_TIMEOUT + 0.2)
 
 
 @pytest.mark.parametrize("part", ["head", "body"])
