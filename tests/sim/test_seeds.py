@@ -79,4 +79,5 @@ def test_seeds_reach_all_rare_situations() -> None:
         "append passed on", "dirty read", "chain read without a lease", "read lease expired",
         "read lease refused for lag", "outcome recalled", "write sent again", "served during lasting faults",
         "clone started",
+        "long frame on a slow link",
     }  # fmt: skip

@@ -71,6 +71,7 @@ class Follower:
     """State of a member while it follows one leader, or waits for one, in one term."""
 
     __slots__ = (
+        "_last_reply",
         "_offer",
         "_offer_match",
         "contact",
@@ -112,6 +113,7 @@ class Follower:
         self.rejected: AppendRejected | None = None
         """Rejection to send at the end of this turn; None if no Append was rejected. Only the newest rejection is
         sent."""
+        self._last_reply: AppendReply | AppendRejected | None = None
         self._offer: Offer | None = None
         self._offer_match = BEFORE_FIRST
         """match_index when the offer arrived."""
@@ -129,6 +131,12 @@ class Follower:
         """Restart the election timer after a message of the leader."""
         self.contact = now
         self.deadline = now + self.silence
+
+    def on_leader_sending(self, raft: "Raft", leader: MemberId, now: float) -> None:
+        """Wait for the leader's long message, and repeat the last reply so that the leader keeps its quorum."""
+        self.deadline = now + self.silence
+        if self._last_reply is not None:
+            raft.send(leader, self._last_reply)
 
     def on_append(self, raft: "Raft", message: Append, now: float) -> None:
         """Append the entries if our log contains the entry before them, and update the commit index (Raft paper,
@@ -266,9 +274,11 @@ class Follower:
         if match_index > self.replied_match or self.round > self.replied_round:
             self.replied_match = match_index
             self.replied_round = self.round
-            raft.send(leader, AppendReply(raft.term, self.round, match_index))
+            self._last_reply = AppendReply(raft.term, self.round, match_index)
+            raft.send(leader, self._last_reply)
         if self.rejected is not None:
             if self.rejected.prev_index > self.match_index:  # otherwise a later Append brought the missing entry
+                self._last_reply = self.rejected
                 raft.send(leader, self.rejected)
             self.rejected = None
         if self.reads.waiting:

@@ -84,6 +84,10 @@ _acked_round = attrgetter("acked_round")
 _contact = attrgetter("contact")
 
 
+def _active_at(peer: Progress) -> float:
+    return max(peer.contact, peer.sending_at)
+
+
 class Transfer:
     """Leadership transfer in progress (Ongaro's thesis, section 3.10)."""
 
@@ -386,7 +390,7 @@ class Leader:
         """Step down if no majority answered within the election timeout (check-quorum; Ongaro's thesis, section 6.2).
         Otherwise start a heartbeat: a round that every peer must answer."""
         timeout = raft.config.election_timeout
-        if now - self.heard_at(now) >= timeout:
+        if any(now - majority.agrees_on(now, _active_at) >= timeout for majority in self._majorities):
             raft.emit(QuorumLost(raft.term))
             raft.become_follower(raft.term, None, now)
             return

@@ -14,6 +14,7 @@ not remember which snapshot it offered, so it never waits for a particular snaps
 
 from collections import deque
 from dataclasses import dataclass, field
+from math import inf
 
 from coord.core.raft.config import Config
 from coord.core.raft.recovery import PeerRecovery
@@ -36,6 +37,9 @@ class Progress:
     since: Round
     """Round in which the member became a peer, or in which its progress was reset after a loss of data. Answers to
     older rounds are ignored."""
+
+    sending_at: float = -inf
+    """Latest time at which a long message of the peer was arriving. The peer's answers wait behind that message."""
 
     is_probing: bool = False
     """Whether only probes or snapshot offers may be sent."""

@@ -331,6 +331,18 @@ class Raft:
         """Report a new connection to a peer."""
         self.role.on_peer_up(self, member, now)
 
+    def peer_sending(self, member: MemberId, since: float, now: float) -> None:
+        """Report that a long message of a peer is still arriving, and has begun to arrive at `since`.
+
+        On a slow link, one message can take longer than an election timeout. If the peer was heard before that message,
+        it does not count as silent meanwhile. This only postpones timeouts: it confirms no leadership.
+        """
+        role, heard_after = self.role, since - self.config.election_timeout
+        if isinstance(role, Follower) and member == self.leader and role.contact > heard_after:
+            role.on_leader_sending(self, member, now)
+        elif isinstance(role, Leader) and member in role.progress and role.progress[member].contact > heard_after:
+            role.progress[member].sending_at = now
+
     def transfer_leadership(self, now: float, to: MemberId | None = None) -> None:
         """Transfer the leadership to `to`, another voter, or to the best successor (Ongaro's thesis, section 3.10).
 

@@ -23,7 +23,7 @@ from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import HistoryFile, HistoryRead, HistoryWritten, ReadHistory, WriteHistory
 from coord.core.replica.events import HistoryShortened
 from coord.core.replica.inputs import DiskSpaceChanged
-from coord.core.replica.messages import FetchHistory, HistoryCopy
+from coord.core.replica.messages import FetchHistory, HistoryPart
 from coord.core.replica.subsystem import Subsystem
 from coord.core.state.history.change_history import MAX_ATTEMPTS, FileRead
 from coord.core.state.history.changes import Segment
@@ -122,7 +122,7 @@ class Archive(Subsystem):
             HistoryRead: self._on_read,
             DiskSpaceChanged: self._on_disk_space_changed,
         }
-        self.message_handlers = {FetchHistory: self._backfill.on_fetch, HistoryCopy: self._backfill.on_copy}
+        self.message_handlers = {FetchHistory: self._backfill.on_fetch, HistoryPart: self._backfill.on_part}
 
     @property
     def is_idle(self) -> bool:  # type: ignore[override]  # the replica only reads it
@@ -160,6 +160,7 @@ class Archive(Subsystem):
             # The exact size would show whether a client's write was compressed together with an equal secret (CRIME).
             bytes=sum(head.size for head in history.files) // unit * unit,
             max_bytes=self._settings.max_bytes,
+            copy=self._backfill.state,
         )
         return replace(status, history=reach)
 

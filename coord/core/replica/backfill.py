@@ -1,26 +1,37 @@
 """Copies the older history from other members (`coord.core.replica.archive`).
 
 A member that has received a snapshot, or has found a damaged file, lacks the older history. It copies the missing files
-from the other members, the newest file first. So replacing the members one by one loses no history.
+from the other members, the newest file first. `coord member` waits for this copy, so that replacing the members one by
+one loses no history.
+
+A file travels in parts (`coord.core.replica.pacing`). The sender keeps no state, and its file may change between two
+parts. So the last part has a checksum of the whole file, and the receiver begins again if that checksum differs.
 """
 
+from collections import defaultdict
 from functools import partial
 from math import inf
 from typing import Final
+from zlib import crc32
 
 from coord.core.raft import MalformedMessage, MemberId
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.disk_requests import HistoryFile
-from coord.core.replica.messages import MAX_COPIED_BYTES, FetchHistory, HistoryCopy
+from coord.core.replica.messages import MAX_COPIED_BYTES, FetchHistory, HistoryPart
+from coord.core.replica.pacing import Pace
 from coord.core.state.history.change_history import FileRead
 from coord.core.state.history.changes import Position
 from coord.core.state.history.files import decode_body, decode_head, encode_head
+from coord_protocol.status import HistoryCopy
 
 FETCH_TIMEOUT: Final = 1.0
 """Seconds after which the next member is asked for a missing file."""
 
 MAX_COPY_WAIT: Final = 5.0
 """Seconds without a copied file after which clients are told of the gap. The members with the files may be down."""
+
+STALLED_AFTER: Final = 10.0
+"""Seconds without a part of a file after which the status shows the copy as stalled."""
 
 
 class Backfill:
@@ -32,32 +43,49 @@ class Backfill:
         self._ask_at = inf
         """Time of the next request; infinite if no older file is wanted."""
         self._ended_at: Position | None = None
-        """Start of the files when a limit was reached, or when no member had an older file."""
-        self._requests = 0
-        """Number of requests without a result, by which the next member is chosen."""
+        """Start of the files when a limit was reached, or when no member had an older file; None during a copy."""
+        self._sources: list[MemberId] = []
+        """The members in the order in which they are asked. A member that does not answer moves to the end."""
+        self._asked: MemberId | None = None
+        """The member that has not answered the latest request yet."""
         self._lacking: set[MemberId] = set()
         """Members that do not have the wanted file."""
+        self._parts: defaultdict[MemberId, bytearray] = defaultdict(bytearray)
+        """The received beginning of the wanted file, by sender. Each member has its own version of the file."""
+        self._pace = Pace(MAX_COPIED_BYTES // 4)  # on a fast link, a usual file takes one round trip
         self._file: HistoryFile | None = None
         """A received file that the disk has not got yet."""
         self._began_at = 0.0
         """Time since which the present file is wanted."""
+        self._moved_at = 0.0
+        """The later of `_began_at` and the arrival of the latest part."""
         self.begin()
+
+    @property
+    def state(self) -> HistoryCopy:
+        if self._ended_at is not None or not self._context.config.history.max_bytes:
+            return HistoryCopy.DONE
+        return HistoryCopy.RUNNING if self._context.clock.now < self._moved_at + STALLED_AFTER else HistoryCopy.STALLED
 
     def begin(self) -> None:
         """Ask for the file before the oldest file."""
         if self._context.config.history.max_bytes:
-            self._ask_at, self._history.has_work = -inf, True
+            self._ask_at, self._ended_at = -inf, None
             self._lacking.clear()
-            self._began_at, self._history.is_being_copied = self._context.clock.now, True
+            self._parts.clear()
+            self._began_at = self._moved_at = self._context.clock.now
+            self._history.has_work = self._history.is_being_copied = True
 
     def resume(self) -> None:
         """Begin again if the history has lost files since `end`, or if a received file was not written."""
-        if self._ask_at == inf and self._history.stored_from != self._ended_at:
+        may_be_writing = self._context.clock.now < self._moved_at + FETCH_TIMEOUT
+        if self._ask_at == inf and self._history.stored_from != self._ended_at and not may_be_writing:
             self.begin()
 
     def end(self) -> None:
         """Ask for no more files, because the history has reached a limit."""
         self._ask_at, self._file, self._ended_at = inf, None, self._history.stored_from
+        self._parts.clear()
         self._history.is_being_copied = False
 
     def tick(self, now: float) -> float:
@@ -65,25 +93,55 @@ class Backfill:
         if now >= self._began_at + MAX_COPY_WAIT:
             self._history.is_being_copied = False
         if now >= self._ask_at:
-            raft, before = self._context.raft, self._history.stored_from
-            members = [one for one in raft.configuration.members if one != raft.member and one not in self._lacking]
-            if members and before > Position(0):
-                self._context.outbox.send(members[self._requests % len(members)], FetchHistory(*before))
-                self._ask_at = now + FETCH_TIMEOUT
-                self._requests += 1
-            else:
+            before = self._history.stored_from
+            source = self._asked = self._next_source() if before > Position(0) else None
+            if source is None:
                 self.end()
+            else:
+                self._context.outbox.send(source, FetchHistory(*before, len(self._parts[source]), self._pace.ask(now)))
+                self._ask_at = now + FETCH_TIMEOUT
         return self._ask_at
+
+    def _next_source(self) -> MemberId | None:
+        """Return the member to ask; None if no member may have the wanted file."""
+        raft = self._context.raft
+        others = [member for member in raft.configuration.members if member != raft.member]
+        if set(others) != set(self._sources):
+            self._sources = sorted(others, key=lambda member: member == raft.leader)  # the leader's link has the log
+        self._sources.sort(key=lambda member: member == self._asked)
+        return next((member for member in self._sources if member not in self._lacking), None)
 
     def take_file(self) -> HistoryFile | None:
         file, self._file = self._file, None
         return file if file is not None and file.head.precedes(self._history.stored_from) else None
 
+    def on_part(self, sender: MemberId, part: HistoryPart) -> None:
+        """Handle a part of the wanted file, also a late part. Raises `MalformedMessage`."""
+        fetch, now = part.fetch, self._context.clock.now
+        is_wanted = self._ask_at < inf and Position(fetch.zxid, fetch.skip) == self._history.stored_from
+        if not is_wanted or fetch.offset != len(self._parts[sender]):
+            return
+        self._history.has_work = True
+        if sender == self._asked:
+            self._pace.on_answer(len(part.data), now)
+            self._asked, self._ask_at = None, -inf
+        if not part.size:
+            self._lacking.add(sender)
+            return
+        self._moved_at = now
+        self._parts[sender] += part.data
+        if len(self._parts[sender]) >= part.size:
+            content = bytes(self._parts.pop(sender))
+            if crc32(content) == part.checksum:
+                self._file, self._ask_at = _decode_file(content[: part.head_size], content[part.head_size :]), inf
+
+    # The sender
+
     def on_fetch(self, sender: MemberId, fetch: FetchHistory) -> None:
-        """Send the wanted file, or say that it is missing. If it does not exist yet, the sender asks again."""
+        """Send a part of a file, or say that the file is missing. If it does not exist yet, the sender asks again."""
         history, before = self._history, Position(fetch.zxid, fetch.skip)
         if before <= history.stored_from:
-            self._context.outbox.send(sender, HistoryCopy(fetch, b"", b""))
+            self._context.outbox.send(sender, HistoryPart(fetch))
         elif (head := next(history.files_before(before), None)) is None:
             machine = self._context.machine
             if before.zxid <= machine.applied_index:
@@ -95,26 +153,24 @@ class Backfill:
             self._send(sender, fetch, read)
 
     def _send(self, receiver: MemberId, fetch: FetchHistory, read: FileRead) -> None:
-        """Send a file, if the disk has read it."""
+        """Send a part of a file, if the disk has read the file."""
         if read.body is not None:
-            head = encode_head(read.head)
-            fits = len(head) + len(read.body) <= MAX_COPIED_BYTES
-            copy = HistoryCopy(fetch, head, read.body) if fits else HistoryCopy(fetch, b"", b"")
-            self._context.outbox.send(receiver, copy)
+            self._context.outbox.send(receiver, _part_of(encode_head(read.head), read.body, fetch))
 
-    def on_copy(self, sender: MemberId, copy: HistoryCopy) -> None:
-        before = Position(copy.fetch.zxid, copy.fetch.skip)
-        if self._ask_at == inf or before != self._history.stored_from:
-            return
-        self._history.has_work = True
-        if not copy.head:
-            self._lacking.add(sender)
-            self._ask_at = -inf
-            return
-        try:
-            head = decode_head(copy.head)
-            decode_body(head, copy.body)
-        except ValueError as error:
-            raise MalformedMessage(f"a file of the history is invalid: {error}") from None
-        self._file, self._ask_at = HistoryFile(head, copy.body), inf
-        self._requests -= 1  # this member gets the next request too
+
+def _part_of(head: bytes, body: bytes, fetch: FetchHistory) -> HistoryPart:
+    size, start, end = len(head) + len(body), fetch.offset, fetch.offset + fetch.length
+    if size > MAX_COPIED_BYTES:
+        return HistoryPart(fetch)
+    data = head[start:end] + body[max(start - len(head), 0) : max(end - len(head), 0)]
+    return HistoryPart(fetch, size, len(head), crc32(body, crc32(head)) if end >= size else 0, data)
+
+
+def _decode_file(encoded_head: bytes, body: bytes) -> HistoryFile:
+    """Raises `MalformedMessage`."""
+    try:
+        head = decode_head(encoded_head)
+        decode_body(head, body)
+    except ValueError as error:
+        raise MalformedMessage(f"a file of the history is invalid: {error}") from None
+    return HistoryFile(head, body)

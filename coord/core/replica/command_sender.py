@@ -2,10 +2,14 @@
 
 If this member is the leader, it gives the commands to its own `Proposer`, together with the commands that the other
 members forward. `coord.core.frontend.command_queue` explains why a command that is sent twice is applied once.
+
+Commands that are not applied in time may still be on a slow link, where repetitions would pile up. So the member first
+asks for a read index. This *probe* travels behind the commands, which are sent again only after its answer.
 """
 
 from collections import deque
 from collections.abc import Iterator
+from functools import partial
 from itertools import takewhile
 from math import inf
 from typing import Annotated, Final, NamedTuple
@@ -14,9 +18,10 @@ from coord.core.config import ReplicaConfig
 from coord.core.frontend.budget import Budget
 from coord.core.frontend.clock import TurnClock
 from coord.core.frontend.command_queue import CommandQueue
+from coord.core.frontend.read_index import ReadIndexWaiters
 from coord.core.frontend.sessions.passwords import SECRET_BYTES
 from coord.core.limits import Limit
-from coord.core.raft import EntryBatch, MalformedMessage, MemberId, Raft
+from coord.core.raft import EntryBatch, Index, MalformedMessage, MemberId, Raft
 from coord.core.replica.cluster_time import ClusterTime, LeaderTime
 from coord.core.replica.environment import Environment
 from coord.core.replica.events import ContentRefused, PeerRefused
@@ -57,6 +62,7 @@ class CommandSender:
         raft: Raft,
         machine: Machine,
         queue: CommandQueue,
+        read_index: ReadIndexWaiters,
         snapshots: SnapshotWriter,
         schedule: Schedule,
         budget: Budget,
@@ -67,6 +73,7 @@ class CommandSender:
         self._raft = raft
         self._machine = machine
         self._queue = queue
+        self._read_index = read_index
         self._snapshots = snapshots
         self._schedule = schedule
         self._budget = budget
@@ -80,8 +87,12 @@ class CommandSender:
         self._unchecked: deque[_Unchecked] = deque()
         self._unchecked_bytes = 0
         self._must_resend = True
-        self._progress_at = clock.now
-        """Time at which a command of the queue was last applied, or at which all its commands were last sent."""
+        self._waiting_since = clock.now
+        """Latest time at which a command was applied, all commands were sent, or a probe was answered."""
+        self._is_probing = False
+        """Whether a probe waits for its read index."""
+        self._is_probed = False
+        """Whether `_waiting_since` is the answer of a probe."""
 
     def _can_send(self) -> bool:
         """Return whether a leader takes commands: another member, or this member as soon as it can propose."""
@@ -108,8 +119,18 @@ class CommandSender:
             return inf
         if self._must_resend:
             return self._clock.now
-        resend_at = self._progress_at + self._config.resend_after if self._queue.outstanding_bytes else inf
-        return min(resend_at, held_until)
+        return min(self._overdue_at(), held_until)
+
+    def _overdue_at(self) -> float:
+        """Return the time of the probe, or after the probe the time of the repetition. Each takes half of the wait."""
+        is_waiting = self._queue.outstanding_bytes and not self._is_probing
+        return self._waiting_since + self._config.resend_after / 2 if is_waiting else inf
+
+    def _on_probed(self, waiting_since: float, index: Index) -> None:
+        """Begin the second half of the wait, unless a command was applied or sent again during the probe."""
+        self._is_probing = False
+        if self._waiting_since == waiting_since:
+            self._waiting_since, self._is_probed = self._clock.now, True
 
     def send(self) -> list[Forward]:
         """Pass on the new commands. Return the messages for the leader, if the leader is another member."""
@@ -120,14 +141,20 @@ class CommandSender:
             if proposer is not None:
                 proposer.propose(now)
             return []
+        if not queue.outstanding_bytes:
+            self._waiting_since = now
         blocks = queue.seal(now)
         if not self._can_send():
             self._must_resend = True
             return []
-        if self._must_resend or (queue.outstanding_bytes and self._progress_at + self._config.resend_after <= now):
+        is_overdue = now >= self._overdue_at()
+        if self._must_resend or (is_overdue and self._is_probed):
             blocks = queue.unapplied()
-            self._must_resend = False
-            self._progress_at = now
+            self._must_resend = self._is_probed = False
+            self._waiting_since = now
+        elif is_overdue:
+            self._is_probing = True
+            self._read_index.add(partial(self._on_probed, self._waiting_since))
         if proposer is None:
             return list(map(Forward, blocks))
         for block in blocks:
@@ -206,7 +233,7 @@ class CommandSender:
         """React to an entry batch that is completely applied. Raises `AddedAgain`."""
         raft, levels = self._raft, self._machine.feature_levels
         if self._queue.trim():
-            self._progress_at = self._clock.now
+            self._waiting_since, self._is_probed = self._clock.now, False
         if batch.is_configuration:
             self._check_not_added_again()
             if self.proposer is not None:

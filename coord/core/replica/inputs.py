@@ -2,7 +2,7 @@
 none. The inputs and outputs for clients are in `coord.core.frontend.inputs`."""
 
 from collections.abc import Sequence
-from typing import final
+from typing import Final, final
 
 import msgspec
 
@@ -33,6 +33,18 @@ class PeerLost(msgspec.Struct, frozen=True, gc=False):
     """The link to a member broke. The member may be down, but this is no proof."""
 
     member: MemberId
+
+
+SENDING_INTERVAL: Final = 0.02
+"""Shortest time in seconds between two `PeerSending` for the same member."""
+
+
+class PeerSending(msgspec.Struct, frozen=True, gc=False):
+    """More bytes of a long frame have arrived. The member's later messages, such as heartbeats, wait behind it."""
+
+    member: MemberId
+    seconds: float
+    """Time since the frame has begun to arrive."""
 
 
 @final
@@ -67,6 +79,7 @@ RareInput = (
     | TokenChecked
     | PeerUp
     | PeerLost
+    | PeerSending
     | TransferLeadership
     | DataLost
     | Removed
@@ -83,6 +96,6 @@ class ReplicaReady(msgspec.Struct, gc=False):
     """Work that follows from the inputs of a turn. `Replica.apply` takes `committed`."""
 
     messages: list[tuple[MemberId, Sequence[PeerMessage]]]
-    """One item for each member that gets a frame."""
+    """One item for each frame."""
     persist: Persist | None
     committed: list[EntryBatch]

@@ -132,6 +132,10 @@ class Deltas(WireStruct, frozen=True, gc=True, tag=76):
     """Name of the process whose changes are acknowledged; "" if the sender has not heard from that member."""
     acknowledged: _Positions
     """Position up to which the sender has read each copy of that process."""
+    number: Number = 0
+    """Number of this message among the messages of the sender's process."""
+    answered: Number = 0
+    """Number of the latest message that the sender has received from the process `receiver`."""
 
 
 class ChainReport(WireStruct, frozen=True, tag=77):
@@ -153,18 +157,24 @@ class RelayedAppend(WireStruct, frozen=True, tag=78):
 
 
 class FetchHistory(WireStruct, frozen=True, tag=79):
-    """Asks for the file of the history that precedes a position (`coord.core.replica.backfill`)."""
+    """Asks for a part of the history's file that precedes a position (`coord.core.replica.backfill`)."""
 
     zxid: Number
     skip: Number
+    offset: Number
+    length: Annotated[int, Meta(ge=1, le=MAX_COPIED_BYTES)]
 
 
-class HistoryCopy(WireStruct, frozen=True, tag=80):
-    """Answer to `fetch`. `head` is an encoded `FileHead`, or empty if the sender cannot send that file."""
+class HistoryPart(WireStruct, frozen=True, tag=80):
+    """Answer to `fetch`. The file consists of an encoded `FileHead` and a body."""
 
     fetch: FetchHistory
-    head: Annotated[bytes, Meta(max_length=MAX_COPIED_BYTES)]
-    body: Annotated[bytes, Meta(max_length=MAX_COPIED_BYTES)]
+    size: Annotated[int, Meta(ge=0, le=MAX_COPIED_BYTES)] = 0
+    """Length of the file in bytes; 0 if the sender cannot send that file."""
+    head_size: Number = 0
+    checksum: Number = 0
+    """CRC-32 of the file; only in the last part."""
+    data: Annotated[bytes, Meta(max_length=MAX_COPIED_BYTES)] = b""
 
 
 ReplicaMessage = (
@@ -184,7 +194,7 @@ ReplicaMessage = (
     | ChainReport
     | RelayedAppend
     | FetchHistory
-    | HistoryCopy
+    | HistoryPart
 )
 
 REPLICA_MESSAGES: Final[tuple[type, ...]] = get_args(ReplicaMessage)

@@ -21,6 +21,7 @@ from coord.core.frontend.frontend import Frontend
 from coord.core.frontend.inputs import Closed, Drained, Opened, Received, Replies, TokenChecked
 from coord.core.frontend.visibility import Viewer
 from coord.core.raft import EntryBatch, MalformedMessage, MemberId
+from coord.core.raft.messages import Append
 from coord.core.raft.ready import Ready
 from coord.core.raft.types import Integrity
 from coord.core.replica.applier import Applier
@@ -46,6 +47,7 @@ from coord.core.replica.inputs import (
     FromPeer,
     Input,
     PeerLost,
+    PeerSending,
     PeerUp,
     Persisted,
     RareInput,
@@ -98,7 +100,7 @@ class Replica:
             **dict.fromkeys(REPLICA_MESSAGES, self._subsystems.on_message),
             Forward: context.sender.on_forward,
             FetchSnapshot: lambda sender, fetch: context.snapshots.read_for_member(sender, fetch, self.now),
-            SnapshotChunk: context.installation.on_chunk,
+            SnapshotChunk: lambda sender, chunk: context.installation.on_chunk(sender, chunk, self.now),
         }
         """Handlers of all messages that are not for Raft."""
         self._led_by = (self.raft.term, self.raft.leader)
@@ -181,6 +183,8 @@ class Replica:
             case PeerLost(member):
                 context.reporter.event_log.peer_lost(member, context.clock.wall_ms)
                 self.raft.peer_lost(member, self.now)
+            case PeerSending(member, seconds):
+                self.raft.peer_sending(member, self.now - seconds, self.now)
             case TransferLeadership():
                 self.raft.transfer_leadership(self.now)
             case DataLost():
@@ -261,9 +265,9 @@ class Replica:
         if may_read and now >= context.schedule.due_at:
             context.installation.tick(now)
             self._subsystems.tick_background(now)
+        forwards = context.sender.send()
         if context.read_index.count:
             context.read_index.ask(raft, now)
-        forwards = context.sender.send()
         self._subsystems.tick_urgent(now)
 
         ready = raft.take_ready()
@@ -277,7 +281,11 @@ class Replica:
         return ReplicaReady(self._frames(ready, forwards), ready.persist, ready.committed)
 
     def _frames(self, ready: Ready, forwards: list[Forward]) -> Frames:
-        """Return one frame for each member that gets messages in this turn. Raft's messages come first."""
+        """Return the frames of this turn. Raft's messages come first.
+
+        A member gets one frame, unless it lags by several Appends. Each of these Appends has its own frame, so that the
+        member can acknowledge it while the next Append is still on a slow link.
+        """
         context = self.context
         messages: list[tuple[MemberId, PeerMessage]] = [*ready.messages]
         if forwards:
@@ -292,10 +300,13 @@ class Replica:
             messages += context.snapshots.take_chunks()
         if not messages:
             return []
+        full: Frames = []
         frames: dict[MemberId, list[PeerMessage]] = {}
         for to, message in messages:
+            if to in frames and type(message) is Append and message.batches:
+                full.append((to, frames.pop(to)))
             frames.setdefault(to, []).append(message)
-        return [*frames.items()]
+        return [*full, *frames.items()]
 
     def apply(self, turn: ReplicaReady) -> Replies:
         """Apply committed entries, as far as the time budget allows, and return the replies to clients."""

@@ -17,7 +17,7 @@ from typing import Protocol
 from coord.core.frontend.inputs import Closed, ConnectionId, Received
 from coord.core.raft.messages import MalformedMessage
 from coord.core.raft.types import MemberId
-from coord.core.replica.inputs import FromPeer, Input
+from coord.core.replica.inputs import SENDING_INTERVAL, FromPeer, Input, PeerSending
 from coord.platform.clock import monotonic
 from coord.platform.sockets import queued_bytes
 from coord.server.peers.authentication import LinkGuard
@@ -333,6 +333,10 @@ class PeerSocket:
         self._output = SendBuffer(sock, MAX_PEER_OUTPUT_BYTES, partial(owner.want_peer_write, self))
         self._guard = guard
         self._splitter = FrameSplitter(MAX_PEER_FRAME_BYTES)
+        self._incomplete_since: float | None = None
+        """Time of the first read that has not completed the next frame; None if there was no such read."""
+        self._reported_at = 0.0
+        """Time of that read, or of the latest `PeerSending`."""
         self._owner = owner
 
     def send(self, frame: bytes) -> bool:
@@ -342,19 +346,33 @@ class PeerSocket:
 
     def on_readable(self, batch: list[Input]) -> int:
         data = receive(self.socket, PEER_READ_BYTES)
+        if data is None:
+            return 0
         try:
             if data and self._guard is not None:
                 data = self._guard.unprotect(data)
-            if data is None:
-                return 0
-            for frame in self._splitter.feed(data):
+            frames = self._splitter.feed(data or b"")
+            for frame in frames:
                 batch.append(FromPeer(self.member, decode_frame(frame)))
         except (FrameTooLarge, MalformedMessage) as error:
             self._owner.refuse_peer(self.member, str(error))
             return 0
-        if not data:
+        if frames:
+            self._incomplete_since = None
+        elif data == b"":
             self._owner.lose_peer(self)
-        return len(data)
+        else:
+            self._on_incomplete(batch)
+        return len(data or b"")
+
+    def _on_incomplete(self, batch: list[Input]) -> None:
+        """Tell the replica from time to time that a long frame is still arriving."""
+        now = monotonic()
+        if self._incomplete_since is None:
+            self._incomplete_since = self._reported_at = now
+        elif now >= self._reported_at + SENDING_INTERVAL:
+            self._reported_at = now
+            batch.append(PeerSending(self.member, now - self._incomplete_since))
 
     def on_writable(self) -> int:
         if not self._output.flush():

@@ -17,7 +17,7 @@ from coord.server.storage.store import Store
 from coord.testing.sim.timing.clock import RandomStopwatch
 
 Messages: TypeAlias = Sequence[tuple[MemberId, Sequence[PeerMessage]]]
-"""Messages of one turn for other members, grouped by receiver."""
+"""Messages of one turn for other members, grouped by frame."""
 
 
 class ProcessObserver(Protocol):
@@ -33,7 +33,7 @@ class ProcessObserver(Protocol):
         """The handshake with another member has succeeded."""
 
     def on_messages(self, messages: Messages, frames: Sequence[bytes]) -> None:
-        """The process is about to send messages to other members, in one frame for each receiver."""
+        """The process is about to send messages to other members, in these frames."""
 
     def on_received(self, connection: ConnectionId, data: bytes) -> None:
         """Bytes of a client have arrived. The process reads them in a later turn."""

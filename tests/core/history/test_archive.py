@@ -2,17 +2,17 @@
 
 import errno
 from itertools import accumulate
+from zlib import crc32
 
 import pytest
 from lz4.block import decompress
-from msgspec.structs import replace
 
 from coord.core.raft.types import MemberId
 from coord.core.replica import archive, backfill, cluster_time
 from coord.core.replica.disk_requests import HistoryRead, ReadHistory, WriteHistory
 from coord.core.replica.events import HistoryShortened, PeerRefused
 from coord.core.replica.inputs import FromPeer
-from coord.core.replica.messages import FetchHistory, HistoryCopy
+from coord.core.replica.messages import FetchHistory, HistoryPart
 from coord.core.replica.replica import Replica
 from coord.core.state.history import change_history, last_acls
 from coord.core.state.history.files import encode_head
@@ -30,6 +30,7 @@ from coord_protocol.multi import encode_multi_request
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode
+from coord_protocol.status import HistoryCopy
 from tests.core.history.reading import (
     FIRST,
     SMALL_MEMORY,
@@ -434,10 +435,14 @@ def test_query_reports_a_gap_if_the_member_with_the_files_is_silent() -> None:
 
     assert user.past("/a").has_gap
     assert world.now - began == pytest.approx(backfill.MAX_COPY_WAIT, abs=backfill.FETCH_TIMEOUT + 0.2)
+    assert world.replicas[FIRST].status().history.copy is HistoryCopy.RUNNING
+    world.pass_time(backfill.STALLED_AFTER, step=0.1)
+    assert world.replicas[FIRST].status().history.copy is HistoryCopy.STALLED
 
 
-@pytest.mark.parametrize("part", ["head", "body"])
-def test_invalid_copy_is_refused(part: str) -> None:
+@pytest.mark.parametrize("flaw", ["head", "body", "checksum"])
+def test_invalid_copy_is_not_stored(flaw: str) -> None:
+    """A wrong checksum is no error of the sender: its file may have changed between two parts."""
     world = small_world(3)
     User(world).count("/a", 50)
     history = world.replicas[FIRST].machine.history
@@ -448,13 +453,20 @@ def test_invalid_copy_is_refused(part: str) -> None:
     world.unheard.add(FIRST)
     history.read(head)
     world.settle()
-    valid = HistoryCopy(FetchHistory(*head.end), encode_head(head), body)
+    first, second = (
+        data[:-1] if flaw == name else data for name, data in (("head", encode_head(head)), ("body", body))
+    )
+    content = first + second
+    fetch, checksum = FetchHistory(*head.end, 0, len(content)), crc32(content) + (flaw == "checksum")
 
-    world.give(FIRST, FromPeer(MemberId(2), [replace(valid, **{part: getattr(valid, part)[:-1]})]))
+    world.give(FIRST, FromPeer(MemberId(2), [HistoryPart(fetch, len(content), len(first), checksum, content)]))
     world.settle()
 
-    assert isinstance(world.events[-1], PeerRefused)
+    assert isinstance(world.events[-1], PeerRefused) == (flaw != "checksum")
     assert history.stored_from == head.end
+    world.unheard.clear()
+    world.pass_time(backfill.FETCH_TIMEOUT + 0.1, step=0.1)
+    assert history.stored_from == head.start
 
 
 def test_start_keeps_only_the_files_that_lead_up_to_the_snapshot() -> None:

@@ -256,7 +256,7 @@ def test_faulty_member_may_return_to_an_earlier_file() -> None:
     _, installation, _ = receiving()
     installation.on_received(SnapshotReceived(AT, 0, 0, False, is_start=True), 0.1)
     for id_, offset in ((7, 0), (7, 50), (8, 0), (7, 0)):
-        installation.on_chunk(installation.source, SnapshotChunk(AT, id_, 1000, offset, bytes(50)))
+        installation.on_chunk(installation.source, SnapshotChunk(AT, id_, 1000, offset, bytes(50)), 0.1)
 
     installation.on_received(SnapshotReceived(AT, 7, 100, False), 0.2)
 

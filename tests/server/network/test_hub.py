@@ -14,7 +14,7 @@ import trio
 from coord.core.frontend.inputs import Closed, ConnectionId, Drained, Opened, Received, Replies
 from coord.core.raft.messages import NewerTerm
 from coord.core.raft.types import MemberId, Term
-from coord.core.replica.inputs import FromPeer, Input, PeerLost, PeerUp, Persisted
+from coord.core.replica.inputs import SENDING_INTERVAL, FromPeer, Input, PeerLost, PeerSending, PeerUp, Persisted
 from coord.core.replica.messages import Forward
 from coord.server.network import hub
 from coord.server.network.hub import InputQueue
@@ -332,6 +332,29 @@ async def test_link_transfers_frames_and_reports_its_loss() -> None:
         assert await one.gather() == [PeerLost(OTHER)]
         assert gone.is_set()
         one.hub.send([(OTHER, [message])])
+
+
+async def test_long_frame_is_reported_while_it_arrives() -> None:
+    async with stage() as one:
+        ours, theirs = socket.socketpair()
+        ours.setblocking(False)
+        one.hub.peers.adopt_peer(OTHER, ours)
+        assert await one.gather() == [PeerUp(OTHER)]
+        frame = encode_frame([Forward(bytes(100))])
+
+        async def trickle() -> None:
+            for byte in frame[:-1]:
+                theirs.sendall(bytes([byte]))
+                await trio.sleep(SENDING_INTERVAL)
+
+        with theirs:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(trickle)
+                first, *_ = await one.gather()
+                nursery.cancel_scope.cancel()
+
+        assert isinstance(first, PeerSending)
+        assert first.seconds >= SENDING_INTERVAL / 2
 
 
 async def test_new_link_replaces_the_old_one() -> None:

@@ -67,12 +67,14 @@ EXAMPLES: dict[str, tuple[int, dict[str, Any]]] = {
             "positions": [[_DELTA_ID, 5]],
             "receiver": "",
             "acknowledged": [[_DELTA_ID, 4]],
+            "number": 9,
+            "answered": 8,
         },
     ),
     "ChainReport": (77, {"index": 7, "stable": 6}),
     "RelayedAppend": (78, {"append": [0, 3, 7, 2, 6, 4, [[8, 2, 3, b"ab", False]], 0], "route": [2, 3]}),
-    "FetchHistory": (79, {"zxid": 7, "skip": 2}),
-    "HistoryCopy": (80, {"fetch": [79, 7, 2], "head": b"head", "body": b"body"}),
+    "FetchHistory": (79, {"zxid": 7, "skip": 2, "offset": 0, "length": 9}),
+    "HistoryPart": (80, {"fetch": [79, 7, 2, 0, 9], "size": 8, "head_size": 4, "checksum": 5, "data": b"headbody"}),
 }
 """Tag and fields of a valid message of each class, as they are sent. A change needs a new version of the protocol."""
 

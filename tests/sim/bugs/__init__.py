@@ -1,6 +1,7 @@
 """Bugs that tests put into the real classes. Most of them have occurred in widely used systems."""
 
 from tests.sim.bugs import (
+    bandwidth,
     bounds,
     chains,
     client,
@@ -26,6 +27,7 @@ from tests.sim.bugs.registry import BUGS, Bug
 __all__ = [
     "BUGS",
     "Bug",
+    "bandwidth",
     "bounds",
     "chains",
     "client",

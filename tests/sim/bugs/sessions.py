@@ -202,7 +202,7 @@ def commands_are_never_sent_again(patch: pytest.MonkeyPatch) -> None:
     always_false = property(lambda self: False, lambda self, value: None)
     never_due = property(lambda self: inf, lambda self, value: None)
     patch.setattr(CommandSender, "_must_resend", always_false, raising=False)
-    patch.setattr(CommandSender, "_progress_at", never_due, raising=False)
+    patch.setattr(CommandSender, "_waiting_since", never_due, raising=False)
 
 
 @bug(scenarios.LOST_COMMANDS, "every command is applied", is_slow=True)

@@ -11,6 +11,7 @@ from coord.server.storage.store import Store
 from coord.testing.sim.observer import Messages
 from coord.testing.sim.servers.server import Server
 from coord.testing.sim.timing.clock import RandomStopwatch
+from tests.sim.checks.bandwidth import Repetitions
 from tests.sim.checks.bounds import TurnMeter, check_message
 from tests.sim.checks.deadlines import Waits
 from tests.sim.checks.invariants import Invariants
@@ -23,7 +24,8 @@ class CheckingObserver:
     _process: ProcessView
     _meter: TurnMeter
     _waits: Waits
-    """These three are set by `on_replica`."""
+    _repetitions: Repetitions
+    """These are set by `on_replica`."""
 
     def __init__(self, invariants: Invariants, server: Server, store: Store) -> None:
         self._invariants = invariants
@@ -34,6 +36,7 @@ class CheckingObserver:
         self._process = ProcessView.of(self._server, parts.replica)
         self._meter = TurnMeter(parts.replica.config, stopwatch)
         self._waits = Waits(parts.replica)
+        self._repetitions = Repetitions(parts.replica, self._server.environment.links)
         self._invariants.on_replica(self._server, parts, self._meter)
 
     def on_turn_begin(self) -> None:
@@ -49,8 +52,9 @@ class CheckingObserver:
 
     def on_messages(self, messages: Messages, frames: Sequence[bytes]) -> None:
         self._invariants.on_messages(self._server, messages)
-        for (_, content), frame in zip(messages, frames, strict=True):
+        for (receiver, content), frame in zip(messages, frames, strict=True):
             check_message(self._server.member, content, frame)
+            self._repetitions.on_frame(receiver, content, frame)
 
     def on_received(self, connection: ConnectionId, data: bytes) -> None:
         self._invariants.on_received(self._process, connection, data)

@@ -78,6 +78,9 @@ SLOWEST_SINGLE_APPEND = 0.008
 """Seconds for a round trip and a sync, above which no run limits its leaders to one append in flight. Keep-alives and
 read leases alone add about 100 entries per second, so a follower could never catch up."""
 
+MEGABIT = 125_000
+"""Bytes per second of a link with 1 Mbit/s."""
+
 NEVER = 1 << 40
 """Number of bytes that no run of the simulator writes."""
 
@@ -116,8 +119,15 @@ WITH_PIPELINES = range(22, 30)
 WITH_INTERRUPTIONS = (0, 1, 2)
 """Remainders of the seeds, divided by 11, that have the workload `interruptions`. They cross all other kinds."""
 
+WITH_SLOW_LINKS = (3, 4)
+"""Remainders of the seeds, divided by 13, whose links carry 1 to 10 Mbit/s, and whose clients write long values.
+They cross all other kinds."""
+
+SLOW_LINK_SCALES = (1, 16, 16, 16)
+"""`SCALES` of these seeds. With smaller limits, no message would be long enough to wait."""
+
 AUDIT_SHARE = 0.3
-"""Share of these seeds with an audit log."""
+"""Share of the seeds `WITH_PIPELINES` with an audit log."""
 
 SCALES = (1, 16, 128, 128, 128)
 """Divisors of the server's byte limits (`tests.sim.generator.limits`). With 128, a request still has room for the
@@ -243,7 +253,8 @@ def _add_recipe_limits(profile: Profile) -> Profile:
 
 def _add_limits(profile: Profile, rng: Random) -> Profile:
     """Draw the servers' limits, and add the clients that reach them."""
-    scale = rng.choice(SCALES)
+    has_slow_links = profile.seed % 13 in WITH_SLOW_LINKS and profile.members > 1
+    scale = rng.choice(SLOW_LINK_SCALES if has_slow_links else SCALES)
     limits = draw_limits(rng, scale)
     if scale == max(SCALES) and rng.random() < 0.1:
         limits[REQUEST_BYTES] = limits["core.config.LARGEST_FRAME_BYTES"]
@@ -261,6 +272,10 @@ def _add_limits(profile: Profile, rng: Random) -> Profile:
     if profile.has_chain:
         added = rng.choice(((), ("chain_switch",), ("chain_spread",), ("chain_spread",)))
         profile = replace(profile, workloads=(*profile.workloads, *added))
+    if has_slow_links:
+        bandwidth, far_member = MEGABIT * 10 ** rng.random(), rng.randint(0, profile.members)
+        network = replace(profile.network, bandwidth=bandwidth, far_member=far_member)
+        return with_bulk(replace(profile, network=network))
     return with_bulk(profile) if rng.random() < BULK_SHARE / (4 if scale == 1 else 1) else profile
 
 

@@ -41,6 +41,9 @@ class Recorder:
     def on_frame(self, sender: MemberId, frame: bytes) -> None:
         self.frames.append(frame)
 
+    def on_sending(self, sender: MemberId, seconds: float) -> None:
+        self.hints.append(("sending", sender))
+
     def on_linked(self, member: MemberId) -> None:
         self.greeted.append(member)
 

@@ -11,12 +11,14 @@ it has read the whole copy of each member.
 *Transfer.* Each process numbers the changes of its copy of a delta (`UnmergedDelta`). A message contains changes, the
 sender's latest position in each copy, and the positions up to which the sender has read the receiver's copies. Changes
 are repeated until they are acknowledged in that way, so lost messages do no harm. This is the anti-entropy algorithm of
-Almeida et al., "Delta state replicated data types" (arXiv:1603.01529).
+Almeida et al., "Delta state replicated data types" (arXiv:1603.01529). A long message may still be on a slow link, so
+no changes follow it until the receiver has answered that message or a later message.
 
 *Hand-over.* Before a policy ends or this member is removed, the member states in the log that it has nothing left to
 merge (`coord.core.state.merging`).
 """
 
+import itertools
 from collections import defaultdict
 from dataclasses import dataclass, field, replace
 from math import inf
@@ -45,6 +47,9 @@ MAX_PART_CHANGES: Final[Annotated[int, Limit(smallest=2)]] = 300
 MAX_PART_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 256 * 1024
 """Number and size of the changes at which a message ends, so that the receiver takes a few milliseconds for it."""
 
+LONG_BYTES: Final = 4096
+"""Size of the changes from which a message is long. Shorter messages take at most a sixth of a link with 1 Mbit/s."""
+
 
 @dataclass(slots=True)
 class _Peer:
@@ -60,6 +65,10 @@ class _Peer:
     """Position up to which the other process has read each copy of this process, or `MERGED`."""
     unfinished: DeltaPart | None = None
     """The latest part that was sent to the other process, if more changes follow."""
+    received_number: int = 0
+    """Number of the latest message of the other process."""
+    awaited_number: int = 0
+    """Number of the long message that the other process has not answered yet; 0 for none."""
 
     def is_read(self, id_: DeltaId) -> bool:
         """Return whether the process has reported a copy of a delta, and this process has all changes of that copy."""
@@ -76,6 +85,8 @@ class Exchange(Subsystem):
         self._outbox = context.outbox
         self._store = store
         self._peers: defaultdict[MemberId, _Peer] = defaultdict(_Peer)
+        self._numbers = itertools.count(1)
+        """Numbers for the messages of this process."""
         self._waiting: set[MemberId] = set()
         """Members that get a message in the next `tick`, because they wait for an answer or for the next part."""
         self._proposed: dict[DeltaId, int] = {}
@@ -137,6 +148,9 @@ class Exchange(Subsystem):
         peer.positions = dict(message.positions)
         peer.received = {id_: position for id_, position in peer.received.items() if id_ in peer.positions}
         peer.acknowledged = dict(message.acknowledged) if message.receiver == self._store.own.writer else {}
+        peer.received_number = message.number
+        if message.receiver == self._store.own.writer and message.answered >= peer.awaited_number:
+            peer.awaited_number = 0
         for part in message.parts:
             id_ = part.changes.id
             if id_.writer == self._store.own.writer or self._machine.merging.has(id_):
@@ -172,6 +186,14 @@ class Exchange(Subsystem):
 
     def _message_for(self, member: MemberId) -> Deltas:
         peer, shared, is_merged = self._peers[member], self._shared(), self._machine.merging.has
+        number = next(self._numbers)
+        parts = [] if peer.awaited_number else self._parts_for(peer, shared, number)
+        positions = [(id_, self._store.unmerged[id_].position) for id_ in shared]
+        acknowledged = [(id_, MERGED if is_merged(id_) else peer.received.get(id_, 0)) for id_ in peer.positions]
+        return Deltas(self._store.own.writer, parts, positions, peer.writer, acknowledged, number, peer.received_number)
+
+    def _parts_for(self, peer: _Peer, shared: list[DeltaId], number: int) -> list[DeltaPart]:
+        """Return the changes for the message with this number."""
         parts: list[DeltaPart] = []
         count = size = 0
         peer.unfinished = None
@@ -188,9 +210,9 @@ class Exchange(Subsystem):
                 if part.last < unmerged.position or count >= MAX_PART_CHANGES or size >= MAX_PART_BYTES:
                     peer.unfinished = part
                     break
-        positions = [(id_, self._store.unmerged[id_].position) for id_ in shared]
-        acknowledged = [(id_, MERGED if is_merged(id_) else peer.received.get(id_, 0)) for id_ in peer.positions]
-        return Deltas(self._store.own.writer, parts, positions, peer.writer, acknowledged)
+        if size >= LONG_BYTES:
+            peer.awaited_number = number
+        return parts
 
     def _ended_deltas(self) -> list[bytes]:
         """Return the commands that merge the deltas of ended processes, if this member has read all their copies."""

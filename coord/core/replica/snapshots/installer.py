@@ -3,7 +3,7 @@ deleted.
 
   offered     the leader announces the log position of its snapshot (`raft.follower`)
   asked       the disk checks which part of that file it already has: after a crash the transfer continues
-  fetched     this member requests a few chunks of the file at a time, and so controls the rate; entries still arrive
+  fetched     this member requests a part of the file at a time (`coord.core.replica.pacing`); entries still arrive
   loaded      the file is complete, checked and durable; its state is built beside the old state, a piece per turn
   installed   log and state are replaced in one turn
 
@@ -30,6 +30,7 @@ from coord.core.replica.disk_requests import (
 )
 from coord.core.replica.events import ContentRefused, Event
 from coord.core.replica.messages import FetchSnapshot, SnapshotChunk
+from coord.core.replica.pacing import Pace
 from coord.core.state.replicated_state import ReplicatedState
 from coord.core.state.snapshots import Loader
 
@@ -64,11 +65,14 @@ class SnapshotInstaller:
         """Contiguous bytes that have arrived, from the beginning of the file."""
         self._asked = 0
         """Offset in the file up to which chunks were requested."""
+        self._pace = Pace(CHUNKS_UNDER_WAY * self._chunk_bytes)
+        self._asked_from = 0
+        """Offset in the file at which the latest request begins."""
         self._is_fetching = False
         self._moved_at = 0.0
         """Time at which the transfer last made progress."""
         self._asked_at = 0.0
-        """Time when chunks were last requested again because there was no progress."""
+        """Time of the latest request."""
         self._paused_until = float("-inf")
         """No offer is accepted before this time, because a snapshot was refused."""
         self._loader: Loader | None = None
@@ -92,6 +96,7 @@ class SnapshotInstaller:
         if offer is None or now < self._paused_until:
             return
         self._reset()
+        self._pace = Pace(CHUNKS_UNDER_WAY * self._chunk_bytes)
         self.source, self.log_id = offer
         self.is_under_way = True
         self._moved_at = now
@@ -105,12 +110,17 @@ class SnapshotInstaller:
             self._asked = self._arrived  # requests or answers were lost
             self._asked_at = now
         assert self.written <= self._arrived <= self._asked, "a byte is written only after it has arrived"
-        fetches = []
         # The size of the file is not known before the first chunk.
-        limit = min(self.written + CHUNKS_UNDER_WAY * self._chunk_bytes, self.size or self._arrived + 1)
+        end = self.size or self._arrived + self._chunk_bytes
+        limit = min(self.written + CHUNKS_UNDER_WAY * self._chunk_bytes, end)
+        if self._asked > self._arrived or self._asked >= limit:
+            return []
+        self._asked_from, self._asked_at, fetches = self._asked, now, []
+        limit = min(limit, self._asked + self._pace.ask(now))
         while self._asked < limit:
-            fetches.append(FetchSnapshot(self.log_id, self._id, self._asked, self._chunk_bytes))
-            self._asked += self._chunk_bytes
+            length = min(self._chunk_bytes, limit - self._asked)
+            fetches.append(FetchSnapshot(self.log_id, self._id, self._asked, length))
+            self._asked += length
         return fetches
 
     def take_work(self) -> list[DiskRequest]:
@@ -155,7 +165,7 @@ class SnapshotInstaller:
             self._moved_at = now
             self.written = received.offset
 
-    def on_chunk(self, sender: MemberId, chunk: SnapshotChunk) -> None:
+    def on_chunk(self, sender: MemberId, chunk: SnapshotChunk, now: float) -> None:
         """Handle a chunk of the file. A chunk that does not follow the previous chunk is dropped and requested again
         later."""
         if sender != self.source or chunk.log_id != self.log_id or not self._is_fetching:
@@ -174,6 +184,8 @@ class SnapshotInstaller:
         self.size = chunk.size
         self._arrived += len(chunk.data)
         self._asked = max(self._asked, self._arrived)
+        if self._arrived >= min(self._asked, self.size):
+            self._pace.on_answer(self._arrived - self._asked_from, now)
         self.work.append(WriteReceived(self.log_id, chunk.id, chunk.size, chunk.offset, chunk.data))
 
     def on_pieces(self, read: PiecesRead) -> None:

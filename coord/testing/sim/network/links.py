@@ -16,7 +16,7 @@ or its receiver has got another data directory in the meantime.
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from math import inf, log
 from random import Random
@@ -24,7 +24,7 @@ from typing import Any, Protocol
 
 from coord.core.raft.messages import MalformedMessage
 from coord.core.raft.types import Index, MemberId
-from coord.core.replica.inputs import DataLost, Removed
+from coord.core.replica.inputs import SENDING_INTERVAL, DataLost, Removed
 from coord.server.peers.handshake import HandshakeState
 from coord.server.peers.links import CLOSE_DELAY_SECONDS
 from coord.testing.sim.network.handshake import can_link
@@ -39,7 +39,7 @@ RETRY_DELAY = (0.1, 0.5)
 
 @dataclass(frozen=True, slots=True)
 class NetworkProfile:
-    """Properties of a network without injected faults. Times are in seconds, all other values are probabilities."""
+    """Properties of a network without injected faults. Times are in seconds."""
 
     delay: float = 0.0005
     """Minimum base delay of a link. A frame takes at least its link's base delay, and twice as long on average."""
@@ -62,6 +62,12 @@ class NetworkProfile:
     hints_lost: float = 0.0
     """Probability that a member is not told that a connection has broken, or that it is established."""
 
+    bandwidth: float = inf
+    """Bytes per second that each direction of a link carries."""
+
+    far_member: int = 0
+    """The only member whose links have that limit; 0 if all links have it."""
+
     @property
     def is_stream(self) -> bool:
         """Whether frames arrive once and in order, as with TCP."""
@@ -83,6 +89,9 @@ class Port(Protocol):
 
     def on_frame(self, sender: MemberId, frame: bytes) -> None:
         """A frame has arrived. Raises `MalformedMessage` if the frame is damaged."""
+
+    def on_sending(self, sender: MemberId, seconds: float) -> None:
+        """More bytes have arrived of a frame that has begun to arrive `seconds` ago."""
 
     def on_peer_up(self, member: MemberId) -> None:
         """The member is told that its connection to `member` is established."""
@@ -121,8 +130,12 @@ class Link:
     max_bytes: float = inf
     """Length of the longest frame that passes. It is 0 after a longer frame: all later frames wait behind it."""
 
+    waiting: deque[bytes] = field(default_factory=deque)
+    """Frames that the limited bandwidth has not let pass yet. The first frame is being sent."""
+
     def reset(self) -> None:
-        """Lose the frames in transit on a stream."""
+        """Lose the frames in transit on a stream, and the frames that wait."""
+        self.waiting.clear()
         self.resets += 1
         self.in_transit.clear()
         self.stalled = 0
@@ -182,6 +195,7 @@ class SimulatedLinks:
         for other in self._ports:
             was_connected = self._connected.pop(_pair(member, other), None)
             self._link(other, member).reset()
+            self._link(member, other).waiting.clear()
             if was_connected:
                 last = self._link(member, other).last_arrival
                 self._timeline.at(max(last, self._timeline.now + self._short_delay()), self._report_lost, other, member)
@@ -278,10 +292,42 @@ class SimulatedLinks:
 
     def send(self, sender: MemberId, receiver: MemberId, frame: bytes) -> None:
         """Send a frame. The frame is dropped if the two members are not connected."""
-        handshake = self._connected.get(_pair(sender, receiver))
-        if handshake is None:
+        if _pair(sender, receiver) not in self._connected:
             return
         link = self._link(sender, receiver)
+        if not link.waiting and self._bandwidth_of(link) == inf:
+            self._transmit(link, frame)
+            return
+        link.waiting.append(frame)
+        if len(link.waiting) == 1:
+            self._pass_bytes(link, link.resets, len(frame), self._timeline.now)
+
+    def waiting(self, sender: MemberId, receiver: MemberId) -> Sequence[bytes]:
+        """Return the frames that wait because of the link's limited bandwidth."""
+        link = self._links.get((sender, receiver))
+        return () if link is None else link.waiting
+
+    def _bandwidth_of(self, link: Link) -> float:
+        return self.network.bandwidth if self.network.far_member in (0, link.sender, link.receiver) else inf
+
+    def _pass_bytes(self, link: Link, resets: int, left: float, since: float) -> None:
+        """Continue to send the first waiting frame, which has begun at `since`. `left` of its bytes have not passed."""
+        if link.resets != resets or not link.waiting:
+            return
+        now, bandwidth = self._timeline.now, self._bandwidth_of(link)
+        if not left:
+            self._transmit(link, link.waiting.popleft())
+            if not link.waiting:
+                return
+            left, since = len(link.waiting[0]), now
+        elif now > since and not link.cuts and link.max_bytes and link.receiver in self._ports:
+            self._trace.mark("long frame on a slow link")
+            self._ports[link.receiver].on_sending(link.sender, now - since)
+        step = min(left, bandwidth * SENDING_INTERVAL)
+        self._timeline.after(step / bandwidth, self._pass_bytes, link, resets, left - step, since)
+
+    def _transmit(self, link: Link, frame: bytes) -> None:
+        handshake = self._connected[_pair(link.sender, link.receiver)]
         if len(frame) > link.max_bytes:
             link.max_bytes = 0
             return

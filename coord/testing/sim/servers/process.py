@@ -16,7 +16,7 @@ from coord.core.raft.ready import IntegrityChanged
 from coord.core.raft.types import Integrity, MemberId
 from coord.core.replica.environment import Environment
 from coord.core.replica.events import ClusterKnown, Event, MembersKnown, PeerRefused
-from coord.core.replica.inputs import DataLost, FromPeer, Input, PeerLost, PeerUp, Removed
+from coord.core.replica.inputs import DataLost, FromPeer, Input, PeerLost, PeerSending, PeerUp, Removed
 from coord.core.replica.restart import AddedAgain
 from coord.core.replica.stored_incarnations import StoredIncarnations
 from coord.server.driver import drive
@@ -200,6 +200,9 @@ class Process:
 
     def on_frame(self, sender: MemberId, frame: bytes) -> None:
         self.loop.deliver(FromPeer(sender, decode_frame(frame[LENGTH.size :])))
+
+    def on_sending(self, sender: MemberId, seconds: float) -> None:
+        self.loop.deliver(PeerSending(sender, seconds))
 
     def on_peer_up(self, member: MemberId) -> None:
         self.loop.deliver(PeerUp(member))

@@ -1,0 +1,53 @@
+"""Limits how much of a snapshot or of the history a member requests at once.
+
+Two members have one connection, so heartbeats and entries wait behind the requested bytes. The member therefore has one
+request under way, and adapts its length to the time that the answers take, as LEDBAT does (RFC 6817).
+
+The round trip and the sender's disk take time too, but do not occupy the link. So some requests are short *probes*,
+and only the time beyond the latest probe counts.
+"""
+
+from typing import Final
+
+PROBE_BYTES: Final = 4096
+"""Length of a probe, and of the shortest request: 33 ms at 1 Mbit/s."""
+
+PROBE_EVERY: Final = 16
+"""Number of requests of which one is a probe."""
+
+MAX_DELAY: Final = 0.05
+"""Seconds for which an answer may occupy the link: one heartbeat interval."""
+
+
+class Pace:
+    """The length of the requests of one transfer."""
+
+    def __init__(self, max_bytes: int) -> None:
+        self._max_bytes = max_bytes
+        self._min_bytes = self._bytes = min(PROBE_BYTES, max_bytes)
+        self._answers = 0
+        """Number of answers since the last request that had no answer."""
+        self._asked_at: float | None = None
+        """Time of the request that is under way, or None."""
+        self._base = 0.0
+        """Shortest time in seconds that an answer has taken, from the latest probe on."""
+
+    def ask(self, now: float) -> int:
+        """Return the length of the next request. If the previous request has no answer, it may still occupy the link.
+        The transfer then begins again with a probe, so a repetition costs little."""
+        if self._asked_at is not None:
+            self._bytes, self._answers = self._min_bytes, 0
+        self._asked_at = now
+        return self._bytes if self._answers % PROBE_EVERY else self._min_bytes
+
+    def on_answer(self, length: int, now: float) -> None:
+        """Record that the whole answer has arrived, with `length` bytes."""
+        if self._asked_at is None:
+            return
+        seconds, self._asked_at = now - self._asked_at, None
+        self._base = min(self._base, seconds) if self._answers % PROBE_EVERY else seconds
+        self._answers += 1
+        if seconds - self._base > MAX_DELAY:
+            self._bytes = max(self._bytes // 2, self._min_bytes)
+        elif seconds - self._base < MAX_DELAY / 2:
+            self._bytes = min(max(self._bytes, 2 * length), 2 * self._bytes, self._max_bytes)
