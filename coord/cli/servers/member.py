@@ -14,7 +14,15 @@ from coord.cli.common.exit_codes import ExitCode, Failure, exit_code_of
 from coord.cli.common.lines import print_lines
 from coord.cli.common.member_addresses import member_addresses
 from coord.cli.common.parameters import Parsed
-from coord.cli.common.survey import StatusAnswer, ask_cluster, describe_problems, exit_code_without_status, statuses_of
+from coord.cli.common.survey import (
+    StatusAnswer,
+    StatusReader,
+    ask_cluster,
+    ask_server,
+    describe_problems,
+    exit_code_without_status,
+    statuses_of,
+)
 from coord.cli.common.tables import PlainTable
 from coord.core.raft.membership import MAX_MEMBER_ID
 from coord_client import Client
@@ -22,17 +30,19 @@ from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, LocalProtocolError
 from coord_protocol.extensions import JoiningMember
 from coord_protocol.printable import printable
-from coord_protocol.status import Part, ServerStatus, encode_json
+from coord_protocol.status import HistoryCopy, Part, ServerStatus, encode_json
 
 POLL_INTERVAL: Final = 0.1  # seconds between status requests; each step of a change takes at least one heartbeat
-
+COPY_POLL_INTERVAL: Final = 0.5  # seconds; each request opens a connection
 
 MEMBER: Final = click.IntRange(min=1, max=MAX_MEMBER_ID)
 address_argument = click.argument(
     "address", type=Parsed("HOST:PEERPORT", lambda text: str(Address.parse(text)), LocalProtocolError)
 )
 wait_option = click.option(
-    "--no-wait", is_flag=True, help="Return when the change has started; it may still be aborted."
+    "--no-wait",
+    is_flag=True,
+    help="Do not wait for a copy of the history, or for the end of the change; it may still be aborted.",
 )
 force_option = click.option(
     "--force",
@@ -124,8 +134,8 @@ def add(cluster: ClusterOptions, *, id: int, address: str, learner: bool, no_wai
 def remove(cluster: ClusterOptions, *, id: int, no_wait: bool, force: bool) -> None:
     """Remove member ID. If it is the leader, it transfers leadership first.
 
-    Stop its server afterwards. Its data directory cannot be used again: to add the member again, start it with an empty
-    directory.
+    The command first waits until no other member copies the history. Stop the member's server afterwards. Its data
+    directory cannot be used again: to add the member again, start it with an empty directory.
     """
     _change(cluster, [], [id], no_wait=no_wait, force=force, done=f"member {id} is removed; stop its server")
 
@@ -141,6 +151,7 @@ def replace(cluster: ClusterOptions, *, old: int, new: int, address: str, no_wai
     """Replace member OLD with member NEW at HOST:PEERPORT, in one step, once NEW has caught up.
 
     Start NEW with an empty data directory and --join, as for `coord member add`. OLD may be down: see --force.
+    The command returns when NEW has also copied the history.
     """
     done = f"member {new} has replaced member {old}"
     _change(cluster, [JoiningMember(new, address, is_learner=False)], [old], no_wait=no_wait, force=force, done=done)
@@ -226,21 +237,56 @@ def _change(
 ) -> None:
     """Start a membership change. Unless `no_wait` is true, wait until the change is complete, and print `done`.
 
-    Raises `Failure` with the leader's reason if the change is given up.
+    A member that copies the history needs the old members. So a removal waits for such copies, and a replacement also
+    waits for the new member's copy. Raises `Failure` with the leader's reason if the change is given up.
     """
 
-    async def change(client: Client) -> None:
+    async def change(client: Client) -> ServerStatus | None:
         await client.admin.change_members(joining, leaving, force=force)
-        if not no_wait:
-            await _wait(client)
+        return None if no_wait else await _wait(client)
 
-    cluster.run(change, writes=True, endless=not no_wait)
-    if not no_wait:
-        click.echo(done)
+    if leaving:
+        answers = trio.run(ask_cluster, cluster.addresses, cluster.status_of)
+        # A member that is down has nothing to offer, and its replacement is urgent.
+        is_running = any(status.member in leaving for status in statuses_of(answers))
+        for answer in answers:
+            if answer.status is not None and answer.status.member not in leaving:
+                trio.run(await_history, answer.status.member, answer, cluster.status_of, is_running and not no_wait)
+    status = cluster.run(change, writes=True, endless=not no_wait)
+    if status is None:
+        return
+    click.echo(done)
+    for new in joining if leaving else ():
+        address = member_addresses([status]).get(new.member)
+        first = None if address is None else trio.run(ask_server, address, cluster.status_of)
+        trio.run(await_history, new.member, first, cluster.status_of)
 
 
-async def _wait(client: Client) -> None:
-    """Show the progress of the change until it is done. Raises `Failure` if it is given up, or its end is unknown."""
+async def await_history(number: int, answer: StatusAnswer | None, read: StatusReader, may_wait: bool = True) -> None:
+    """Wait while a member copies the history. Warn if the copy is not complete then. `answer` is the member's latest
+    answer; None if its address is not known."""
+    is_announced = False
+    while answer is not None and answer.status is not None and answer.status.member == number:
+        copy = answer.status.history.copy
+        if copy is HistoryCopy.DONE:
+            return
+        if copy is not HistoryCopy.RUNNING or not may_wait:
+            break
+        if not is_announced:
+            click.echo(f"waiting: member {number} copies the history; `coord status` shows its progress", err=True)
+            is_announced = True
+        await trio.sleep(COPY_POLL_INTERVAL)
+        answer = await ask_server(answer.address, read)
+    click.echo(
+        f"warning: member {number} may lack the older history, which is lost when the last member that has it leaves;"
+        " see `coord status`",
+        err=True,
+    )
+
+
+async def _wait(client: Client) -> ServerStatus:
+    """Show the progress of the change until it is done, and return the status after it. Raises `Failure` if the change
+    is given up, or its end is unknown."""
     try:
         await client.sync()  # the request may have used the operator socket of another server
         status = await _show_progress(client)
@@ -252,6 +298,7 @@ async def _wait(client: Client) -> None:
         ) from None
     if status.change.failure:
         raise Failure(f"the change was aborted: {status.change.failure}", ExitCode.NO)
+    return status
 
 
 async def _show_progress(client: Client) -> ServerStatus:

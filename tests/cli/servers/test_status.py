@@ -14,7 +14,7 @@ from coord.testing.local.cluster import running
 from coord.testing.local.embedded import embedded
 from coord.testing.local.ports import free_ports
 from coord_protocol.address import Address
-from coord_protocol.status import FeatureLevelStatus, HistoryStatus, MemberStatus, Part, Role
+from coord_protocol.status import FeatureLevelStatus, HistoryCopy, HistoryStatus, MemberStatus, Part, Role
 from tests import statuses
 from tests.cli.commands import Shell
 from tests.cli.processes import coord
@@ -63,6 +63,7 @@ def test_reach_of_the_history_is_shown_for_each_member_only_if_they_differ() -> 
 
     assert ["2023-11-14" in line for line in lines_for(long, replace(long, bytes=5))] == [True]
     assert ["2023-11-15" in line for line in lines_for(long, short)] == [False, True]
+    assert ["copied" in line for line in lines_for(long, replace(long, copy=HistoryCopy.RUNNING))] == [False, True]
     assert lines_for() == []
 
 

@@ -32,7 +32,7 @@ from coord_client import Client
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, NoAuth
-from coord_protocol.status import PINGS_KEPT, Part, Role, ServerStatus
+from coord_protocol.status import PINGS_KEPT, HistoryCopy, Part, Role, ServerStatus
 
 SHORTEST_HISTORY_HOURS: Final = 24  # an operator must be able to look at last night
 PROBE_TIMEOUT: Final = 2.0  # seconds; timeout of each step in probing one server
@@ -323,6 +323,9 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
     if probe.status is not None:
         yield _check_disk(f"disk {where}", probe.status)
         yield from _check_history(f"history {where}", probe.status)
+        if probe.status.history.copy is HistoryCopy.RUNNING:
+            message = f"member {probe.status.member} still copies older changes from other members"
+            yield warn(f"history {where}", message, "keep the other members until `coord status` shows the end")
     opened, limit = (int(probe.mntr.get(f"zk_{name}_file_descriptor_count", 0)) for name in ("open", "max"))
     if limit > 0 and opened > limit * NEARLY_FULL:
         yield bad(
