@@ -74,7 +74,8 @@ class Backfill:
             self._lacking.clear()
             self._parts.clear()
             self._began_at = self._moved_at = self._context.clock.now
-            self._history.has_work = self._history.is_being_copied = True
+            self._history.is_being_copied = True
+            self._history.wake_archive()
 
     def resume(self) -> None:
         """Begin again if the history has lost files since `end`, or if a received file was not written."""
@@ -121,7 +122,7 @@ class Backfill:
         is_wanted = self._ask_at < inf and Position(fetch.zxid, fetch.skip) == self._history.stored_from
         if not is_wanted or fetch.offset != len(self._parts[sender]):
             return
-        self._history.has_work = True
+        self._history.wake_archive()
         if sender == self._asked:
             self._pace.on_answer(len(part.data), now)
             self._asked, self._ask_at = None, -inf
