@@ -286,7 +286,8 @@ class Connector:
             return step
 
         async def restart_timeout() -> None:
-            scope.deadline = anyio.current_time() + timeout  # a login is one more write, and the disks may be slow
+            if not scope.cancel_called:  # with a later deadline, `fail_after` would end without `TimeoutError`
+                scope.deadline = anyio.current_time() + timeout  # a login is one more write, and the disks may be slow
             await on_answer()
 
         began_at, step = anyio.current_time(), begin(_Step.CONNECTION)
