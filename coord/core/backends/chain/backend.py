@@ -30,8 +30,8 @@ class ChainBackend(Backend, OutputBarrier):
         self.lease_until = -inf
         """Time until which this server may answer reads without a quorum round."""
         self.is_disk_stalled = False
-        """Whether this server's disk does not respond. The leader then stops sending entries to this server, so a
-        quorum round would not end."""
+        """Whether this server's disk does not respond, and the leader has therefore stopped sending entries to this
+        server. A quorum round would not end."""
 
     def mark_stable(self, index: int) -> None:
         """Record that an index is stable. At the end of the turn, the frontend sends the output that has waited."""

@@ -80,7 +80,8 @@ class ChainMember(Subsystem):
 
     def tick(self, now: float) -> None:
         raft = self._raft
-        self.backend.is_disk_stalled = raft.disk_silence(now) >= self._duration / 2  # sooner than the lease can end
+        is_silent = raft.disk_silence(now) >= self._duration / 2  # sooner than the lease can end
+        self.backend.is_disk_stalled = is_silent and raft.log.reported_commit > raft.log.last_index
         has_entries = raft.is_leader and raft.log.unsaved
         if now < self._deadline and not has_entries and not self._relay.has_messages():
             return

@@ -117,10 +117,14 @@ def test_member_without_a_lease_reads_after_a_quorum_round() -> None:
     assert take_data(tail) == b"new"
 
 
-def test_member_whose_disk_does_not_respond_sends_its_readers_away() -> None:
-    world, (_, _, tail) = start()
+def test_member_whose_disk_does_not_respond_sends_its_readers_away_when_it_gets_no_more_entries() -> None:
+    world, (head, _, tail) = start()
     stop_disk(world, tail.member)
     world.pass_time(LEASE_ENDS)
+    assert read(tail) == b"old", "all disks may be slow, and then no other member is better"
+    for _ in range(12):
+        send_set(head, bytes(1_000_000))
+        world.pass_time(0.05)
 
     send_get(tail)
     world.settle()
