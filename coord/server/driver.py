@@ -1,8 +1,9 @@
 """The server's main loop, which connects the replica with sockets, disk and clock.
 
-A server works in turns. Each turn handles all inputs that became ready since the last one, and then sends one frame to
-each peer, one write to the disk and one chunk to each client. While the disk or the network is busy, the next turn's
-batch grows. Back-pressure results from this. The leader's proposer and `coord.server.storage.disk` add group commit.
+A server works in turns. Each turn handles all inputs that became ready since the last one, and then usually sends one
+frame to each peer, one write to the disk and one chunk to each client. While the disk or the network is busy, the next
+turn's batch grows. Back-pressure results from this. The leader's proposer and `coord.server.storage.disk` add group
+commit.
 
 The order of the steps at the end of `drive` matters (see `coord.core.raft`):
 
@@ -43,7 +44,7 @@ class Hub(Protocol):
         ...
 
     def send(self, messages: Sequence[tuple[MemberId, Sequence[PeerMessage]]]) -> None:
-        """Send one frame to each of these members. A frame is dropped if the link to its member is down."""
+        """Send each frame to its member. A frame is dropped if the link to its member is down."""
         ...
 
     def reply(self, replies: Replies) -> None:

@@ -46,7 +46,7 @@ EXCLUSIONS = (
         "contributing/versions.md#a-new-cluster",
     ),
     Exclusion(
-        "a clone has the address of its original in its settings",
+        "a clone has the address of its original in its settings, and starts while the original is down",
         "faults.clones:_other_address_of",
         "guides/recovery.md#clones",
     ),

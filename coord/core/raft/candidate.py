@@ -36,7 +36,8 @@ class Candidate:
         self.repeats = repeats
         """Whether this attempt repeats a pre-vote that found no majority."""
         self.attempt = attempt
-        """Number of earlier requests for votes since this member was last a follower, pre-votes not included."""
+        """Number of earlier requests for votes since this member was last a follower, pre-votes not included. It
+        lengthens the wait, and it identifies the answers to this attempt."""
         self.transfer = transfer
         """Whether the leader requested this election (Ongaro's thesis, section 3.10)."""
         self._own_vote = raft.unsaved_token()
@@ -123,8 +124,9 @@ class Candidate:
         A vote that is handled after the end of its attempt does not count: the voter may have lost its record of the
         vote since (`recovery`). Such a vote starts another attempt in the same term, unless one is under way.
         """
-        if not message.granted or not self._next_attempt:
-            return  # without an earlier attempt, the vote is for a candidacy that has ended, or has already won
+        has_campaigned = not self.pre or self.attempt > 0  # otherwise this member may have led this term already
+        if not message.granted or not has_campaigned:
+            return
         if self.pre or now >= self.deadline:
             raft.ask_for_votes_again(now, self._next_attempt)
         elif message.attempt == self.attempt:

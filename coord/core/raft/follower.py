@@ -74,6 +74,7 @@ class Follower:
         "_last_reply",
         "_offer",
         "_offer_match",
+        "active_at",
         "contact",
         "deadline",
         "granted",
@@ -93,6 +94,8 @@ class Follower:
         """Seconds without a message of the leader after which this member asks for an election."""
         self.contact = contact
         """Time of the leader's last message; minus infinity without a leader."""
+        self.active_at = contact
+        """Like `contact`, but a long message counts while it is arriving."""
         self.deadline = now + wait
         """Time at which this member asks for an election."""
         self.granted: PendingVote | None = None
@@ -122,18 +125,19 @@ class Follower:
     def hears_leader(self, now: float, raft: "Raft") -> bool:
         """Return whether this member heard from a leader within the election timeout, and so does not vote for another
         member (Ongaro's thesis, section 4.2.3)."""
-        return now - self.contact < raft.config.election_timeout
+        return now - self.active_at < raft.config.election_timeout
 
     def on_recovering(self, raft: "Raft", sender: MemberId, message: RecoveringReply, now: float) -> None:
         """Do nothing: a follower counts no replies."""
 
     def _restart_timer(self, now: float) -> None:
         """Restart the election timer after a message of the leader."""
-        self.contact = now
+        self.contact = self.active_at = now
         self.deadline = now + self.silence
 
     def on_leader_sending(self, raft: "Raft", leader: MemberId, now: float) -> None:
         """Wait for the leader's long message, and repeat the last reply so that the leader keeps its quorum."""
+        self.active_at = now
         self.deadline = now + self.silence
         if self._last_reply is not None:
             raft.send(leader, self._last_reply)

@@ -82,10 +82,7 @@ class Majority:
 _match_index = attrgetter("match_index")
 _acked_round = attrgetter("acked_round")
 _contact = attrgetter("contact")
-
-
-def _active_at(peer: Progress) -> float:
-    return max(peer.contact, peer.sending_at)
+_active_at = attrgetter("active_at")
 
 
 class Transfer:
@@ -143,7 +140,7 @@ class Leader:
         self._disk_moved = False
         """Whether the durable index of this member or of a peer moved in this turn."""
         self._stall_index = self.term_start
-        """End of the log at the last heartbeat at which the disk was silent for less than an election timeout."""
+        """Last index that was appended before the disk had been silent for an election timeout."""
         log.append(EntryBatch(self.term_start, 1, raft.term, b""))
 
     def hears_leader(self, now: float, raft: "Raft") -> bool:
@@ -242,8 +239,8 @@ class Leader:
         """Transfer the leadership if the leader's disk does not respond, and a quorum of faster disks commits without
         it. The leader's unwritten entries would use more and more memory.
 
-        The proof is a committed entry that was appended an election timeout after the leader's pending write began. If
-        the quorum needs the leader's disk, or is equally slow, a transfer would only add a slow election.
+        A commit beyond `_stall_index` shows that the other disks are faster. If the quorum needs the leader's disk, or
+        is equally slow, a transfer would only add a slow election.
         """
         silence, timeout = raft.disk_silence(now), raft.config.election_timeout
         if silence < timeout:

@@ -105,6 +105,11 @@ class Progress:
         """Return a key that is highest for the best successor: reachable, preferred, and most up-to-date."""
         return self.is_reachable, self.preference, self.match_index, self.contact
 
+    @property
+    def active_at(self) -> float:
+        """Latest time at which the peer has answered, or was sending a long message."""
+        return max(self.contact, self.sending_at)
+
     def has_room(self, config: Config) -> bool:
         """Return whether another Append with entries may be sent."""
         return self.inflight_bytes < config.max_inflight_bytes and len(self.inflight) < config.max_inflight_appends

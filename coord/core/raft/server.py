@@ -338,9 +338,9 @@ class Raft:
         it does not count as silent meanwhile. This only postpones timeouts: it confirms no leadership.
         """
         role, heard_after = self.role, since - self.config.election_timeout
-        if isinstance(role, Follower) and member == self.leader and role.contact > heard_after:
+        if isinstance(role, Follower) and member == self.leader and role.active_at > heard_after:
             role.on_leader_sending(self, member, now)
-        elif isinstance(role, Leader) and member in role.progress and role.progress[member].contact > heard_after:
+        elif isinstance(role, Leader) and member in role.progress and role.progress[member].active_at > heard_after:
             role.progress[member].sending_at = now
 
     def transfer_leadership(self, now: float, to: MemberId | None = None) -> None:

@@ -244,7 +244,8 @@ class Archive(Subsystem):
             self._flushed_at = self._context.clock.now
             history.flush(machine.applied_index, machine.wall_ms)
         time = self._context.sender.cluster_time
-        until_ms = time.now_ms - round(self._settings.max_age * 1000)
+        # The cluster's time may continue the time of a wrong clock, until the next leader steps.
+        until_ms = min(time.now_ms, self._context.clock.wall_ms) - round(self._settings.max_age * 1000)
         # A clock may be wrong after a start. The age of the changes before a step is counted from that step.
         if not time.has_lasted(self._settings.max_age) or until_ms <= machine.step_ms:
             return
@@ -295,7 +296,7 @@ class Archive(Subsystem):
             return []
         span_ms, end = self._settings.max_age * AGE_PRECISION * 1000, first + 1
         freed, kept = files[first].large_bytes, files[first].size - files[first].large_bytes
-        before = files[max(first - 1, 0)]  # usually the previous result, which grows until it has a useful size
+        before = files[max(first - 1, 0)]  # the file from the previous thinning grows until it has a useful size
         if before.size < least and not before.large_bytes and files[first].end_ms - before.end_ms <= span_ms:
             first -= 1
         for head in files[end:]:

@@ -82,8 +82,8 @@ class LeaderTime:
         """Time of the next step; infinite while the wall clock agrees."""
         self._logged_ms = logged_ms
         self._unsure_until = clock.now + STEP_DELAY if logged_ms and not estimate.is_known else -inf
-        """Time until which the wall clock may take back the downtime that it has claimed, without a delay. Machines
-        often start with a wrong clock, and correct it soon."""
+        """Time until which a wall clock that is set back causes a step at once. Machines often start with a wrong
+        clock, and correct it soon."""
         self.has_stepped = False
         """Whether a step is still to be marked in the log. The proposer resets this flag."""
 

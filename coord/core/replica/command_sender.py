@@ -152,6 +152,8 @@ class CommandSender:
             blocks = queue.unapplied()
             self._must_resend = self._is_probed = False
             self._waiting_since = now
+        elif is_overdue and self.waits_for_disks():
+            self._waiting_since = now
         elif is_overdue:
             self._is_probing = True
             self._read_index.add(partial(self._on_probed, self._waiting_since))
@@ -252,6 +254,7 @@ class CommandSender:
         taken = self._machine.origins.get(self._raft.member)
         if taken is not None and taken.incarnation == self._queue.incarnation:
             self._queue.skip(taken.last_seq)
+            self._is_probed = False
         self._check_not_added_again()
 
     def _start_proposing(self) -> None:

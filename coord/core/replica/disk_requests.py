@@ -183,11 +183,11 @@ class SnapshotSaved(msgspec.Struct, frozen=True, gc=False):
 
 
 class SnapshotAbandoned(msgspec.Struct, frozen=True, gc=False):
-    """The disk is full, and has deleted the unfinished snapshot and the older of two complete snapshots."""
+    """The disk is full, and has deleted the unfinished snapshot. It may have deleted the older snapshot too."""
 
     log_id: LogId
     keeps_from: LogId
-    """Log position of the remaining snapshot, or BEGINNING. The log before that position is no longer needed."""
+    """Log position before which the disk keeps no snapshot and needs no log; BEGINNING if the log must stay."""
 
 
 class ChunkRead(msgspec.Struct, frozen=True, gc=False):

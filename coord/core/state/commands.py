@@ -58,7 +58,7 @@ from coord.core.state.origins import Origin
 from coord_protocol.errors import CoordError, MarshallingError
 from coord_protocol.records import ACL
 
-VERSION: Final = 2
+VERSION: Final = 3
 
 
 class CommandKind(IntEnum):

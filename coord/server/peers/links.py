@@ -12,7 +12,8 @@ well. That member may have moved, and the majority that can change the configura
 A clone of a member's volume has the member's id, credentials and configuration. Only its address tells it from the
 original. So a server dials the other members only if it has the address that the configuration lists for it. If its
 settings name another address, it dials the listed address first, which may be another name or a proxy. Until it reaches
-itself there, it only accepts links. The other members dial a member that has moved, and never dial a clone.
+itself there, it only accepts links. The other members dial a member that has moved, and never dial a clone. A
+wildcard hides the address in the settings. Such a server only tests at its start that no original is running.
 
 The member with the lower id dials. If there is no link after a while, the other member dials as well: it may have the
 newer address, or may be the only one that knows the other. So two links can be made at the same time. Then both sides
@@ -78,6 +79,8 @@ LASTING_SECONDS = 1.0  # after a link that lasted this long, the next dial start
 # Seconds that the member with the higher id waits before each of its dials. This is far longer than the pauses of the
 # member with the lower id, so the two members seldom dial at the same time.
 HIGHER_ID_PAUSE = 1.0
+
+_ORIGINAL_RUNS = "the address of another process of this member"
 
 VERIFICATION_PAUSE = 1.0  # seconds between two attempts of a server to reach itself; a clone tries for ever
 
@@ -200,12 +203,12 @@ class Links:
         self._pending: dict[trio.CancelScope, str] = {}
         """Handshakes of accepted connections, the oldest first, with the host that dialled."""
 
-    async def run(self, listener: trio.abc.Listener[trio.SocketStream]) -> None:
+    async def run(self, listener: trio.abc.Listener[trio.SocketStream], has_wildcard: bool) -> None:
         """Keep a link to every other member, until cancelled. `listener` accepts connections to this member's peer
-        address."""
+        address; with `has_wildcard`, on all addresses of the machine."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_accepting, listener, nursery)
-            nursery.start_soon(self._verify_own_address)
+            nursery.start_soon(self._verify_own_address, has_wildcard)
             if self._join:
                 nursery.start_soon(self._keep_joining)
             await self._follow_membership(nursery)
@@ -343,8 +346,16 @@ class Links:
 
     # -- dialling
 
-    async def _verify_own_address(self) -> None:
+    async def _verify_own_address(self, has_wildcard: bool) -> None:
         """Allow dials as soon as this server has the address that the configuration lists for it."""
+        me = self._handshake_state()
+        if has_wildcard and me.membership.index and not me.address_to_verify and await self._finds_original(me.address):
+            self._state.own_problem = (
+                f"member {self._me} dials no member until it is restarted, because {me.address} is {_ORIGINAL_RUNS}: to"
+                " use a clone, run `coord recovery rebuild`"
+            )
+            log.warning("%s", self._state.own_problem)
+            return
         while address := self._handshake_state().address_to_verify:
             failures = await self._dial_each_ip(self._me, address, _Attempts("itself"))
             if not failures:
@@ -360,6 +371,11 @@ class Links:
             await trio.sleep(VERIFICATION_PAUSE)
         self._state.own_problem = ""
         self._may_dial.set()
+
+    async def _finds_original(self, address: str) -> bool:
+        """Return whether another process answers as this member. Other failures are usual behind a NAT."""
+        failures = await self._dial_each_ip(self._me, address, _Attempts("itself"))
+        return any(_ORIGINAL_RUNS in failure.problem for failure in failures.values())
 
     async def _keep_dialling(self, peer: MemberId) -> None:
         """Keep a link to `peer` for as long as it is a member."""
@@ -434,8 +450,10 @@ class Links:
             with trio.fail_after(HANDSHAKE_SECONDS):
                 peer = await meet_acceptor(stream, me, self._credentials(), member)
                 if member == self._me:
+                    if peer.hello.sender != member:
+                        raise LinkRefused(f"member {peer.hello.sender} runs there")
                     if not me.is_own_hello(peer.hello):
-                        raise LinkRefused(f"another server runs there, as member {peer.hello.sender}")
+                        raise LinkRefused(f"it is {_ORIGINAL_RUNS}")
                     return 0.0
                 await self._receive_acceptance(peer)
                 await self._send_verdict(peer, lambda hello: check_acceptor(hello, me, member))

@@ -7,9 +7,9 @@
 `snapshot_format.py` describes their format.
 
 A file gets its final name when all of it is durable: write data, sync, rename, sync the directory. Then the oldest
-snapshot is deleted, and the log before the kept snapshots may be deleted. Snapshots from other members take the same
-steps; their pieces are checked when they arrive, and the END piece at the end. After a crash, the intact pieces at the
-start of a `.part` file are kept, and the rest is requested again.
+snapshot is deleted, and the log before the kept snapshots may be deleted. A full disk keeps only one snapshot.
+Snapshots from other members take the same steps; their pieces are checked when they arrive, and the END piece at the
+end. After a crash, the intact pieces at the start of a `.part` file are kept, and the rest is requested again.
 """
 
 import re
@@ -112,6 +112,8 @@ class SnapshotFiles:
         an older snapshot, only the head is checked."""
         self._log_id = BEGINNING
         """Log position of the snapshot of this member's own state that was begun last."""
+        self._only_snapshot = BEGINNING
+        """Log position of the last snapshot before which everything was given up because the disk was full."""
         self._draft: _Unfinished | None = None
         self._part: _Unfinished | None = None
         self._received: dict[LogId, LogSummary] = {}
@@ -177,12 +179,12 @@ class SnapshotFiles:
                     if self._draft is not None:
                         self._append(self._draft, STATE, data)
                         return SnapshotWritten(self._log_id)
-                return self._abandoned(self._log_id)
+                return SnapshotAbandoned(self._log_id, self._only_snapshot)
             case EndSnapshot(log_id):
                 with self._giving_up_if_full():
                     if self._draft is not None:
                         return self._end(log_id)
-                return self._abandoned(log_id)
+                return SnapshotAbandoned(log_id, self._only_snapshot)
             case ReadChunk():
                 return self._read(item)
             case BeginReceive(log_id):
@@ -220,18 +222,20 @@ class SnapshotFiles:
             self._draft = None
             if DRAFT_NAME in self._files.names():
                 self._files.remove(DRAFT_NAME)
-            if len(older := self._kept_before(self._log_id)) == KEPT_SNAPSHOTS:
-                self.kept = older[:-1]
-                self._files.remove(name_of(older[-1].log_id))
-                self._files.sync_directory()
+            self._keep_one_snapshot()
 
-    def _kept_before(self, log_id: LogId) -> list[Head]:
-        """Return the kept snapshots without those that were received, and that this member may not have installed."""
-        return [head for head in self.kept if head.log_id.index <= log_id.index]
-
-    def _abandoned(self, log_id: LogId) -> SnapshotAbandoned:
-        older = self._kept_before(log_id)
-        return SnapshotAbandoned(log_id, keeps_from=older[-1].log_id if older else BEGINNING)
+    def _keep_one_snapshot(self) -> None:
+        """Delete the older snapshot, and release the log before the newest snapshot, if that snapshot is intact."""
+        newest = self.newest
+        # A snapshot after the abandoned position was received, and this member may never install it.
+        if newest is None or not self._only_snapshot.index < newest.log_id.index <= self._log_id.index:
+            return
+        if intact_head(self._files, name_of(newest.log_id)) is not None:
+            older, self.kept = self.kept[1:], [newest]
+            for head in older:
+                self._files.remove(name_of(head.log_id))
+            self._files.sync_directory()
+            self._only_snapshot = newest.log_id
 
     def _append(self, file: _Unfinished, kind: int, data: bytes) -> None:
         assert file.head is not None

@@ -216,6 +216,24 @@ async def test_clock_that_is_ahead_at_the_start_erases_nothing_and_is_corrected_
         assert (await story.client.history.changes("/value", since=timedelta(hours=1))).gap
 
 
+async def test_wrong_time_that_the_next_leader_continues_erases_nothing() -> None:
+    """The next leader steps later than the members end the wait after their start."""
+    async with story_of(3) as story:
+        await story.write()
+        await story.store()
+        await story.restart(10 * DAY)
+        await story.write()
+        story.world.kill_leader()
+        await story.world.wait_for_leader()
+        await trio.sleep(STEP_DELAY / 2)
+
+        story.set_clocks(0)
+        await trio.sleep(LONG)
+        await story.write()
+
+        assert await story.errors() == [0, 10 * DAY, 0]
+
+
 async def test_clock_that_is_late_at_the_start_does_not_turn_the_time_back() -> None:
     async with story_of(1) as story:
         good = await story.write()

@@ -544,3 +544,26 @@ def test_single_member_commits_after_its_disk_write() -> None:
     raft.persisted(ready.persist.token, 0.0)
 
     assert [run.data for run in raft.take_ready().committed] == [b"", b"x"]
+
+
+# Long messages on a slow link.
+
+
+def test_follower_refuses_pre_votes_while_a_long_message_of_its_leader_arrives() -> None:
+    raft = follower("1/1")
+    raft.peer_sending(ONE, since=0.1, now=5.0)
+    raft.take_ready()
+
+    raft.step(THREE, request_pre_vote(2, "1/1"), 5.1)
+
+    assert raft.take_ready().messages == [(THREE, PreVoteReply(Term(1), granted=False))]
+
+
+def test_leader_keeps_its_quorum_during_two_long_messages_in_a_row() -> None:
+    """The follower's answers to the heartbeats wait behind both messages."""
+    raft = leader()
+
+    while (now := raft.next_deadline()) < 10.0:
+        raft.peer_sending(TWO, since=0.0 if now < 5.0 else 5.0, now=now)
+        raft.advance_time(now)
+        assert raft.is_leader

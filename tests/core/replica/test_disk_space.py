@@ -41,21 +41,23 @@ def test_growth_is_refused_without_majority_that_has_room() -> None:
     assert [event.members for event in world.events if isinstance(event, DiskFull)] == [[2, 3], []]
 
 
-def test_member_takes_snapshots_only_while_it_has_no_room() -> None:
+def test_member_without_room_takes_snapshots_that_can_free_space() -> None:
     """Deleted znodes leave the disk with the second snapshot, and the log is far too short to cause a snapshot."""
     world = World(1)
     client = world.client()
     client.connect()
+    client.ask(OpCode.CREATE, CreateRequest("/large", bytes(500_000), OPEN_ACL_UNSAFE, 0))
 
     def snapshots_during_writes() -> int:
-        world.events.clear()
         for _ in range(8):
             client.ask(OpCode.DELETE, DeleteRequest("/missing", -1))
             world.pass_time(1.0)
-        return sum(isinstance(event, SnapshotTaken) for event in world.events)
+        count = sum(isinstance(event, SnapshotTaken) for event in world.events)
+        world.events.clear()
+        return count
 
     world.give(world.leader.member, DiskSpaceChanged(False))
-    assert 2 <= snapshots_during_writes() <= 3
+    assert [snapshots_during_writes() for _ in range(2)] == [2, 0]
 
-    world.give(world.leader.member, DiskSpaceChanged(True))
-    assert snapshots_during_writes() == 0
+    client.ask(OpCode.DELETE, DeleteRequest("/large", -1))
+    assert [snapshots_during_writes() for _ in range(2)] == [2, 0]

@@ -96,7 +96,7 @@ HEAD_OF_SESSION_3_EPOCH_5 = "0300000000000000 0500000000000000"
             commands.block(1, 2, 3, [b"ab", b"c"]),
             "01000000 0200000000000000 0300000000000000 02000000 03000000 616263",
         ),
-        (commands.batch_data(2, 3, [b"x", b"y"]), "02 0200000000000000 0300000000000000 00 7879"),
+        (commands.batch_data(2, 3, [b"x", b"y"]), "03 0200000000000000 0300000000000000 00 7879"),
     ],
 )
 def test_encoding_on_disk_does_not_change(command: bytes, expected: str) -> None:

@@ -102,6 +102,8 @@ class Member:
         self.listener = listener
         self.cluster = cluster
         self.incarnation = 5
+        self.wildcard_for = ""
+        """Its own entry in `members`, if it listens on a wildcard."""
         self.membership = UNKNOWN_MEMBERSHIP
         self.credentials = Credentials()
         self.links: list[Link] = []
@@ -154,7 +156,7 @@ class Member:
             self.cluster,
             self.membership,
             lambda one: KnownData(self.directories.get(one, 0), 0),
-            self.address,
+            self.wildcard_for or self.address,
         )
 
     def _count_loss(self, report: DataLost | Removed) -> None:
@@ -164,7 +166,7 @@ class Member:
         state = LinkState()
         links = Links(self.handshake_state, self, state, join, lambda: self.credentials, self._count_loss)
         self._on_members_changed, self.problem_with = links.members_changed, state.problem_with
-        await links.run(self.listener)
+        await links.run(self.listener, has_wildcard=bool(self.wildcard_for))
 
 
 @asynccontextmanager

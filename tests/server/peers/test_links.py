@@ -306,13 +306,39 @@ async def test_clone_dials_no_member(journal: Journal) -> None:
             for each in (clone, two):
                 each.learn(3, configuration(original, two))
             nursery.start_soon(clone.run)
-            await journal.wait_for("WARNING member 1 dials no member", "another server runs there")
+            await journal.wait_for("WARNING member 1 dials no member", "another process of this member")
         nursery.start_soon(two.run)
         await trio.sleep(links.VERIFICATION_PAUSE + 0.2)
 
         assert two.links == []
         assert "coord recovery rebuild" in clone.problem_with(TWO)
         nursery.cancel_scope.cancel()
+
+
+async def test_clone_on_a_wildcard_dials_no_member_after_it_has_met_the_original(journal: Journal) -> None:
+    async with member(ONE) as clone, member(TWO) as two, trio.open_nursery() as nursery:
+        clone.incarnation += 1
+        async with member(ONE) as original, running(original):
+            clone.wildcard_for = original.address
+            for each in (clone, two):
+                each.learn(3, configuration(original, two))
+            nursery.start_soon(clone.run)
+            await journal.wait_for("WARNING member 1 dials no member until it is restarted")
+        nursery.start_soon(two.run)
+        await trio.sleep(0.3)
+
+        assert two.links == []
+        nursery.cancel_scope.cancel()
+
+
+async def test_member_on_a_wildcard_dials_although_it_cannot_reach_itself() -> None:
+    """It may be behind a NAT."""
+    async with member(ONE) as one, member(TWO) as two, running(two, one="") as nursery:
+        one.wildcard_for = f"{HOST}:1"
+        one.learn(3, configuration(two, one=one.wildcard_for))
+        nursery.start_soon(one.run)
+
+        assert (await one.next_link()).member == TWO
 
 
 async def test_member_dials_if_its_stored_address_is_another_name_of_it(journal: Journal) -> None:

@@ -438,8 +438,8 @@ def test_snapshot_is_abandoned_if_disk_is_full() -> None:
     assert not files.subdirectory("snapshots").names()
 
 
-@pytest.mark.parametrize(("abandoned", "kept"), [(4, [3]), (2, [1, 3])], ids=["own", "received"])
-def test_older_snapshot_makes_room_for_the_next_attempt(abandoned: int, kept: list[int]) -> None:
+@pytest.mark.parametrize(("newest", "kept"), [("intact", [3]), ("damaged", [1, 3]), ("received", [1, 3])])
+def test_older_snapshot_makes_room_only_if_the_newest_replaces_it(newest: str, kept: list[int]) -> None:
     """A snapshot after the abandoned position was received, and may never be installed. It replaces nothing yet."""
     files = SimulatedFiles()
     disk, loop, _ = make(files)
@@ -448,9 +448,12 @@ def test_older_snapshot_makes_room_for_the_next_attempt(abandoned: int, kept: li
     disk.work([*snapshot(place(1), b"state"), *snapshot(place(3), b"state")])
     loop.wait_for_answers(4)
     files.errors["grow"] = OSError(errno.ENOSPC, "No space left on device")
+    if newest == "damaged":
+        files.content(f"snapshots/{name_of(place(3))}")[-1] ^= 1
+    abandoned = place(2 if newest == "received" else 4)
 
-    disk.work(snapshot(place(abandoned)))
+    disk.work(snapshot(abandoned))
 
-    assert loop.wait_for_answers(5)[-1] == SnapshotAbandoned(place(abandoned), keeps_from=place(kept[0]))
+    assert loop.wait_for_answers(5)[-1] == SnapshotAbandoned(abandoned, place(3) if kept == [3] else BEGINNING)
     disk.close()
     assert sorted(files.subdirectory("snapshots").names()) == [name_of(place(index)) for index in kept]

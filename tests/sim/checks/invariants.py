@@ -375,7 +375,7 @@ class Invariants:
         match answer:
             case SnapshotSaved(log_id, _, keeps_from):
                 durable.confirm_snapshot(log_id, keeps_from)
-            case SnapshotAbandoned(_, keeps_from) if keeps_from != BEGINNING:
+            case SnapshotAbandoned(_, keeps_from) if keeps_from in durable.snapshots:
                 durable.confirm_snapshot(keeps_from, keeps_from)
             case SnapshotReceived(log_id, is_whole=True):
                 durable.confirm_snapshot(log_id, BEGINNING)

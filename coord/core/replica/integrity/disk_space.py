@@ -6,7 +6,7 @@ left: heartbeats of sessions, closing sessions, releasing locks, and deletions. 
 when a majority has room.
 
 Deleted znodes stay on the disk until two later snapshots exist, and a log that no longer grows would cause no snapshot.
-So a member without room takes snapshots regardless of the size of its log.
+So a member without room takes two snapshots, and two more whenever its state has shrunk.
 
 A backend with data of its own accepts writes without the leader. So while the leader refuses commands, it warns the
 other members once per second.
@@ -33,6 +33,12 @@ REPORT_LASTS: Final = 4.0
 WARNING_LASTS: Final = 1.5
 """Seconds for which a warning of the leader is valid."""
 
+NEEDED_SNAPSHOTS: Final = 2
+"""Number of snapshots after which deleted znodes have left the disk."""
+
+MIN_FREED_BYTES: Final = 256 * 1024
+"""Decrease of the state that is worth further snapshots. Sessions and locks come and go below this size."""
+
 SNAPSHOT_INTERVAL: Final = 3.0
 """Seconds from the end of a snapshot to the next snapshot of a member without room."""
 
@@ -49,6 +55,9 @@ class DiskSpace(Subsystem):
         """Time of this member's next report."""
         self._snapshot_at = -inf
         """Earliest time of the next snapshot that makes room; infinity while such a snapshot is under way."""
+        self._missing_snapshots = 0
+        self._state_bytes = 0
+        """Largest size of the state since `_missing_snapshots` was set."""
         self._reports: dict[MemberId, float] = {}
         """Time of the latest report of each member without room."""
         self._warned_at = -inf
@@ -72,8 +81,18 @@ class DiskSpace(Subsystem):
                 self._context.outbox.send(raft.leader, NoDiskSpace())
         if proposer is not None:
             self._limit_commands(proposer, now)
-        snapshots = self._context.snapshots
-        if not self.has_room and now >= self._snapshot_at and not snapshots.is_being_fetched(now):
+        if not self.has_room:
+            self._make_room(now)
+
+    def _make_room(self, now: float) -> None:
+        """Request a snapshot if it can free space."""
+        machine, snapshots = self._context.machine, self._context.snapshots
+        self._state_bytes = max(self._state_bytes, machine.state_bytes)  # the other members may still accept writes
+        if machine.state_bytes <= self._state_bytes - MIN_FREED_BYTES:
+            self._missing_snapshots, self._state_bytes = NEEDED_SNAPSHOTS, machine.state_bytes
+        is_useful = self._missing_snapshots and machine.applied_index > snapshots.newest.index
+        if is_useful and now >= self._snapshot_at and not snapshots.is_being_fetched(now):
+            self._missing_snapshots -= 1
             self._snapshot_at = inf
             snapshots.request(self._on_snapshot)
 
@@ -82,6 +101,7 @@ class DiskSpace(Subsystem):
 
     def _on_disk_space_changed(self, change: DiskSpaceChanged) -> None:
         self.has_room = change.has_room
+        self._missing_snapshots, self._state_bytes = NEEDED_SNAPSHOTS, self._context.machine.state_bytes
         self._report_at = inf if change.has_room else self._context.clock.now
         self._context.environment.on_event(change)
 
