@@ -236,13 +236,20 @@ class HandshakeState:
 
     versions: Versions = SUPPORTED_VERSIONS
 
+    announced_address: str = ""
+    """Peer address with which this member has last reached a leader."""
+
     @property
     def address_to_verify(self) -> str:
-        """This member's address in the configuration if it differs from `address`; otherwise "". The server must dial
-        no member until it has reached itself at that address (`coord.server.peers.links`)."""
+        """This member's address in the configuration if the server may be a clone; otherwise "". The server must dial
+        no member until it has reached itself at that address (`coord.server.peers.links`).
+
+        A server that still has its announced address is no clone, even if an operator has stored a wrong address.
+        """
         info = self.membership.configuration.info_of(self.member)
-        is_stored = self.membership.index > BEFORE_FIRST
-        return info.address if is_stored and info is not None and info.address != self.address else ""
+        if info is None or self.membership.index == BEFORE_FIRST:
+            return ""
+        return "" if self.address in (info.address, self.announced_address) else info.address
 
     def is_own_hello(self, hello: LinkHello) -> bool:
         """Return whether this process has sent the hello to itself. A clone has another incarnation."""

@@ -32,4 +32,5 @@ def handshake_state_of(
         address,
         store.incarnation_before,
         replica.raft.integrity is not Integrity.INTACT,
+        announced_address=members.get(replica.member, NOTHING_ANNOUNCED).peer,
     )

@@ -37,7 +37,7 @@ def test_change_that_several_leaders_give_up_leaves_only_the_former_learners(tim
 
 @pytest.mark.parametrize("needs_hand_over", [False, True])
 def test_change_in_progress_survives_encoding(needs_hand_over: bool) -> None:
-    members = Members(Membership(Index(1), Configuration((ONE, TWO))))
+    members = Members(Membership(Index(1), Configuration((ONE, TWO, THREE))))
     change = MembersChange(leaving=(TWO,), needs_hand_over=needs_hand_over)
 
     assert members.request_change(change, 5) is None

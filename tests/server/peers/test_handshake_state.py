@@ -1,10 +1,13 @@
 """What a member knows about the others when they connect."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 from typing import cast
 
+import pytest
+
 from coord.core.assembly import build_server
-from coord.core.raft import Stored
+from coord.core.raft import Configuration, Index, MemberInfo, Membership, Stored
 from coord.core.raft.types import HardState, MemberId
 from coord.core.replica.environment import Environment
 from coord.core.replica.stored_incarnations import StoredIncarnations
@@ -28,3 +31,19 @@ def test_restarted_member_knows_the_latest_starts_from_its_log() -> None:
 
     assert after.machine.applied_index == 0
     assert handshake_state_of(after, store, starts, "").known_of(MemberId(2)).incarnation == known
+
+
+@pytest.mark.parametrize(
+    ("own", "to_verify"), [("old:2281", ""), ("mistyped:2281", ""), ("clone:2281", "mistyped:2281")]
+)
+def test_wrong_stored_address_stops_no_server_that_has_stayed(own: str, to_verify: str) -> None:
+    """Otherwise a mistyped `coord member move` and a restart could leave no quorum that can correct the address."""
+    replica = World(3).leader
+    announced, member = replica.machine.members.announced, replica.member
+    announced[member] = announced[member]._replace(peer="old:2281")
+    store = cast("Store", SimpleNamespace(incarnation=9, directory_id=3, cluster_id=1, incarnation_before=3))
+    moved = Membership(Index(9), Configuration((member,), infos=(MemberInfo(member, "mistyped:2281"),)))
+
+    state = replace(handshake_state_of(replica, store, StoredIncarnations([]), own), membership=moved)
+
+    assert state.address_to_verify == to_verify
