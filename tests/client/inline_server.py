@@ -170,7 +170,12 @@ class InlineServer:
     """
 
     def __init__(
-        self, *, extensions: bool = True, has_operators: bool = False, history_bytes: int | None = None
+        self,
+        *,
+        extensions: bool = True,
+        has_operators: bool = False,
+        history_bytes: int | None = None,
+        sasl_users: dict[str, str] | None = None,
     ) -> None:
         self.on_request: Callable[[OpCode, Record | None], Action | Reply] = lambda opcode, record: Action.SERVE
         self.is_reachable = True
@@ -193,7 +198,7 @@ class InlineServer:
         history = (
             HistorySettings() if history_bytes is None else HistorySettings(max_bytes=0, memory_bytes=history_bytes)
         )
-        self._world = world.World(heartbeat=HEARTBEAT, tick=TICK, history=history)
+        self._world = world.World(heartbeat=HEARTBEAT, tick=TICK, history=history, sasl_users=sasl_users or {})
         self._world.now += LATENESS
         self._own_sessions: set[int] = set()
         """Sessions that `request` has opened."""

@@ -58,7 +58,7 @@ coord prove "$(cat next-head)" --zxid "$(coord stat /kept --json | grep -o '"mzx
 { coord prove "$(cat head)" --servers 127.0.0.1:6011 2>&1 || true; } | grep 'Error: the history up to'
 for server in $(jobs -p); do kill -9 $server; done; wait || true
 """,
-    ("recovery", "A majority is lost"): "has_kept 6021; has_two_followers 127.0.0.1:6021\n",
+    ("recovery", "Rebuild a cluster"): "has_kept 6021; has_two_followers 127.0.0.1:6021\n",
 }
 
 

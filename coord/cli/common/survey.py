@@ -25,7 +25,8 @@ NOT_COORD: Final = "not coord"
 """The server is a plain ZooKeeper, which has no status request."""
 
 OTHER_CLUSTER_REMEDY: Final = (
-    "correct --servers, or if it should be a member, start it with an empty data directory and --join"
+    "correct --servers; after a restore or rebuild, create all members again with the same --members and"
+    " --bootstrap-time; to make it a new member, start it with an empty data directory and --join"
 )
 
 StatusReader = Callable[[Address], Awaitable[ServerStatus]]

@@ -16,6 +16,7 @@ from coord.testing.local.processes import lines_of
 from coord_protocol.printable import printable
 
 PEER_PORT_OFFSET: Final = 100  # peer ports are 2281 … if client ports are 2181 …
+OPTIONS_NAME: Final = "options.txt"  # file in --data with the options that the data needs
 COLOURS: Final = ("cyan", "magenta", "green", "yellow", "blue", "red", "white")
 
 
@@ -36,13 +37,17 @@ def dev(*, first_port: int, members: int, data: Path) -> None:
 
     A member that ends, or that you kill, is not restarted, so you can see how the others continue.
     """
+    options = f"--members {members}" + (f" --first-port {first_port}" if members > 1 else "")
+    recorded = data / OPTIONS_NAME
+    if recorded.is_file() and (needed := recorded.read_text().strip()) != options:
+        raise click.UsageError(f"the cluster in {data} needs {needed}: use these options, or another --data")
     client_ports = range(first_port, first_port + members)
     cluster = LocalCluster(data, client_ports, [port + PEER_PORT_OFFSET for port in client_ports])
     with errors_as_exit_codes(MemberEnded):
-        trio.run(_run, cluster, Console(highlight=False, soft_wrap=True))
+        trio.run(_run, cluster, options, Console(highlight=False, soft_wrap=True))
 
 
-async def _run(cluster: LocalCluster, console: Console) -> None:
+async def _run(cluster: LocalCluster, options: str, console: Console) -> None:
     # The tasks that print the logs are outside of the cancelled scope, so that they also print the members' last lines.
     async with trio.open_nursery() as readers:
         with trio.CancelScope() as scope:
@@ -52,6 +57,7 @@ async def _run(cluster: LocalCluster, console: Console) -> None:
                     readers.start_soon(_print_log, member, process, console)
                 for member in cluster.members:
                     await cluster.wait_serving(member)
+                (cluster.directory / OPTIONS_NAME).write_text(f"{options}\n")  # a failed first start fixes no ports
                 where = (f"connect to {cluster.servers}", "bold")
                 console.print(Text.assemble(where, f"; data in {cluster.directory}; Ctrl-C stops all"))
                 for process in cluster.processes.values():

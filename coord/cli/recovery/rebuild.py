@@ -42,6 +42,8 @@ def rebuild(plan: BootstrapPlan, *, directories: tuple[Path, ...], yes: bool) ->
     Exits with 1 if a directory is in use or damaged, and names that directory. If it cannot be repaired, run the
     command without it.
     """
+    if plan.data.resolve() in [directory.resolve() for directory in directories]:
+        raise click.UsageError(f"--data must be a new directory: the command reads {plan.data}, and does not change it")
     require_terminal_or_yes(yes)
     with errors_as_exit_codes(*DATA_ERRORS), _opened(directories) as survivors:
         best = most_up_to_date(survivors)

@@ -172,7 +172,7 @@ def move(cluster: ClusterOptions, *, id: int, address: str) -> None:
         await _wait(client)
 
     cluster.run(readdress, writes=True)
-    click.echo(f"member {id} is reached at {address}")
+    click.echo(f"stored {address} as the peer address of member {id}; its server must listen there")
 
 
 @member.command()

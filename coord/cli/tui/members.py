@@ -12,14 +12,16 @@ from coord_protocol.status import Role, ServerStatus
 
 def members(model: ClusterView, width: int, height: int | None) -> list[Line]:
     """Return the lines of the list of members. It takes about a quarter of `height`, or shows all members for None."""
+    indexes = [each.status.commit_index for each in model.members if each.status is not None]
+    digits = max(7, len(str(max(indexes, default=0))))  # zxids have 16 digits after a restore
     columns: list[Column[MemberView]] = [
         Column("", lambda each, _: _mark(each, model), 1),
         Column("member", lambda each, _: "?" if each.number is None else str(each.number), 6),
         Column("role", lambda each, cells: [(fitted(_state(each), cells), _style(each))], 16),
         Column("address", lambda each, _: each.address, 15, share=1, most=max(24, width // 8), rank=4),
         Column("term", _status_cell(lambda status, _: status.term), 4, rank=1, to_right=True),
-        Column("commit", _status_cell(lambda status, _: status.commit_index), 7, rank=3, to_right=True),
-        Column("applied", _status_cell(lambda status, _: status.applied_index), 7, rank=5, to_right=True),
+        Column("commit", _status_cell(lambda status, _: status.commit_index), digits, rank=3, to_right=True),
+        Column("applied", _status_cell(lambda status, _: status.applied_index), digits, rank=5, to_right=True),
         Column("lag", _status_cell(lambda _, member: member.lag), 4, to_right=True),
         Column("rtt", _status_cell(lambda _, member: milliseconds(member.round_trip_ms)), 7, rank=7, to_right=True),
         Column(

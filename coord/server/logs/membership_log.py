@@ -56,7 +56,8 @@ class MembershipLog:
         if listed and listed != {info.member: info.address for info in configuration.infos}:
             log.info(
                 "[members] differs from the cluster's configuration: its addresses are used for members that cannot"
-                " be reached otherwise; store them with `coord member move`"
+                " be reached otherwise; if the members have moved, store the addresses with `coord member move`;"
+                " if this server is a clone, do not: run `coord recovery rebuild`"
             )
 
 

@@ -31,7 +31,7 @@ class DirectoryInUse(StorageError):
 
     def __init__(self, directory: str, pid: int | None) -> None:
         holder = f"process {pid}" if pid else "another process"
-        super().__init__(f"{directory} is in use by {holder}: stop it, or choose another directory with --data")
+        super().__init__(f"{directory} is in use by {holder}: stop that process, or name another directory")
         self.pid = pid
 
 

@@ -40,6 +40,11 @@ async def test_dev_runs_three_members_until_ctrl_c(tmp_path: Path) -> None:
             assert logged[-1] == f"{member} │ ended with exit code 0"
         assert dev.processes_left() == []
 
+    for other in (("--first-port", str(port + 1)), ("--first-port", str(port), "--members", "2")):
+        async with coord("dev", *other, "--data", str(tmp_path / "dev"), directory=tmp_path) as refused:
+            assert await refused.wait() == 2
+            assert f"needs --members 3 --first-port {port}:" in refused.printed[-1]
+
 
 @pytest.mark.ci
 async def test_dev_keeps_data_between_runs(tmp_path: Path) -> None:

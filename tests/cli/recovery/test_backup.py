@@ -114,6 +114,15 @@ def test_invalid_restore_options_fail(backup: Path, tmp_path: Path, options: tup
     assert not (tmp_path / "new").exists()
 
 
+def test_rebuild_refuses_its_source_as_the_new_directory(history: History, tmp_path: Path) -> None:
+    left = history.member(tmp_path / "left", 1, 30)
+
+    ended = Shell("127.0.0.1:1").ask("recovery", "rebuild", str(left), "--data", f"{left}/../left", "--yes")
+
+    assert ended.code == 2
+    assert "--data must be a new directory" in ended.stderr
+
+
 def test_recover_reports_possible_losses_and_asks(history: History, tmp_path: Path) -> None:
     left = history.member(tmp_path / "left", 1, 30)
     shell = Shell("127.0.0.1:1")

@@ -25,7 +25,7 @@ from coord_client.sync import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import NoAuth
 from coord_protocol.policies import POLICY_PATH
-from coord_protocol.status import DurationStatistics, HistoryStatus, Role
+from coord_protocol.status import DurationStatistics, HistoryCopy, HistoryStatus, Role
 from tests import statuses
 from tests.certificates import Authority
 from tests.cli.commands import Shell
@@ -424,3 +424,20 @@ async def test_doctor_finds_paused_member(tmp_path: Path) -> None:
     found = {finding["check"]: finding["verdict"] for finding in outcome.document["findings"]}
     assert found[f"server {cluster.address(still)}"] == "bad"
     assert found["leader"] == found["voters"] == "ok"
+
+
+@pytest.mark.parametrize("copy", [HistoryCopy.RUNNING, HistoryCopy.DONE])
+def test_running_copy_of_the_history_is_a_warning(copy: HistoryCopy) -> None:
+    probe = Probe(Address("m1", 1), round_trip=0.001, status=replace(statuses.LEADER, history=HistoryStatus(copy=copy)))
+
+    found = [each.verdict for each in check_servers([probe]) if "for older changes" in each.message]
+
+    assert found == ([Verdict.WARN] if copy is HistoryCopy.RUNNING else [])
+
+
+@pytest.mark.parametrize(("peer", "verdict"), [("m1:1", Verdict.WARN), ("proxy:1", None)])
+def test_client_address_as_peer_address_is_a_warning(peer: str, verdict: Verdict | None) -> None:
+    members = {**statuses.LEADER.members, 1: replace(statuses.LEADER.members[1], peer=peer)}
+    probe = Probe(Address("m1", 1), round_trip=0.001, status=replace(statuses.LEADER, members=members))
+
+    assert verdicts(list(check_servers([probe]))).get("peer address of m1:1") == verdict

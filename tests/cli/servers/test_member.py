@@ -44,6 +44,7 @@ async def test_members_are_added_moved_replaced_and_removed(tmp_path: Path) -> N
 
         moved = await run(cluster, "move", "4", f"localhost:{cluster.peer_address(fourth).rpartition(':')[2]}")
         assert moved.code == 0, moved.stderr
+        assert moved.text.startswith("stored localhost:")
         assert "localhost:" in (await run(cluster, "list")).text
 
         await cluster.kill(2)

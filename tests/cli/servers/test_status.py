@@ -63,7 +63,7 @@ def test_reach_of_the_history_is_shown_for_each_member_only_if_they_differ() -> 
 
     assert ["2023-11-14" in line for line in lines_for(long, replace(long, bytes=5))] == [True]
     assert ["2023-11-15" in line for line in lines_for(long, short)] == [False, True]
-    assert ["copied" in line for line in lines_for(long, replace(long, copy=HistoryCopy.RUNNING))] == [False, True]
+    assert ["asking" in line for line in lines_for(long, replace(long, copy=HistoryCopy.RUNNING))] == [False, True]
     assert lines_for() == []
 
 

@@ -20,7 +20,7 @@ from coord.cli.tui.terminal import ansi_lines
 from coord.cli.tui.view import ScreenSize, view
 from coord_client import DeletionReason
 from tests.cli.tui.keystrokes import after
-from tests.cli.tui.scene import kazoo, lease_info, model, tenure, with_policies
+from tests.cli.tui.scene import kazoo, lease_info, model, status, tenure, with_policies
 
 FOLDER = Path(__file__).parent / "frames"
 TINY, SMALL, USUAL, WIDE = ScreenSize(40, 10), ScreenSize(60, 20), ScreenSize(80, 24), ScreenSize(170, 50)
@@ -199,3 +199,10 @@ def test_no_color_option_removes_colours() -> None:
 
     assert any("\x1b[36m" in line for line in ansi_lines(frame, coloured)), "cyan"
     assert not any("\x1b[36m" in line for line in ansi_lines(frame, plain))
+
+
+def test_zxids_of_a_restored_cluster_are_not_cut() -> None:
+    zxid, seen = 1_885_950_000_000_123, model()
+    restored = [replace(each, status=status(number, applied=zxid)) for number, each in enumerate(seen.members, 1)]
+
+    assert view(replace(seen, members=restored), Screen(), WIDE).text.count(f"{zxid}  {zxid}") == 3

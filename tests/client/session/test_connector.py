@@ -1,6 +1,6 @@
 """A client with one address keeps its grants if connections are silent, slow or closed. The time is virtual."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from itertools import repeat
 from math import inf
@@ -10,6 +10,7 @@ import anyio
 import pytest
 
 from coord_client import Client, connect
+from coord_client._session.connector import LONGEST_ATTEMPT
 from coord_protocol.address import Address
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
@@ -44,11 +45,11 @@ class Balancer:
     """Gives each connection the next of `routes`, and a route without faults after the last one."""
 
     def __init__(self) -> None:
-        self.server = InlineServer()
+        self.server = InlineServer(sasl_users={"bob": "pw"})
         self.routes: Iterator[Route] = iter(())
 
-    def client(self, timeout: float = 30) -> AbstractAsyncContextManager[Client]:
-        return connect("balancer", session_timeout=timeout, dial=self._dial, rng=self.server.rng)
+    def client(self, timeout: float = 30, auth: Sequence[tuple[str, str]] = ()) -> AbstractAsyncContextManager[Client]:
+        return connect("balancer", session_timeout=timeout, auth=auth, dial=self._dial, rng=self.server.rng)
 
     async def _dial(self, address: Address) -> SlowLink:
         route = next(self.routes, Route())
@@ -124,3 +125,12 @@ async def test_client_waits_for_a_stalled_server_if_a_new_connection_would_be_to
         await anyio.sleep(12)
 
         assert client.session.connections == 1
+
+
+@on_both_backends
+async def test_login_after_a_late_answer_gets_a_new_timeout() -> None:
+    """The handshake and the login each fit into the timeout of an attempt, but their sum does not."""
+    balancer = Balancer()
+    balancer.routes = repeat(Route(answer=LONGEST_ATTEMPT * 0.4))  # a login needs two answers
+    async with balancer.client(auth=[("sasl", "bob:pw")]):
+        assert len(balancer.server.handshakes) == 1

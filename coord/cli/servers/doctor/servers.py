@@ -322,9 +322,13 @@ def _check_resources(probe: Probe) -> Iterator[Finding]:
         yield warn(f"{each.table} {where}", each.text, each.remedy)
     if probe.status is not None:
         yield _check_disk(f"disk {where}", probe.status)
+        # Any other difference from the member's own port may be a proxy or NAT.
+        if (own := probe.status.members.get(probe.status.member)) and own.peer and own.peer == own.client:
+            message = f"the peer address of member {probe.status.member} is its client address, {own.client}"
+            yield warn(f"peer address {where}", message, f"run `coord member move {probe.status.member} HOST:PEERPORT`")
         yield from _check_history(f"history {where}", probe.status)
         if probe.status.history.copy is HistoryCopy.RUNNING:
-            message = f"member {probe.status.member} still copies older changes from other members"
+            message = f"member {probe.status.member} still asks the other members for older changes"
             yield warn(f"history {where}", message, "keep the other members until `coord status` shows the end")
     opened, limit = (int(probe.mntr.get(f"zk_{name}_file_descriptor_count", 0)) for name in ("open", "max"))
     if limit > 0 and opened > limit * NEARLY_FULL:
