@@ -9,7 +9,7 @@ A disk error ends the process. `fail` is called once, from the thread that got t
 """
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from queue import Empty, SimpleQueue
 from threading import Lock, Thread
@@ -50,7 +50,18 @@ class _SummaryRequest(NamedTuple):
     answer: "SimpleQueue[LogSummary]"
 
 
-_OrderedWork = _ClusterId | _SummaryRequest | CutLog | ReadLogHash | ReadProof
+class _RemoveSegments(NamedTuple):
+    """Request of the log thread to the snapshot thread. Each removal needs a sync, which must not delay the log."""
+
+    names: list[str]
+
+
+class _CheckRoom(NamedTuple):
+    """Request of the snapshot thread to the log thread, after a removal."""
+
+
+_SnapshotWork = tuple[DiskRequest | _RemoveSegments, _SummaryRequest | None]
+_OrderedWork = _ClusterId | _SummaryRequest | _CheckRoom | CutLog | ReadLogHash | ReadProof
 _LogWork = Persist | _OrderedWork | None
 
 
@@ -71,7 +82,7 @@ class Disk:
         self._fail = fail
         self.durations = durations
         self._queue: SimpleQueue[_LogWork] = SimpleQueue()
-        self._snapshot_queue: SimpleQueue[tuple[DiskRequest, _SummaryRequest | None] | None] = SimpleQueue()
+        self._snapshot_queue: SimpleQueue[_SnapshotWork | None] = SimpleQueue()
         self._had_room = True
         """Whether the disk had room according to the latest `DiskSpaceChanged`."""
         self._failure: Exception | None = None
@@ -149,25 +160,15 @@ class Disk:
         """Main function of the log's worker thread."""
         with suppress(Exception):  # `fail` has informed the loop
             while True:
-                writes = self._take_all()
-                persists: list[Persist] = []
-                for item in writes:
-                    if isinstance(item, Persist):
-                        persists.append(item)
-                    elif item is not None:
-                        self._write_all(persists)
-                        self._call_or_fail(self._do_ordered_work, item)
-                self._write_all(persists)
-                if None in writes:
+                items = self._take_all()
+                for group in _groups_of(items):
+                    if persists := [item for item in group if isinstance(item, Persist)]:
+                        self._write(persists)
+                    for item in group:
+                        if not isinstance(item, Persist):
+                            self._call_or_fail(self._do_ordered_work, item)
+                if None in items:
                     return
-
-    def _write_all(self, persists: list[Persist]) -> None:
-        """Write the collected Persists and empty the list. They must be written before the next item of other work, and
-        not together with later Persists: a later restart of the log would remove the log position that a
-        `_SummaryRequest` asks for."""
-        if persists:
-            self._write(persists)
-            persists.clear()
 
     def _do_ordered_work(self, item: _OrderedWork) -> None:
         """Do work that is ordered with the log's writes, but is not a write to the log."""
@@ -179,7 +180,9 @@ class Disk:
                 assert summary is not None, f"the log has no boundary at {log_id}"
                 answer.put(summary)
             case CutLog(before):
-                self._store.cut_log(before)
+                self._snapshot_queue.put((_RemoveSegments(self._store.release_log(before)), None))
+            case _CheckRoom():
+                self._store.check_room()
                 self._report_room()
             case ReadLogHash(log_id):
                 log_hash = self._store.comparable_hash_at(log_id)
@@ -195,10 +198,14 @@ class Disk:
                 if not self._is_closing:
                     self._call_or_fail(self._execute_request, given)
 
-    def _execute_request(self, given: tuple[DiskRequest, _SummaryRequest | None]) -> None:
+    def _execute_request(self, given: _SnapshotWork) -> None:
         """Execute one disk request. For `BeginSnapshot`, first wait until the log thread has sent the log's
         hashes."""
         item, summary = given
+        if isinstance(item, _RemoveSegments):
+            self._store.remove_segments(item.names)
+            self._queue.put(_CheckRoom())
+            return
         value = None
         while summary is not None and value is None:
             try:
@@ -218,3 +225,21 @@ class Disk:
                 writes.append(self._queue.get_nowait())
         except Empty:
             return writes
+
+
+def _groups_of(items: list[_LogWork]) -> Iterator[list[Persist | _OrderedWork]]:
+    """Divide work into groups. The writes of a group share one sync, and its other work follows them.
+
+    Other work concerns committed entries, so later writes may pass it. Otherwise each item would cost a sync, and a
+    slow disk would never catch up. The exceptions are a restart of the log, which removes committed entries, and the
+    cluster id, which must be durable before the cluster's entries.
+    """
+    group: list[Persist | _OrderedWork] = []
+    for item in items:
+        is_restart = isinstance(item, Persist) and item.restart_at is not None
+        if group and (is_restart or isinstance(group[-1], _ClusterId)):
+            yield group
+            group = []
+        if item is not None:
+            group.append(item)
+    yield group

@@ -23,6 +23,7 @@ import errno
 import fcntl
 import os
 import time
+from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, Protocol
 
 from coord.platform.files import (
@@ -102,6 +103,10 @@ class Files(ReadableFiles, Protocol):
 
     def sync(self, name: str) -> None:
         """Make the file's content and size durable."""
+        ...
+
+    def sync_with_directory(self, name: str) -> None:
+        """Do `sync` and `sync_directory`, in any order. On a slow disk, this takes the time of one sync."""
         ...
 
     def rename(self, old: str, new: str) -> None:
@@ -194,12 +199,20 @@ class RealFiles:
     def sync(self, name: str) -> None:
         sync_data(self._descriptor(name))
 
+    def sync_with_directory(self, name: str) -> None:
+        with ThreadPoolExecutor(1, "directory") as pool:
+            directory = pool.submit(self.sync_directory)
+            self.sync(name)
+            directory.result()
+
     def rename(self, old: str, new: str) -> None:
         self._close_file()
         os.rename(self._path(old), self._path(new))
 
     def remove(self, name: str) -> None:
-        self._close_file()
+        opened = self._open  # another thread may write to another file
+        if opened is not None and opened.name == name:
+            self._close_file()
         os.unlink(self._path(name))
 
     def sync_directory(self) -> None:

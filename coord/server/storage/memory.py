@@ -70,6 +70,10 @@ class MemoryFiles:
         self._file(name)
         del self._files[name]
 
+    def sync_with_directory(self, name: str) -> None:
+        self.sync(name)
+        self.sync_directory()
+
     def sync_directory(self) -> None:
         pass
 

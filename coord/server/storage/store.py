@@ -53,7 +53,7 @@ from coord.server.storage.repair import remove_damaged, repair, undo_repair
 from coord.server.storage.skipped import read_skipped
 from coord.server.storage.snapshot_files import SNAPSHOTS_NAME, SnapshotFiles
 from coord.server.storage.snapshot_format import Head, name_of
-from coord.server.storage.wal import SEGMENT_BYTES, Wal
+from coord.server.storage.wal import SEGMENT_BYTES, Wal, remove_segments
 from coord_protocol.extensions import HistoryProof
 
 EPOCH_MS: Final = 1_577_836_800_000
@@ -252,17 +252,27 @@ class Store:
         return None if read_skipped(self._files) else self._wal.history.hash_at(log_id)
 
     def cut_log(self, before: Index) -> None:
-        """Delete the log segments that contain only entries up to `before`, the index of the oldest kept snapshot.
-        Raises `DiskFailed`."""
+        """Do `release_log` and `remove_segments` in one thread. Raises `DiskFailed`."""
+        self.remove_segments(self.release_log(before))
+
+    def release_log(self, before: Index) -> list[str]:
+        """Give up the log segments that contain only entries up to `before`, the index of the oldest kept snapshot.
+        Return their names."""
         kept = self.snapshots.kept
         assert kept, "the log is cut only if a snapshot exists"
         assert before <= kept[-1].log_id.index, "every kept snapshot contains the entries that are cut"
-        self._begin_change()
+        return self._wal.release(before)
+
+    def remove_segments(self, names: list[str]) -> None:
+        """Delete released segments. Another thread may write to the log meanwhile. Raises `DiskFailed`."""
         try:
-            self._wal.cut(before)
+            remove_segments(self._files, names)
         except OSError as error:
             raise self._fail("truncating the log", error) from error
-        self._is_consistent = True
+
+    def check_room(self) -> None:
+        """Update `has_room` without a write."""
+        self._wal.check_room()
 
     def carry_out(self, item: DiskRequest, summary: LogSummary | None = None) -> SnapshotAnswer | HistoryAnswer | None:
         """Execute a request, except `CutLog`. For `BeginSnapshot`, `summary` has the hashes of the log at the

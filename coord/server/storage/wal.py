@@ -33,7 +33,7 @@ The log is a sequence of *segments*, files named by their number (`0000000001.wa
     8 VALUE         0                    key bytes 0      key, then value; no value: delete all keys that begin so
 
 All numbers are big-endian. Each segment's first record is SEGMENT, so that segments can be verified independently, and
-the log may begin with any of them: `cut` deletes the earlier segments when snapshots contain all their entries.
+the log may begin with any of them: the earlier segments are removed when snapshots contain all their entries.
 TRUNCATION removes every entry batch that starts at `first` or later. RESTART removes all entry batches: the log
 continues after a snapshot from another member. VALUE records hold the member's local values, which are not replicated;
 each segment begins with a copy of all current values.
@@ -180,14 +180,16 @@ class Wal:
 
     def _sync(self) -> None:
         """Wait until the last batch is durable."""
-        self._files.sync(self._name)
         if self._is_segment_new:
-            self._files.sync_directory()
+            self._files.sync_with_directory(self._name)
             self._is_segment_new = False
+        else:
+            self._files.sync(self._name)
         if self._unchecked_bytes >= ROOM_CHECK_BYTES or not self.has_room:
-            self._check_room()
+            self.check_room()
 
-    def _check_room(self) -> None:
+    def check_room(self) -> None:
+        """Update `has_room`."""
         self._unchecked_bytes = 0
         self.has_room = self._files.free_bytes() + self._size - self._offset >= self._segment_bytes
 
@@ -231,18 +233,17 @@ class Wal:
         self._write_batch([mark], self._position())
         self._sync()
 
-    def cut(self, before: Index) -> None:
-        """Delete the segments that contain only entries up to `before`. These entries must be committed."""
-        removed = 0
-        while removed + 1 < len(self._segments) and self._segments[removed + 1].next_index <= before + 1:
-            self._files.remove(segment_name(self._segments[removed].sequence))
-            # One by one: after a crash, the remaining segments must be the end of the log, without a gap.
-            self._files.sync_directory()
-            removed += 1
-        if removed:
-            del self._segments[:removed]
+    def release(self, before: Index) -> list[str]:
+        """Give up the segments that contain only entries up to `before`, and return their names for `remove_segments`.
+        These entries must be committed."""
+        count = 0
+        while count + 1 < len(self._segments) and self._segments[count + 1].next_index <= before + 1:
+            count += 1
+        names = [segment_name(segment.sequence) for segment in self._segments[:count]]
+        if count:
+            del self._segments[:count]
             self.history.forget(Index(self._segments[0].next_index - 1))
-        self._check_room()
+        return names
 
     def _position(self) -> Position:
         history = self.history
@@ -298,3 +299,11 @@ class Wal:
         self._files.create(self._name, self._size)
         self._offset = self._zeroed = 0
         self._is_segment_new = True
+
+
+def remove_segments(files: Files, names: list[str]) -> None:
+    """Remove released segments, the oldest first. Another thread may write to the log meanwhile."""
+    for name in names:
+        files.remove(name)
+        # One by one: after a crash, the remaining segments must be the end of the log, without a gap.
+        files.sync_directory()

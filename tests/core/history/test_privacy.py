@@ -153,6 +153,10 @@ def test_client_that_has_lost_its_access_reads_no_deleted_data(path: str, later_
     assert former.past(path) == ([], False, True)
     assert {data for _, data in former.watched(path)} == {None}, "a watch still learns of the deletions"
 
+    operator.delete("/payroll")
+
+    assert SECRET not in former.past(path).values
+
 
 def calls_of(action: Callable[[], object]) -> int:
     """Return the number of function calls that `action` makes. It stands for the time, which is not repeatable."""

@@ -84,6 +84,10 @@ class SimulatedFiles:
     def free_bytes(self) -> int:
         return 1 << 62
 
+    def sync_with_directory(self, name: str) -> None:
+        self.sync(name)
+        self.sync_directory()
+
     def sync_directory(self) -> None:
         self._step("sync_directory").sync_directory()
 

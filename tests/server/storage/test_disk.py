@@ -4,6 +4,7 @@ import errno
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import msgspec
 import pytest
@@ -18,6 +19,7 @@ from coord.core.replica.disk_requests import (
     DiskRequest,
     EndSnapshot,
     HistoryAnswer,
+    ReadLogHash,
     SnapshotAbandoned,
     SnapshotAnswer,
     SnapshotReceived,
@@ -174,6 +176,35 @@ def test_slow_disk_groups_writes() -> None:
     disk.close()
 
 
+def test_work_between_writes_costs_no_sync() -> None:
+    """The members compare their logs every second, and a slow disk would fall behind further and further."""
+    files = SlowFiles()
+    disk, loop, _ = make(files)
+    with files.stuck():
+        disk.submit(entry(1))
+        assert files.is_reached.wait(WAIT)
+        for token in range(2, 10):
+            disk.work([ReadLogHash(place(token - 1))])
+            disk.submit(entry(token))
+
+    assert len(loop.wait_for_answers(8)) == 8
+    assert loop.tokens == [1, 9]
+    disk.close()
+
+
+def test_new_file_and_its_directory_are_synced_at_the_same_time(tmp_path: Path) -> None:
+    both = threading.Barrier(2, timeout=WAIT)
+
+    class MeetingFiles(RealFiles):
+        def sync(self, name: str) -> None:
+            both.wait()
+
+        def sync_directory(self) -> None:
+            both.wait()
+
+    MeetingFiles(str(tmp_path)).sync_with_directory("file")
+
+
 def test_turn_without_writes_does_nothing() -> None:
     files = SimulatedFiles()
     disk, loop, _ = make(files)
@@ -318,6 +349,8 @@ def test_log_is_cut_in_order_with_writes() -> None:
     disk.work([CutLog(Index(3))])
     disk.submit(entry(6))
     loop.wait_for(6)
+    disk.work([BeginSnapshot(place(6), 0), WritePiece(b"state")])  # the answer follows the removal
+    loop.wait_for_answers(3)
 
     after = [name for name in files.names() if name.endswith(".wal")]
     assert after[0] not in before[:3]

@@ -7,7 +7,7 @@ import pytest
 from coord.core.raft.membership import Configuration, encode_configuration
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import EntryBatch, HardState, Index, MemberId, Term
-from coord.server.storage.wal import MIN_ZEROS_BYTES, ZERO_AHEAD_BYTES
+from coord.server.storage.wal import MIN_ZEROS_BYTES, ZERO_AHEAD_BYTES, remove_segments
 from coord.testing.sim.servers.disk import PowerLost
 from tests.server.storage.building import append, found_in, open_wal, run, runs, truncate, vote, write_log
 from tests.server.storage.simulated import SimulatedFiles, nothing
@@ -75,7 +75,7 @@ def test_own_values_outlive_the_segment_that_they_were_written_to() -> None:
     for index in range(2, 9):
         wal.write([append(run(index))])
 
-    wal.cut(Index(8))
+    remove_segments(files, wal.release(Index(8)))
 
     assert "0000000001.wal" not in files.names()
     assert found_in(files).values == {b"b": b"z"}

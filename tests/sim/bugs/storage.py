@@ -108,5 +108,5 @@ _SEGMENTS_FILL_DURING_SNAPSHOTS = scenarios.RESTARTS_FROM_SNAPSHOTS.but(
 @bug(_SEGMENTS_FILL_DURING_SNAPSHOTS, "recovery loses nothing durable")
 def log_is_cut_up_to_the_newest_entry(patch: pytest.MonkeyPatch) -> None:
     """Entries after the oldest kept snapshot are deleted with those before it."""
-    cut = Wal.cut
-    patch.setattr(Wal, "cut", lambda self, before: cut(self, Index(1 << 60)))
+    cut = Wal.release
+    patch.setattr(Wal, "release", lambda self, before: cut(self, Index(1 << 60)))

@@ -139,6 +139,8 @@ class _Selection:
             return False
         acls = [change.acl, *(acl for length, acl in change.ancestor_acls if length >= len(self._root))]
         acls += self._later_acls(change)
+        if shows_data:
+            acls += self._last_acls_above_root(change)
         self._work += change.path.count("/") + sum(map(len, acls))
         refusing = [acl for acl in acls if not permits(acl, READ, self._caller.identities)]
         self.has_met_dropped_acl |= bool(refusing) and all(acl == DROPPED_ACL for acl in refusing)
@@ -154,6 +156,14 @@ class _Selection:
             if path == self._root:
                 return
             path = parent_of(path)
+
+    def _last_acls_above_root(self, change: RecordedChange) -> Iterator[Acl]:
+        """Yield the last ACLs of a deleted root's ancestors. Deleting a closed ancestor must not end a lock-out."""
+        path = self._root
+        while path not in self._machine.znodes:
+            path = parent_of(path)
+            if (acl := self._machine.history.last_acls.find(path, change.zxid)) is not None:
+                yield acl
 
     def actor(self, change: RecordedChange, who: Identification | None) -> Actor:
         """Describe a session or lease. As in lists of sessions, its name and address need READ on the root."""

@@ -19,7 +19,7 @@ from coord.core.state.acl import READ, memory_of, permits
 from coord.core.state.history.changes import Position, RecordedChange, RepeatedWrite, Row, Segment
 from coord.core.state.history.files import FileHead
 from coord.core.state.history.large_parts import drop_large_parts
-from coord.core.state.history.last_acls import LastAcl, LastAcls
+from coord.core.state.history.last_acls import LastAcl, LastAcls, key_of
 from coord.core.state.leases import Session
 from coord.core.state.znode import Znode
 from coord_protocol.records import EventType
@@ -189,7 +189,7 @@ class ChangeHistory:
         fill a segment, and each segment would store that ACL again.
         """
         if change.aversion and change.type == EventType.DELETED and not permits(change.acl, READ, ()):
-            self._last_acls.append(self.last_acls.add_newest(LastAcl(change.path, change.zxid, change.acl)))
+            self._last_acls.append(self.last_acls.add_newest(LastAcl(key_of(change.path), change.zxid, change.acl)))
         size = 0
         for acl in change.acl, *[acl for _, acl in change.ancestor_acls]:
             if id(acl) not in self._acl_ids:

@@ -7,6 +7,7 @@ recorded change has the ACL of its own time.
 
 from collections import deque
 from collections.abc import Iterable
+from hashlib import blake2b
 from typing import Annotated, Final, NamedTuple
 
 from sortedcontainers import SortedList
@@ -21,20 +22,26 @@ MAX_LAST_ACL_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 32 * 1024 * 1024
 MAX_SHORT_ACL_BYTES: Final = 2048
 """Memory of an ACL with about seven entries. Longer ACLs may fill only a quarter of the limit."""
 
-_ENTRY_BYTES: Final = 200
-"""Memory of an entry in bytes, without its path and ACL."""
+_ENTRY_BYTES: Final = 250
+"""Memory of an entry in bytes, without its ACL."""
+
+
+def key_of(path: str) -> bytes:
+    """Return the digest that stands for a path. Long paths would fill the index with a few deletions."""
+    return blake2b(path.encode(), digest_size=16).digest()
 
 
 class LastAcl(NamedTuple):
     """The ACL of the znode that the transaction `zxid` has deleted."""
 
-    path: str
+    key: bytes
+    """Digest of the znode's path (`key_of`)."""
     zxid: int
     acl: Acl
 
     @property
     def memory(self) -> int:
-        return _ENTRY_BYTES + 4 * len(self.path) + memory_of(self.acl)
+        return _ENTRY_BYTES + memory_of(self.acl)
 
 
 class LastAcls:
@@ -42,7 +49,7 @@ class LastAcls:
 
     def __init__(self) -> None:
         self._by_age: deque[LastAcl] = deque()
-        self._by_path: SortedList[tuple[str, int] | LastAcl] = SortedList()
+        self._by_path: SortedList[tuple[bytes, int] | LastAcl] = SortedList()
         self.memory = 0
         """Memory of all entries in bytes."""
 
@@ -75,8 +82,9 @@ class LastAcls:
         """Return the ACL of the first entry for `path` from `zxid` on, or None."""
         if not self._by_age:
             return None
-        entry = next(self._by_path.irange((path, zxid)), None)
-        return entry.acl if isinstance(entry, LastAcl) and entry.path == path else None
+        key = key_of(path)
+        entry = next(self._by_path.irange((key, zxid)), None)
+        return entry.acl if isinstance(entry, LastAcl) and entry.key == key else None
 
     def _index(self, entry: LastAcl) -> None:
         self._by_path.add(entry)

@@ -294,6 +294,10 @@ class VirtualFiles:
     def free_bytes(self) -> int:
         return 0 if self.faults.is_full else 1 << 40
 
+    def sync_with_directory(self, name: str) -> None:
+        self.sync(name)
+        self.sync_directory()
+
     def sync_directory(self) -> None:
         self._buffer(self._image.sync_directory)
 
