@@ -19,6 +19,7 @@ goes backwards. The driver reads it after the inputs of the turn have arrived.
     peer_lost, peer_up(member, now)       connection events from the transport: hints that save time; correctness does
                                           not depend on them
     peer_sending(member, since, now)      a long message is arriving, and heartbeats wait behind it: a hint as well
+    peer_forwarded(member, now)           commands of a peer have arrived, so it still follows: also a hint
     transfer_leadership(now, to)          before a leader is stopped
     change_members(configuration, now)    on a leader; one change at a time
     snapshot_saved(log_id)                a snapshot of this member's own state is durable

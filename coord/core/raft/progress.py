@@ -41,6 +41,9 @@ class Progress:
     sending_at: float = -inf
     """Latest time at which a long message of the peer was arriving. The peer's answers wait behind that message."""
 
+    forwarded_at: float = -inf
+    """Latest time at which commands of the peer have arrived. Its answers may wait behind several such messages."""
+
     is_probing: bool = False
     """Whether only probes or snapshot offers may be sent."""
 
@@ -104,6 +107,11 @@ class Progress:
     def rank_as_successor(self) -> tuple[bool, tuple[int, ...], Index, float]:
         """Return a key that is highest for the best successor: reachable, preferred, and most up-to-date."""
         return self.is_reachable, self.preference, self.match_index, self.contact
+
+    @property
+    def heard_at(self) -> float:
+        """Latest time at which the peer has shown that it follows this leader."""
+        return max(self.contact, self.forwarded_at)
 
     @property
     def active_at(self) -> float:

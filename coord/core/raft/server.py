@@ -338,10 +338,15 @@ class Raft:
         it does not count as silent meanwhile. This only postpones timeouts: it confirms no leadership.
         """
         role, heard_after = self.role, since - self.config.election_timeout
-        if isinstance(role, Follower) and member == self.leader and role.active_at > heard_after:
+        if isinstance(role, Follower) and member == self.leader and role.contact > heard_after:
             role.on_leader_sending(self, member, now)
-        elif isinstance(role, Leader) and member in role.progress and role.progress[member].active_at > heard_after:
-            role.progress[member].sending_at = now
+        elif isinstance(role, Leader) and (peer := role.progress.get(member)) and peer.heard_at > heard_after:
+            peer.sending_at = now
+
+    def peer_forwarded(self, member: MemberId, now: float) -> None:
+        """Report that a peer has sent commands to this leader. For `peer_sending`, the peer counts as heard."""
+        if isinstance(self.role, Leader) and (peer := self.role.progress.get(member)):
+            peer.forwarded_at = now
 
     def transfer_leadership(self, now: float, to: MemberId | None = None) -> None:
         """Transfer the leadership to `to`, another voter, or to the best successor (Ongaro's thesis, section 3.10).

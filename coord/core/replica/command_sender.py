@@ -171,6 +171,7 @@ class CommandSender:
         """
         if not self._raft.is_leader:
             return
+        self._raft.peer_forwarded(sender, self._clock.now)
         steps, size = self._check_and_accept(sender, message.block), len(message.block)
         if not self._unchecked:  # checked here if possible, so that an error also discards the sender's later messages
             self._budget.begin()

@@ -559,11 +559,13 @@ def test_follower_refuses_pre_votes_while_a_long_message_of_its_leader_arrives()
     assert raft.take_ready().messages == [(THREE, PreVoteReply(Term(1), granted=False))]
 
 
-def test_leader_keeps_its_quorum_during_two_long_messages_in_a_row() -> None:
+def test_leader_keeps_its_quorum_during_two_long_writes_of_a_follower() -> None:
     """The follower's answers to the heartbeats wait behind both messages."""
     raft = leader()
 
-    while (now := raft.next_deadline()) < 10.0:
-        raft.peer_sending(TWO, since=0.0 if now < 5.0 else 5.0, now=now)
-        raft.advance_time(now)
-        assert raft.is_leader
+    for since in 0.0, 5.0:
+        while (now := raft.next_deadline()) < since + 5.0:
+            raft.peer_sending(TWO, since, now)
+            raft.advance_time(now)
+            assert raft.is_leader
+        raft.peer_forwarded(TWO, raft.now)

@@ -182,8 +182,8 @@ def test_unknown_log_version_stops_server() -> None:
     """The message contains the versions."""
     machine = Machine(Watches(lambda *event: None))
 
-    with pytest.raises(UnreadableLog, match=r"entry 1 .* version 3; this is version 2"):
-        machine.apply(EntryBatch(Index(1), 1, Term(1), b"\3" + bytes(17)), ONE, lambda zxid, outcome: None)
+    with pytest.raises(UnreadableLog, match=r"entry 1 .* version 4; this is version 3"):
+        machine.apply(EntryBatch(Index(1), 1, Term(1), b"\4" + bytes(17)), ONE, lambda zxid, outcome: None)
 
 
 def test_only_first_cluster_identity_counts() -> None:
