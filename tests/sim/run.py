@@ -130,7 +130,7 @@ MEASURE_EVERY = 1.0
 """Seconds between two checks of memory and disk space."""
 
 LONG_SESSION_TIMEOUT = 5.0
-"""Session timeout of the workload `elements`, whose clients stay with a server that has lost its leader for a while."""
+"""Shortest session timeout of the workload `elements`, whose clients stay a while with a server without a leader."""
 
 FINISH_WITHIN = 30.0
 SETTLE_WITHIN = 10.0
@@ -340,7 +340,8 @@ class Simulation:
     async def _run_client(self, host: Host, members: Sequence[int], name: str, workload: Workload | None) -> None:
         """Run a workload. Its session remains after that."""
         host.tasks.add(trio.lowlevel.current_task())
-        timeout = LONG_SESSION_TIMEOUT if name == "elements" else self.rng.uniform(*self.profile.session_timeout)
+        timeouts = self.profile.session_timeout
+        timeout = max(LONG_SESSION_TIMEOUT, *timeouts) if name == "elements" else self.rng.uniform(*timeouts)
         await trio.sleep(self.rng.uniform(0, 0.3))
         if workload is not None:
             numbers_writes = name == "interruptions" or (host.number + self.profile.seed) % UNNUMBERED_EVERY > 0

@@ -41,6 +41,8 @@ class ChainMember(Subsystem):
         self._command_queue = context.command_queue
         self._outbox = context.outbox
         self.backend = backend
+        self._complete_at = inf
+        """Latest time at which this member's log had all entries that were reported as committed."""
         self._relay = Relay(raft, context.machine, context.outbox, context.environment.on_event)
         self._slowest_rate = 1 - context.config.timing.max_clock_drift
         """Seconds by which the slowest clock of any member advances at least, while the fastest advances by 1 s."""
@@ -80,8 +82,10 @@ class ChainMember(Subsystem):
 
     def tick(self, now: float) -> None:
         raft = self._raft
-        is_silent = raft.disk_silence(now) >= self._duration / 2  # sooner than the lease can end
-        self.backend.is_disk_stalled = is_silent and raft.log.reported_commit > raft.log.last_index
+        if raft.log.reported_commit <= raft.log.last_index:
+            self._complete_at = now
+        # A commit may briefly overtake relayed entries. Half of the duration is sooner than the lease can end.
+        self.backend.is_disk_stalled = min(raft.disk_silence(now), now - self._complete_at) >= self._duration / 2
         has_entries = raft.is_leader and raft.log.unsaved
         if now < self._deadline and not has_entries and not self._relay.has_messages():
             return

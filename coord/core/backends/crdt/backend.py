@@ -86,7 +86,7 @@ class _Waiting(NamedTuple):
     reply: Reply
     encode: Encode
     deadline: float
-    """Time at which the client is sent to another server."""
+    """Earliest time at which the client is sent to another server."""
 
 
 class _StoreView(View):
@@ -131,6 +131,7 @@ class CrdtBackend(Backend, Subsystem):
         self._store = store
         self._disk_space = disk_space
         self.view = _StoreView(context.machine, store)
+        self._disk_timeout = OUTAGE_ELECTION_TIMEOUTS * context.config.raft.election_timeout
         self._waiting: deque[_Waiting] = deque()
         self._stored_changes = 0
         """Value of `DeltaStore.stored_changes` when `_token` was taken."""
@@ -165,7 +166,7 @@ class CrdtBackend(Backend, Subsystem):
             raise explained(request.caller, str(error)) from None
         token = self._unsaved_token()
         assert not self._waiting or self._waiting[-1].token <= token, "the disk confirms the replies in their order"
-        deadline = self._clock.now + OUTAGE_ELECTION_TIMEOUTS * self._config.raft.election_timeout
+        deadline = self._clock.now + self._disk_timeout
         self._waiting.append(_Waiting(token, reply, encode, deadline))
         self._schedule.wake(deadline)
         self.on_progress()  # a request that has written nothing may be answered at once
@@ -178,7 +179,11 @@ class CrdtBackend(Backend, Subsystem):
             reply.answer(encode)
 
     def next_deadline(self) -> float:
-        return self._waiting[0].deadline if self._waiting else inf
+        if not self._waiting:
+            return inf
+        # A write may wait for two syncs of a slow disk, so only a silent disk ends the wait.
+        silent_since = self._clock.now - self._raft.disk_silence(self._clock.now)
+        return max(self._waiting[0].deadline, silent_since + self._disk_timeout)
 
     def tick(self, now: float) -> None:
         """Disconnect the clients whose writes the disk does not confirm. The frontend would keep these clients, because

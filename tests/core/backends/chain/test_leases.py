@@ -125,6 +125,7 @@ def test_member_whose_disk_does_not_respond_sends_its_readers_away_when_it_gets_
     for _ in range(12):
         send_set(head, bytes(1_000_000))
         world.pass_time(0.05)
+    world.pass_time(LEASE_ENDS)
 
     send_get(tail)
     world.settle()

@@ -8,7 +8,7 @@ from coord.core.crdt.delta import DeltaChanges, DeltaId, DeltaPart
 from coord.core.crdt.entries import Element, Sum, Text
 from coord.core.frontend import pages
 from coord.core.raft.types import MemberId
-from coord.core.replica.inputs import FromPeer, Persisted
+from coord.core.replica.inputs import FromPeer, Input, Persisted
 from coord.core.replica.messages import Deltas
 from coord.core.state.acl import CLOSED, OPEN, READ
 from coord_protocol.errors import Code
@@ -165,6 +165,23 @@ def test_read_of_the_sdk_does_not_wait_for_other_writes_to_the_disk() -> None:
     create(joined(world, world.leader.member), "/plain")
 
     assert client.ask(OpCode.CRDT, CrdtRequest("/m", None, None, 0, 0, None))[0] == Code.OK
+
+
+def test_write_may_wait_for_two_syncs_of_a_slow_disk() -> None:
+    world = crdt_world("counter", 1)
+    client = joined(world, 1)
+    synced: list[Input] = []
+    intercept(world, lambda member, item: synced.append(item) if isinstance(item, Persisted) else item)
+    for _ in range(2):
+        client.request(OpCode.CRDT, CrdtRequest("/m/a", b"+1", None, 0, 0, None))
+        world.settle()
+
+    for item in synced[0], synced[-1]:
+        world.pass_time(1.2, step=0.1)
+        World.give(world, world.leader.member, item)
+    world.settle()
+
+    assert (len(client.frames), client.is_closed) == (2, False)
 
 
 def test_seen_texts_that_are_not_utf8_are_refused() -> None:
