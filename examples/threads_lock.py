@@ -12,7 +12,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
-from coord_client import LockLost, NodeExists
+from coord_client import LockLost, NodeExists, Set
 from coord_client.sync import Client, connect
 
 LOCK, NUMBER = "/turns/lock", "/turns/number"
@@ -25,7 +25,7 @@ def take_turn(client: Client, name: str) -> str:
             with client.lock(LOCK, name=name, timeout=60) as held:
                 number = int(client.get(NUMBER).data) + 1
                 time.sleep(0.01)
-                client.transaction(held.fence()).set(NUMBER, b"%d" % number).commit()
+                client.transaction(held.fence(), Set(NUMBER, b"%d" % number))
                 return f"{name} turn={number} token={held.token}"
         except LockLost as error:
             print(f"{name} again: {error}", flush=True)

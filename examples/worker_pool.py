@@ -23,7 +23,7 @@ from functools import partial
 
 import anyio
 
-from coord_client import Client, Create, connect, stop_on_signals
+from coord_client import Client, Create, Set, connect, stop_on_signals
 from coord_client.recipes import Item, Leadership, Queue
 
 JOBS, RESULTS, REPORT, LEADER = "/pool/jobs", "/pool/results", "/pool/report", "/pool/leader"
@@ -42,7 +42,7 @@ async def report_progress(client: Client, leadership: Leadership) -> None:
     print(client.name, "leads with token", leadership.token, flush=True)
     while not leadership.should_stop():
         done, left = await client.count_descendants(RESULTS), await Queue(client, JOBS).size()
-        await client.transaction(leadership.fence()).set(REPORT, f"{done} done, {left} left".encode()).commit()
+        await client.transaction(leadership.fence(), Set(REPORT, f"{done} done, {left} left".encode()))
         await leadership.sleep(1)
 
 

@@ -38,7 +38,7 @@ from coord_client._history.results import Gap, History, Moment, PastChange, Past
 from coord_client._operations.changes import ChangeSet, ChangeStream, ZnodeEvent
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.leases import Lease, Leases
-from coord_client._operations.transaction import Check, Create, Delete, Op, Set, Transaction
+from coord_client._operations.transaction import Check, Create, Delete, Op, Set
 from coord_client._runtime.streams import Stream
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import Watch, WatchEvent, WatchStream
@@ -236,7 +236,6 @@ __all__ = [
     "Tenure",
     "ThrottledOp",
     "TooManyItems",
-    "Transaction",
     "Unimplemented",
     "UnknownSession",
     "WaitTimeout",

@@ -12,7 +12,7 @@ import os
 
 from celery import Celery
 
-from coord_client.sync import Client, connect
+from coord_client.sync import Client, Create, connect
 
 app = Celery("reports")
 
@@ -33,4 +33,4 @@ def write_report(day: str) -> None:
     client.ensure_path("/reports")
     with client.lock("/locks/report", timeout=30) as held:
         if client.exists(f"/reports/{day}") is None:  # a broker may deliver a task twice
-            client.transaction(held.fence()).create(f"/reports/{day}", b"done").commit()
+            client.transaction(held.fence(), Create(f"/reports/{day}", b"done"))

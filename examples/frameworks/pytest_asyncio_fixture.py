@@ -11,7 +11,7 @@ import pytest
 import pytest_asyncio
 
 from coord import EmbeddedServer
-from coord_client import Client, connect
+from coord_client import Client, Create, connect
 from coord_client.recipes import Held
 
 
@@ -31,6 +31,6 @@ async def held(client: Client) -> AsyncIterator[Held]:
 
 @pytest.mark.asyncio
 async def test_holder_writes_the_report(client: Client, held: Held) -> None:
-    await client.transaction(held.fence()).create("/report", b"done").commit()
+    await client.transaction(held.fence(), Create("/report", b"done"))
 
     assert (await client.get("/report")).data == b"done"

@@ -24,7 +24,7 @@ from typing import Any, Final
 import anyio
 
 from coord.cli.bench.histogram import Histogram
-from coord_client import Client, connect
+from coord_client import Client, Create, connect
 
 CALLERS: Final = 64
 CONTENDERS: Final = 10
@@ -116,11 +116,8 @@ async def operations(servers: str, what: str, seconds: float) -> Work:
 async def prepare(client: Client) -> None:
     await client.ensure_path(ROOT)
     have = set(await client.get_children(ROOT))
-    transaction = client.transaction()
-    for number in range(ZNODES):
-        if str(number) not in have:
-            transaction.create(f"{ROOT}/{number}", VALUE)
-    await transaction.commit()
+    missing = [number for number in range(ZNODES) if str(number) not in have]
+    await client.transaction(*(Create(f"{ROOT}/{number}", VALUE) for number in missing))
 
 
 async def hand_offs(servers: str, what: str, seconds: float) -> Work:

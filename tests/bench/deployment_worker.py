@@ -16,7 +16,7 @@ import anyio
 import trio
 
 import coord_client
-from coord_client import recipes, sync
+from coord_client import Set, recipes, sync
 from coord_client.sync import recipes as sync_recipes
 from tests.bench.deployment_records import JOB, LEADER, PARTITION, Event, Record
 
@@ -54,7 +54,7 @@ async def work_in_tasks(servers: str) -> None:
         with recording(LEADER):
             while not leadership.should_stop():
                 await leadership.sleep(WORK)
-                await client.transaction(leadership.fence()).set(REPORT, b"").commit()
+                await client.transaction(leadership.fence(), Set(REPORT, b""))
 
     async def consume(partition: recipes.Partition[int]) -> None:
         subject, path = f"{PARTITION} {partition.id}", f"{OFFSETS}/{partition.id}"
@@ -65,7 +65,7 @@ async def work_in_tasks(servers: str) -> None:
                     record("handle", subject, str(offset))
                     await anyio.sleep(WORK)
                     offset += 1
-                await client.transaction(partition.fence()).set(path, b"%d" % offset).commit()
+                await client.transaction(partition.fence(), Set(path, b"%d" % offset))
 
     async with (
         coord_client.connect(servers) as client,
@@ -85,7 +85,7 @@ def work_in_threads(servers: str) -> None:
         with recording(LEADER):
             while not leadership.should_stop():
                 leadership.sleep(WORK)
-                client.transaction(leadership.fence()).set(REPORT, b"").commit()
+                client.transaction(leadership.fence(), Set(REPORT, b""))
 
     def consume(partition: sync_recipes.Partition[int]) -> None:
         subject, path = f"{PARTITION} {partition.id}", f"{OFFSETS}/{partition.id}"
@@ -96,7 +96,7 @@ def work_in_threads(servers: str) -> None:
                     record("handle", subject, str(offset))
                     time.sleep(WORK)
                     offset += 1
-                client.transaction(partition.fence()).set(path, b"%d" % offset).commit()
+                client.transaction(partition.fence(), Set(path, b"%d" % offset))
 
     with (
         sync.connect(servers) as client,

@@ -129,7 +129,7 @@ async def fill(address: Address, path: str, accounts: int) -> None:
         await client.create(path)
         for first in range(0, accounts, RECORDS_PER_MULTI):
             keys = range(first, min(first + RECORDS_PER_MULTI, accounts))
-            await client.multi([Create(f"{path}/{key}", data) for key in keys])
+            await client.transaction(*(Create(f"{path}/{key}", data) for key in keys))
 
 
 def transfer(source: str, target: str, draft: Draft[Account]) -> None:

@@ -86,14 +86,12 @@ def flood(coord_address: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Flood
             client.ensure_path(parent)
         for number in range(MANY):
             name = f"{number}{WIDE}"
-            client.multi(
-                [
-                    Create(f"/flood/owned{name}", ephemeral=True),
-                    Create(f"/flood/{name}"),
-                    Create(f"/zookeeper/policy/{name[:500]}", b"reads=linearizable"),
-                    Create(f"/zookeeper/quota/{name[:500]}"),
-                    Create(f"/zookeeper/quota/{name[:500]}/zookeeper_limits", b"count=1"),
-                ]
+            client.transaction(
+                Create(f"/flood/owned{name}", ephemeral=True),
+                Create(f"/flood/{name}"),
+                Create(f"/zookeeper/policy/{name[:500]}", b"reads=linearizable"),
+                Create(f"/zookeeper/quota/{name[:500]}"),
+                Create(f"/zookeeper/quota/{name[:500]}/zookeeper_limits", b"count=1"),
             )
         for _ in range(MAX_FRAME_BYTES // MAX_META_BYTES + 2):
             with client.lease(60, meta=b"\x1b" * MAX_META_BYTES) as lease:
@@ -136,7 +134,7 @@ def test_long_lists_are_complete(flood: Flood) -> None:
 @pytest.mark.ci
 def test_long_table_is_printed_as_plain_lines(coord_address: str) -> None:
     with connect(coord_address) as client:
-        client.multi([Create("/a"), *(Create(f"/a/{number}\u202e") for number in range(501))])
+        client.transaction(Create("/a"), *(Create(f"/a/{number}\u202e") for number in range(501)))
 
     lines = Shell(coord_address).ask("ls", "-l", "/a").lines
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import coord_client.recipes
-from coord_client import connect
+from coord_client import Create, connect
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
 
@@ -23,7 +23,7 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "data must be bytes, not list: use json.dumps(data).encode()": lambda client: client.create("/a", []),
     f"value must be bytes, not dict: {WITH_CODEC % 'JSON'}": lambda client: recipes.Queue(client, "/a").put({}),
     f"value must be bytes, not str: {WITH_CODEC % 'STR'}": lambda client: recipes.Queue(client, "/a").put_all([""]),
-    "data must be bytes, not int": lambda client: client.transaction().create("/a", 7).commit(),
+    "data must be bytes, not int": lambda client: client.transaction(Create("/a", 7)),
     "path must be str, not PosixPath": lambda client: client.get(Path("/a")),
     "path must be str, not bytes": lambda client: client.create(b"/a", sequence=True),
     "version must be int, not NoneType": lambda client: client.delete("/a", None),

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from coord_client import OPEN_ACL_UNSAFE, Check, Create, EventType
+from coord_client import OPEN_ACL_UNSAFE, Check, Create, Delete, EventType, Set
 from coord_client._session.watches import WatchStream
 from coord_protocol.errors import (
     BadArguments,
@@ -59,7 +59,7 @@ async def test_errors_contain_the_path() -> None:
 async def test_invalid_path_is_refused_before_sending() -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        for operation in (client.get("a"), client.create("/a/"), client.multi([Create("/a/")])):
+        for operation in (client.get("a"), client.create("/a/"), client.transaction(Create("/a/"))):
             with pytest.raises(BadArguments):
                 await operation
 
@@ -77,7 +77,7 @@ async def test_sequential_znode_needs_no_name() -> None:
 
         assert path == "/q/n-0000000001"
         assert stat.ephemeral_owner == client.session_id
-        assert await client.transaction().create("/q/", sequence=True).commit() == ["/q/0000000002"]
+        assert await client.transaction(Create("/q/", sequence=True)) == ["/q/0000000002"]
 
 
 @on_both_backends
@@ -99,12 +99,12 @@ async def test_chroot_is_hidden_from_the_caller() -> None:
         assert await client.create("/a/b") == "/a/b"
         assert await client.get_children("/") == ["a"]
         async with client.watch("/", recursive=True) as events:
-            await client.transaction().set("/a", b"x").create("/c").commit()
+            await client.transaction(Set("/a", b"x"), Create("/c"))
             assert [(await anext(events)).path for _ in range(2)] == ["/a", "/c"]
         with pytest.raises(NoNode, match=r"^/x: "):
             await client.get("/x")
         with pytest.raises(NoNode, match=r"^/y: "):
-            await client.transaction().set("/y", b"").commit()
+            await client.transaction(Set("/y", b""))
 
         assert "/deep/app/a/b" in server.znodes
 
@@ -145,7 +145,7 @@ async def test_transaction_returns_one_result_per_operation() -> None:
     async with client_of(server) as client:
         await client.create("/a")
 
-        results = await client.transaction(Check("/a", 0)).set("/a", b"xy").create("/b", b"1").delete("/b").commit()
+        results = await client.transaction(Check("/a", 0), Set("/a", b"xy"), Create("/b", b"1"), Delete("/b"))
 
         assert results[0] is None
         assert results[1] == (await client.get("/a")).stat
@@ -159,7 +159,7 @@ async def test_failed_transaction_names_the_operation_and_changes_nothing() -> N
         await client.create("/a")
 
         with pytest.raises(BadVersion, match="operation 2 of 3") as refused:
-            await client.transaction().create("/b").check("/a", 5).delete("/a").commit()
+            await client.transaction(Create("/b"), Check("/a", 5), Delete("/a"))
 
         assert refused.value.op_index == 1
         assert refused.value.path == "/a"
@@ -170,7 +170,7 @@ async def test_failed_transaction_names_the_operation_and_changes_nothing() -> N
 async def test_empty_transaction_succeeds() -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        assert await client.transaction().commit() == []
+        assert await client.transaction() == []
 
 
 # Watches.
@@ -322,7 +322,7 @@ async def test_unanswered_transaction_at_zookeeper_has_unknown_outcome() -> None
     server.on_request = lambda opcode, _: Action.CUT_AFTER if opcode == OpCode.MULTI else Action.SERVE
     async with client_of(server) as client:
         with pytest.raises(ConnectionLost) as lost:
-            await client.transaction().create("/a").commit()
+            await client.transaction(Create("/a"))
 
         assert not lost.value.definite
         assert "/a" in server.znodes

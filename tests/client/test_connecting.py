@@ -11,7 +11,7 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client import connect, sync
+from coord_client import Create, connect, sync
 from coord_client._connecting import open_client
 from coord_client._session.dialing import ByteStream
 from coord_protocol.address import Address
@@ -118,7 +118,7 @@ async def test_sequential_znode_without_a_name_stays_in_the_chroot() -> None:
     server = InlineServer()
     async with client_of(server, hosts="a/app") as client:
         assert await client.create("/", sequence=True, make_parents=True) == "/0000000000"
-        assert await client.transaction().create("/", sequence=True).commit() == ["/0000000001"]
+        assert await client.transaction(Create("/", sequence=True)) == ["/0000000001"]
     assert server.children("/") == ["app"]
 
 

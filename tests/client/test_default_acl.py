@@ -15,6 +15,7 @@ from coord_client import (
     OPEN_ACL_UNSAFE,
     READ_ACL_UNSAFE,
     Client,
+    Create,
     connect,
 )
 from coord_client._connecting import open_client
@@ -138,7 +139,7 @@ async def test_every_create_call_uses_the_default_acl(world: ClientWorld) -> Non
         await owner.create("/a/container", container=True)
         await owner.create("/a/ttl", ttl=60)
         await owner.create("/a/n-", sequence=True, ephemeral=True)
-        await owner.transaction().create("/a/transaction").create("/a/open", acl=OPEN_ACL_UNSAFE).commit()
+        await owner.transaction(Create("/a/transaction"), Create("/a/open", acl=OPEN_ACL_UNSAFE))
         if world.is_coord:
             async with owner.lease(ttl=5) as lease:
                 await lease.create("/a/lease/one", make_parents=True)

@@ -10,7 +10,7 @@ import pytest
 
 import coord_client
 from coord import EmbeddedServer
-from coord_client import WaitTimeout, sync
+from coord_client import Create, WaitTimeout, sync
 from coord_client.recipes import Queue
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("ci group")]
@@ -34,7 +34,7 @@ def test_client_for_threads_keeps_its_lock_during_and_after_a_freeze(coord_serve
         assert held.remaining() <= SESSION_TIMEOUT
         with frozen():
             time.sleep(1.2 * SESSION_TIMEOUT)
-        client.transaction(held.fence()).create("/written").commit()
+        client.transaction(held.fence(), Create("/written"))
         assert held.lost is None
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client import BadArguments, LocalProtocolError, NoNode, connect, sync
+from coord_client import BadArguments, Create, LocalProtocolError, NoNode, connect, sync
 from coord_client._session.host_provider import parse_hosts
 from coord_client.recipes import (
     ConfigCache,
@@ -131,18 +131,17 @@ async def test_scope_is_not_its_value_and_is_entered_once() -> None:
         await scope.__aenter__()
 
 
-def test_threads_are_told_of_a_scope_or_transaction_without_effect() -> None:
+def test_threads_are_told_of_a_scope_without_effect() -> None:
     with open_sync_client("a", dial=InlineServer().dial) as client:
 
-        def omit_second_steps() -> None:
+        def omit_the_entry() -> None:
             client.watch("/a")
-            client.transaction().create("/a")
-            client.exists("/")  # the event loop has then released both objects
+            client.exists("/")  # the event loop has then released the scope
 
         with pytest.warns(RuntimeWarning) as warned:
-            omit_second_steps()
+            omit_the_entry()
 
-    assert ["never entered" in str(each.message) for each in warned] == [True, False]
+    assert ["never entered" in str(each.message) for each in warned] == [True]
 
 
 async def test_loop_over_a_stream_after_its_scope_is_refused() -> None:
@@ -215,7 +214,7 @@ def test_unusual_chroot_is_accepted(hosts: str, chroot: str) -> None:
 
 async def test_create_names_the_missing_parent() -> None:
     async with client_of(InlineServer()) as client, client.lease() as lease:
-        for create in client.create, client.put, lease.create, lambda *it: client.transaction().create(*it).commit():
+        for create in client.create, client.put, lease.create, lambda *it: client.transaction(Create(*it)):
             with pytest.raises(NoNode, match=r"^/a/b: its parent /a does not exist: .*make_parents") as raised:
                 await create("/a/b", b"")
             assert raised.value.path == "/a/b"
@@ -227,7 +226,7 @@ async def test_create_names_the_missing_parent() -> None:
 async def test_object_in_a_plain_with_names_the_remedy() -> None:
     async with client_of(InlineServer()) as client:
         objects: list[Any] = [client.lock("/a"), client.election("/a")]
-        for each in (*objects, client.transaction().create("/a"), *(make(client) for make in READS)):
+        for each in (*objects, *(make(client) for make in READS)):
             with pytest.raises(TypeError, match=f"`{type(each).__name__}` needs `async with`"), each:
                 pass
 
@@ -265,15 +264,3 @@ async def test_release_in_another_thread_is_refused_and_changes_nothing() -> Non
 async def test_empty_profile_is_refused() -> None:
     with pytest.raises(LocalProtocolError, match="profile is empty"):
         await connect(profile="").__aenter__()
-
-
-async def test_transaction_refuses_a_second_commit_during_the_first() -> None:
-    async with client_of(InlineServer()) as client, anyio.create_task_group() as tasks:
-        transaction = client.transaction().create("/a-", sequence=True)
-
-        async def commit_again() -> None:
-            with pytest.raises(LocalProtocolError, match="was committed"):
-                await transaction.commit()
-
-        tasks.start_soon(commit_again)
-        await transaction.commit()

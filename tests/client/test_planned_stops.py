@@ -21,7 +21,7 @@ import trio
 import coord
 import coord_client
 import coord_client.sync
-from coord_client import LockLost, recipes
+from coord_client import Create, LockLost, recipes
 from coord_client.sync import ScopeEnded
 from coord_client.sync import recipes as sync_recipes
 from tests.waiting import until, wait_until
@@ -159,7 +159,7 @@ async def run_worker(case: Case) -> None:
     async def save(grant: Any) -> None:
         await anyio.sleep(CLEAN_UP)
         try:
-            await client.transaction(grant.fence()).create("/saved").commit()
+            await client.transaction(grant.fence(), Create("/saved"))
         except LockLost:
             case.events.insert(1, "is refused")  # the rival need not wait for a lost grant
             raise
@@ -219,7 +219,7 @@ def run_worker_in_threads(case: Case) -> None:
     def save(grant: Any) -> None:
         time.sleep(CLEAN_UP)
         try:
-            client.transaction(grant.fence()).create("/saved").commit()
+            client.transaction(grant.fence(), Create("/saved"))
         except ScopeEnded:
             case.events.insert(1, "is refused")
             raise

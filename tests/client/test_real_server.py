@@ -7,7 +7,7 @@ import anyio.to_thread
 import pytest
 from anyio.abc import SocketAttribute
 
-from coord_client import CREATOR_ALL_ACL, Client, EventType
+from coord_client import CREATOR_ALL_ACL, Check, Client, Create, Delete, EventType, Set
 from coord_client._session.dialing import ByteStream
 from coord_protocol.address import Address
 from coord_protocol.errors import (
@@ -79,11 +79,11 @@ async def test_container_and_ttl_znodes(world: ClientWorld) -> None:
 @in_every_way
 async def test_transactions(world: ClientWorld) -> None:
     async with world.connect() as client:
-        results = await client.transaction().create("/a", b"x").create("/a/n-", sequence=True).check("/a", 0).commit()
+        results = await client.transaction(Create("/a", b"x"), Create("/a/n-", sequence=True), Check("/a", 0))
         assert results == ["/a", "/a/n-0000000000", None]
 
         with pytest.raises(NoNode) as refused:
-            await client.transaction().set("/a", b"y").delete("/missing").commit()
+            await client.transaction(Set("/a", b"y"), Delete("/missing"))
 
         assert refused.value.op_index == 1
         assert (await client.get("/a")).data == b"x"
@@ -167,7 +167,7 @@ async def test_lock_passes_through_its_queue(world: ClientWorld) -> None:
             contender = await client.lock("/lock").holder()
             assert contender is not None
             assert (contender.name, contender.token) == (name, held.token)
-            await client.transaction(held.fence()).set("/", name.encode()).commit()
+            await client.transaction(held.fence(), Set("/", name.encode()))
 
     async with world.connect() as client, anyio.create_task_group() as tasks, client.lock("/lock"):
         for name in ("one", "two", "three"):

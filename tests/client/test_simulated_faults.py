@@ -111,7 +111,7 @@ async def test_update_is_not_lost_while_a_service_registers_again(world: Simulat
 
     async with registry.register(Service("mail", id="a")) as registration:
         for moment in range(8):
-            await other.transaction().delete(registration.path).delete("/services/mail").delete("/services").commit()
+            await other.transaction(Delete(registration.path), Delete("/services/mail"), Delete("/services"))
             await trio.sleep((moment + 0.5) * ONE_WAY)
             await registration.update(moment)
             await trio.sleep(1.5)
@@ -197,7 +197,7 @@ async def test_semaphore_notices_another_number_in_a_new_container(world: Simula
     async with trio.open_nursery() as nursery, other.lock("/permits-__lock__"):
         nursery.start_soon(enter)
         await trio.sleep(1)
-        await other.multi([Delete("/permits"), Create("/permits", b"1")])
+        await other.transaction(Delete("/permits"), Create("/permits", b"1"))
 
 
 async def test_consumer_that_lost_an_item_leaves_its_next_holder_alone(
@@ -240,14 +240,14 @@ async def test_long_list_of_children_skips_no_child_that_a_failed_multi_has_dele
     names = [f"{number:04}" for number in range(2500)]
     async with coord.simulated() as world, trio.open_nursery() as tasks:
         reader, writer = await world.connect(), await world.connect()
-        await writer.multi([Create("/a"), *(Create(f"/a/{name}") for name in names)])
+        await writer.transaction(Create("/a"), *(Create(f"/a/{name}") for name in names))
         await reader.sync()
         world.delay(reader, 0.05)
 
         async def fail_to_delete() -> None:
             for name in names:
                 with pytest.raises(NoNode):
-                    await writer.multi([Delete(f"/a/{name}"), Delete("/missing")])
+                    await writer.transaction(Delete(f"/a/{name}"), Delete("/missing"))
 
         tasks.start_soon(fail_to_delete)
         listed = await reader.get_children("/a", in_pages=True)
@@ -261,15 +261,15 @@ async def test_long_list_of_children_ends_although_a_producer_is_faster() -> Non
     items = [Create(f"/a/{'job' * 200}-", sequence=True)] * 250
     async with coord.simulated() as world, trio.open_nursery() as tasks:
         reader, writer = await world.connect(), await world.connect()
-        await writer.multi([Create("/a"), Create("/a/first"), Create("/a/last")])
+        await writer.transaction(Create("/a"), Create("/a/first"), Create("/a/last"))
         for _ in range(5):
-            await writer.multi(items)
+            await writer.transaction(*items)
         await reader.sync()
         world.delay(reader, 0.1)
 
         async def produce() -> None:
             for _ in range(40):
-                await writer.multi(items)
+                await writer.transaction(*items)
                 await trio.sleep(0.15)
             pytest.fail("the list does not end")
 
@@ -285,7 +285,7 @@ async def test_long_list_of_children_ends_with_the_smallest_pages(monkeypatch: p
     names = [f"job-{number}" for number in range(5)]
     async with coord.simulated() as world:
         client = await world.connect()
-        await client.multi([Create("/a"), *(Create(f"/a/{name}") for name in names)])
+        await client.transaction(Create("/a"), *(Create(f"/a/{name}") for name in names))
         world.delay(client, 0.05)
 
         with trio.fail_after(5):

@@ -64,7 +64,7 @@ async def back_up_and_restore(directory: Path, znodes: int) -> None:
         with timed("fill"):
             for parent in parents:
                 paths = [parent, *(f"{parent}/{name}" for name in CHILDREN)]
-                await client.multi([Create(path, path.encode()) for path in paths])
+                await client.transaction(*(Create(path, path.encode()) for path in paths))
         with timed("backup"):
             await coord("backup", backup, "--servers", old.servers)
 

@@ -16,7 +16,7 @@ from coord.core.state.acl import digest_of
 from coord.server.storage.files import StoppedFiles
 from coord.server.storage.recovery import recover
 from coord.testing.local.cluster import LocalCluster, running
-from coord_client import Client, SessionState, connect
+from coord_client import Client, SessionState, Set, connect
 from coord_client._admin.operators import as_operator
 from coord_protocol.paths import join
 from tests.e2e.clusters import TEST_TIMEOUT
@@ -201,7 +201,7 @@ async def test_backup_is_consistent_while_clients_write(tmp_path: Path) -> None:
 
             async def write() -> None:
                 for number in range(1_000_000):
-                    await client.transaction().set("/one", b"%d" % number).set("/two", b"%d" % number).commit()
+                    await client.transaction(Set("/one", b"%d" % number), Set("/two", b"%d" % number))
 
             nursery.start_soon(write)
             for attempt in range(2):

@@ -18,7 +18,7 @@ from coord.core.state.acl import digest_of
 from coord.core.state.history.change_history import MAX_BACKLOG_BYTES
 from coord.core.state.leases import MAX_SESSIONS_BYTES
 from coord.version import __version__
-from coord_client import ACL
+from coord_client import ACL, Create, Set
 from coord_client.renewal import tls_files
 from coord_client.sync import Client, connect
 from coord_protocol.errors import NoAuth, NoNode, OperationTimeout, QuotaExceeded
@@ -418,10 +418,7 @@ def test_guide_runs_pods_from_the_files_of_init(tmp_path: Path) -> None:
 
 def write_all(client: Client, batches: list[list[str]], data: bytes, *, are_new: bool) -> None:
     for paths in batches:
-        transaction = client.transaction()
-        for path in paths:
-            transaction = transaction.create(path, data) if are_new else transaction.set(path, data)
-        transaction.commit()
+        client.transaction(*(Create(path, data) if are_new else Set(path, data) for path in paths))
 
 
 @pytest.mark.e2e

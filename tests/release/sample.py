@@ -11,7 +11,7 @@ from typing import Final
 
 import trio
 
-from coord_client import ACL, Client, recipes
+from coord_client import ACL, Client, Create, Delete, recipes
 from coord_protocol.records import Permission
 from tests.cli.commands import Shell
 
@@ -60,9 +60,7 @@ async def _write_znodes(client: Client, root: str) -> None:
     await client.set(f"{root}/config", b"second")
     await client.set_acl(f"{root}/config", LOCAL_ACL)
     await client.create(f"{root}/deleted", b"lost")
-    async with client.transaction() as transaction:
-        transaction.delete(f"{root}/deleted")
-        transaction.create(f"{root}/größe", bytes(range(256)))
+    await client.transaction(Delete(f"{root}/deleted"), Create(f"{root}/größe", bytes(range(256))))
     await client.create(f"{root}/numbered/", sequence=True, make_parents=True)
     await client.create(f"{root}/container", container=True)
     await client.create(f"{root}/container/child")

@@ -21,7 +21,6 @@ from coord_client._operations.transaction import (
     NO_SEQUENCE_NUMBER,
     Op,
     OpResult,
-    Transaction,
     commit,
     creation,
     missing_parent,
@@ -303,20 +302,14 @@ class BaseClient:
         )
         return SetACLResponse.decode(answer.frame, ANSWER_OFFSET).stat
 
-    def transaction(self, *first: Op) -> Transaction:
-        """Start a transaction: either all of its operations are applied, or none. See
-        `coord_client._operations.transaction`.
-
-        `async with client.transaction() as transaction: …` commits at the end of the block, unless the block raises.
-
-        `first`: operations with which the transaction begins, such as `held.fence()`.
-        """
-        return Transaction(self.multi, *first)
-
-    async def multi(self, operations: Sequence[Op]) -> list[OpResult]:
+    async def transaction(self, *operations: Op) -> list[OpResult]:
         """Apply all `operations` or none, and return one result for each.
 
-        Raises the error of the operation that was refused, with its `op_index`.
+        `await client.transaction(held.fence(), Set("/jobs/7", b"done"), Delete("/todo/7"))`
+
+        The result is the znode's path for a `Create`, its `Stat` for a `Set`, and None for a `Delete` or a `Check`.
+
+        Raises the error of the operation that was refused. The error's `op_index` is the index of that operation.
         """
         return (await commit(self.session, self.default_acl, operations)).results
 

@@ -69,7 +69,7 @@ async def _list_subtree(client: ListingClient, path: str) -> list[str]:
 async def _delete_all(client: ListingClient, paths: list[str], checks: list[Op], deleted: list[str]) -> None:
     """Delete the paths that still exist, in their order, and in one transaction if possible."""
     try:
-        await client.multi([*checks, *map(Delete, paths)])
+        await client.transaction(*checks, *map(Delete, paths))
         deleted += paths
     except (NoNode, RequestTooLarge) as error:
         if len(paths) > 1:

@@ -1,28 +1,16 @@
 """Transactions: operations that are all applied, or none of them.
 
-    async with client.transaction(held.fence()) as transaction:    # refused as a whole if the lock was lost
-        transaction.set("/jobs/7", b"done")
-        transaction.delete("/todo/7")
-    print(transaction.results)
+    await client.transaction(held.fence(), Set("/jobs/7", b"done"), Delete("/todo/7"))
 
-    results = await client.transaction().set("/jobs/7", b"done").delete("/todo/7").commit()
-
-The end of the block commits the transaction. If the block raises an exception, nothing is sent.
-
-A commit raises the error of the operation that was refused; its `op_index` is the index of that operation. There is one
-result per operation: the path for a create, the `Stat` for a set, None for a delete or check.
+The operations are values. `held.fence()` is a `Check`, so the transaction is refused as a whole if the lock was lost.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
-from types import TracebackType
-from typing import Final, NamedTuple, Self
-
-import anyio.lowlevel
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
 
 from coord_client._operations.lease_key import LeaseKey
-from coord_client._runtime.misuse import MustBeUsed, async_only
 from coord_client._session.chroot import Chroot
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
@@ -32,7 +20,6 @@ from coord_protocol.errors import (
     BadArguments,
     Code,
     CoordError,
-    LocalProtocolError,
     LockLost,
     NoAuth,
     NoNode,
@@ -187,108 +174,6 @@ class Committed(NamedTuple):
     zxid: int
 
 
-@async_only
-class Transaction(MustBeUsed):
-    """List of operations that `commit`, or the end of an `async with` block, sends.
-
-    After a successful commit, or after the end of its block, further use raises `LocalProtocolError`. A failed `commit`
-    can be repeated. If its error was not `definite`, the operations may then be applied twice.
-
-    A transaction that is dropped without a commit causes a `RuntimeWarning`.
-    """
-
-    def __init__(self, send: Callable[[list[Op]], Awaitable[list[OpResult]]], *first: Op) -> None:
-        self._send = send
-        self.operations: list[Op] = list(first)
-        """The operations that were added so far."""
-        self._results: list[OpResult] | None = None
-        self._handled = 0
-        """Number of operations at the latest commit, or when a block has discarded them."""
-        self._is_over = False
-
-    @property
-    def results(self) -> list[OpResult]:
-        """One result for each operation. Raises `LocalProtocolError` until the transaction is committed.
-
-        The result is the znode's path for a `Create`, its `Stat` for a `Set`, and None for other operations.
-        """
-        if self._results is None:
-            raise LocalProtocolError(f"{self!r} has no results: read them after its block, or after `commit`")
-        return self._results
-
-    def check(self, path: str, version: int = ANY_VERSION) -> Self:
-        """Refuse the transaction unless `path` exists and has `version`."""
-        return self._add(Check(path, version))
-
-    def create(
-        self,
-        path: str,
-        data: bytes = b"",
-        *,
-        ephemeral: bool = False,
-        sequence: bool = False,
-        acl: Sequence[ACL] | None = None,
-    ) -> Self:
-        """Create `path` with `data`. `ephemeral`, `sequence` and `acl` are the same as in `Client.create`."""
-        return self._add(Create(path, data, ephemeral, sequence, acl))
-
-    def set(self, path: str, data: bytes, version: int = ANY_VERSION) -> Self:
-        """Write `data` to `path`. Refuse the transaction if the znode has another `version`; -1 accepts any."""
-        return self._add(Set(path, data, version))
-
-    def delete(self, path: str, version: int = ANY_VERSION) -> Self:
-        """Delete `path`. Refuse the transaction if the znode has another `version`; -1 accepts any."""
-        return self._add(Delete(path, version))
-
-    async def commit(self) -> list[OpResult]:
-        """Apply all operations and return their results, or raise the error of the operation that was refused."""
-        self._require_open()
-        self._handled = len(self.operations)
-        self._is_over = True  # before the wait, because another task or thread may also commit
-        try:
-            self._results = await self._send(self.operations)
-        except BaseException:
-            self._is_over = False
-            raise
-        return self._results
-
-    async def __aenter__(self) -> Self:
-        """Return the transaction. Nothing is sent before the end of the block."""
-        self._require_open()
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        """Commit, unless the block has raised an exception, is cancelled, or has called `commit` itself."""
-        try:
-            if error is None and self._handled < len(self.operations):
-                await anyio.lowlevel.checkpoint_if_cancelled()
-                await self.commit()
-            elif error is None and not self.operations:
-                self._results = []
-        finally:
-            self._handled = len(self.operations)
-            self._is_over = True
-
-    def __repr__(self) -> str:
-        return f"<transaction on {', '.join(str(operation.path) for operation in self.operations[:3]) or 'no znode'}>"
-
-    def _omission(self) -> str | None:
-        if self._handled == len(self.operations):
-            return None
-        return f"{self!r} was never committed: call `commit`, or use it as a `with` block"
-
-    def _add(self, operation: Op) -> Self:
-        self._require_open()
-        self.operations.append(operation)
-        return self
-
-    def _require_open(self) -> None:
-        if self._is_over:
-            raise LocalProtocolError(f"{self!r} was committed, or its block has ended; start a new transaction")
-
-
 def missing_parent(path: str, chroot: Chroot, remedy: str) -> NoNode:
     """Return the error for a create whose parent does not exist.
 
@@ -326,8 +211,13 @@ async def commit(
         if isinstance(operation, Create):
             own_acl = acl if operation.acl is None else tuple(operation.acl)
             requests.append(operation._request(chroot.to_server(operation.path, operation.sequence), own_acl))
-        else:
+        elif isinstance(operation, Check | Set | Delete | Extension):
             requests.append(operation._request(chroot.to_server(operation.path)))
+        else:
+            raise TypeError(
+                f"an operation must be a Check, Create, Set or Delete, not {type(operation).__name__}: pass each"
+                " operation as an argument of its own, and a list as *operations"
+            )
     answer = await session.call(Request(OpCode.MULTI, encode_multi_request(requests)), then=then)
     results = decode_multi_response(answer.frame, ANSWER_OFFSET)
     if (failure := find_failure(results)) is not None:

@@ -16,30 +16,10 @@ T = TypeVar("T")
 C = TypeVar("C", bound=type)
 
 
-class MustBeUsed:
-    """An object that has no effect until the caller takes a second step, such as a commit.
-
-    If it is dropped without that step, it causes a `RuntimeWarning`, as a coroutine does that is never awaited.
-    """
-
-    _is_used = False
-
-    def _mark_used(self) -> None:
-        self._is_used = True
-
-    def _omission(self) -> str | None:
-        """Return the text of the warning; None if no step is missing."""
-        raise NotImplementedError
-
-    def __del__(self) -> None:
-        if not self._is_used and (omission := self._omission()) is not None:
-            warnings.warn(omission, RuntimeWarning, stacklevel=2)
-
-
 def mark_used(target: object) -> None:
-    """Prevent the warning of a `MustBeUsed`, because a call was interrupted before it has reached the object."""
-    if isinstance(target, MustBeUsed):
-        target._mark_used()
+    """Prevent the warning of a scope that is never entered, because its caller gets an exception instead."""
+    if isinstance(target, _Scope):
+        target._is_used = True
 
 
 def _refuse_plain_with(target: object, name: str) -> NoReturn:
@@ -77,13 +57,17 @@ def scope_function(function: Callable[P, AsyncIterator[T]]) -> Callable[P, Abstr
     return make_scope
 
 
-class _Scope(MustBeUsed, Generic[T]):
-    """A context manager that can be entered once."""
+class _Scope(Generic[T]):
+    """A context manager that can be entered once.
+
+    If it is dropped without an entry, it causes a `RuntimeWarning`, as a coroutine does that is never awaited.
+    """
 
     def __init__(self, manager: AbstractAsyncContextManager[T], name: str) -> None:
         self._manager = manager
         self._name = name
         self._is_entered = False
+        self._is_used = False
 
     # The facade for threads does not use `__enter__` and `__exit__`. It calls `__aenter__` and `__aexit__` in its loop.
 
@@ -96,7 +80,7 @@ class _Scope(MustBeUsed, Generic[T]):
     def __aenter__(self) -> Coroutine[Any, Any, T]:
         if self._is_entered:
             raise LocalProtocolError(f"the result of {self._name} can be entered only once; call the function again")
-        self._is_entered = True
+        self._is_entered = self._is_used = True
         return self._manager.__aenter__()
 
     def __aexit__(
@@ -107,7 +91,9 @@ class _Scope(MustBeUsed, Generic[T]):
     def __getattr__(self, name: str) -> NoReturn:
         raise AttributeError(f"{name!r}: this is the scope of a `with` block; use the object that its `as` gives you")
 
-    def _omission(self) -> str | None:
-        if self._is_entered:
-            return None
-        return f"{self._name} had no effect, because it was never entered: use `async with` (in threads: `with`)"
+    def __del__(self) -> None:
+        if not self._is_used:
+            omission = (
+                f"{self._name} had no effect, because it was never entered: use `async with` (in threads: `with`)"
+            )
+            warnings.warn(omission, RuntimeWarning, stacklevel=2)

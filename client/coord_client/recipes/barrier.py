@@ -49,7 +49,7 @@ class Barrier:
     async def remove(self, *, fence: Check | None = None) -> bool:
         """Remove the barrier. Return False if the barrier did not exist. `fence`: see `Held.fence`."""
         try:
-            await self._client.multi([Delete(self.path), *fencing(fence)])
+            await self._client.transaction(Delete(self.path), *fencing(fence))
         except NoNode:
             return False
         return True

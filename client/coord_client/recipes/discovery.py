@@ -218,7 +218,7 @@ class Registration:
                 if (await self._client.get(self.path)).stat.ephemeral_owner != self._client.session_id:
                     break  # another client has replaced our znode, and its watch event has not arrived yet
                 data = replace(self._service, **changes).to_json()
-                await self._client.multi([Check(parent, version), Set(self.path, data), *fencing(fence)])
+                await self._client.transaction(Check(parent, version), Set(self.path, data), *fencing(fence))
                 return True
             except BadVersion:
                 continue  # a registration was replaced in the meantime, maybe ours
@@ -264,8 +264,8 @@ class Registration:
         try:
             data, stat = await self._client.get(parent)
             ours = Create(self.path, self._service.to_json(), ephemeral=True)
-            await self._client.multi(
-                [Delete(self.path, version), ours, Set(parent, data, stat.version), *self._fencing]
+            await self._client.transaction(
+                Delete(self.path, version), ours, Set(parent, data, stat.version), *self._fencing
             )
         except (NoNode, BadVersion):
             return

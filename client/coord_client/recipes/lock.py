@@ -1,7 +1,7 @@
 """A distributed lock. Its holder is stopped before another client can get the lock.
 
     async with client.lock("/locks/report", name="worker 7", timeout=30) as held:
-        await client.transaction(held.fence()).create("/report", b"...").commit()
+        await client.transaction(held.fence(), Create("/report", b"..."))
 
 `acquire()` and `release()` hold the lock without a block, across tasks and threads.
 

@@ -161,7 +161,7 @@ class _Worker:
         """Store the last run with the start of its period. Return False if another client has interfered."""
         data = json.dumps(run | {"period_start_ms": start_ms}).encode()
         try:
-            await self._client.multi([*checks, Set(self._path, data, version)])
+            await self._client.transaction(*checks, Set(self._path, data, version))
         except (BadVersion, NoNode):
             return False
         return True

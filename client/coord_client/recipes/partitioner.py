@@ -225,7 +225,7 @@ class Partitioner(Generic[Id]):
         data = _encode(assignment).encode()
         write: Op = Create(self._assignment, data) if version is None else Set(self._assignment, data, version)
         with suppress(NoNode, NodeExists, BadVersion):  # the caller reads everything again
-            await self._client.multi([Check(place.path), write])
+            await self._client.transaction(Check(place.path), write)
 
 
 class _Share(Generic[Id]):

@@ -1,11 +1,11 @@
 """Client for threads, without async: the same names as `coord_client`, without `await`.
 
-    from coord_client.sync import connect
+    from coord_client.sync import Set, connect
 
     with connect("127.0.0.1:2181", name="worker 7") as client:
         job = client.create("/jobs/job-", b"sleep 10", sequence=True, make_parents=True)
         with client.watch(job) as events, client.lock("/locks/jobs", timeout=30) as held:
-            client.transaction(held.fence()).set(job, b"done").commit()
+            client.transaction(held.fence(), Set(job, b"done"))
             print(next(events))
 
 Functions block instead of being awaited, `async with` becomes `with`, `async for` becomes `for`. `_facade` has the

@@ -5,7 +5,6 @@ Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not ed
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Generic, Literal, Self, overload
 
 from cattrs import Converter
@@ -222,7 +221,6 @@ __all__ = [
     "Tenure",
     "ThrottledOp",
     "TooManyItems",
-    "Transaction",
     "Unimplemented",
     "UnknownSession",
     "WaitTimeout",
@@ -692,54 +690,6 @@ class Stream(Generic[T]):
     def __iter__(self) -> Self: ...
     def __next__(self) -> T: ...
 
-class Transaction(_MustBeUsed):
-    """List of operations that `commit`, or the end of an `with` block, sends.
-
-    After a successful commit, or after the end of its block, further use raises `LocalProtocolError`. A failed `commit`
-    can be repeated. If its error was not `definite`, the operations may then be applied twice.
-
-    A transaction that is dropped without a commit causes a `RuntimeWarning`."""
-
-    operations: list[Op]
-
-    def __init__(self, send: Callable[[list[Op]], list[OpResult]], *first: Op) -> None: ...
-    @property
-    def results(self) -> list[OpResult]:
-        """One result for each operation. Raises `LocalProtocolError` until the transaction is committed.
-
-        The result is the znode's path for a `Create`, its `Stat` for a `Set`, and None for other operations."""
-
-    def check(self, path: str, version: int = ...) -> Self:
-        """Refuse the transaction unless `path` exists and has `version`."""
-
-    def create(
-        self,
-        path: str,
-        data: bytes = b"",
-        *,
-        ephemeral: bool = False,
-        sequence: bool = False,
-        acl: Sequence[ACL] | None = None,
-    ) -> Self:
-        """Create `path` with `data`. `ephemeral`, `sequence` and `acl` are the same as in `Client.create`."""
-
-    def set(self, path: str, data: bytes, version: int = ...) -> Self:
-        """Write `data` to `path`. Refuse the transaction if the znode has another `version`; -1 accepts any."""
-
-    def delete(self, path: str, version: int = ...) -> Self:
-        """Delete `path`. Refuse the transaction if the znode has another `version`; -1 accepts any."""
-
-    def commit(self) -> list[OpResult]:
-        """Apply all operations and return their results, or raise the error of the operation that was refused."""
-
-    def __enter__(self) -> Self:
-        """Return the transaction. Nothing is sent before the end of the block."""
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        """Commit, unless the block has raised an exception, is cancelled, or has called `commit` itself."""
-
 class Watch:
     """A one-shot watch: the next change after a read such as `Client.get_and_watch`. One task may wait for it."""
 
@@ -863,18 +813,14 @@ class _BaseClient:
 
         `version`: the `Stat.aversion` that the znode must have; -1 accepts any version."""
 
-    def transaction(self, *first: Op) -> Transaction:
-        """Start a transaction: either all of its operations are applied, or none. See
-        `coord_client._operations.transaction`.
-
-        `with client.transaction() as transaction: …` commits at the end of the block, unless the block raises.
-
-        `first`: operations with which the transaction begins, such as `held.fence()`."""
-
-    def multi(self, operations: Sequence[Op]) -> list[OpResult]:
+    def transaction(self, *operations: Op) -> list[OpResult]:
         """Apply all `operations` or none, and return one result for each.
 
-        Raises the error of the operation that was refused, with its `op_index`."""
+        `client.transaction(held.fence(), Set("/jobs/7", b"done"), Delete("/todo/7"))`
+
+        The result is the znode's path for a `Create`, its `Stat` for a `Set`, and None for a `Delete` or a `Check`.
+
+        Raises the error of the operation that was refused. The error's `op_index` is the index of that operation."""
 
     def get(self, path: str) -> Znode:
         """Return the data and the `Stat` of the znode `path`. Raises `NoNode`."""
@@ -994,11 +940,6 @@ class _CrdtSet:
 
     def elements(self) -> frozenset[str]:
         """Return the elements that this server has. The set is empty if its znode does not exist."""
-
-class _MustBeUsed:
-    """An object that has no effect until the caller takes a second step, such as a commit.
-
-    If it is dropped without that step, it causes a `RuntimeWarning`, as a coroutine does that is never awaited."""
 
 class _Reads:
     """Reads of one consistency. `Client.reads` returns it."""

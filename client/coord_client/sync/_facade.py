@@ -219,7 +219,6 @@ def _forwarding(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
         try:
             result = self._portal.submit(call)
         except BaseException as error:
-            mark_used(self._target)  # a commit does not begin if a lock around it was lost
             if not isinstance(error, Exception):  # after a signal, the thread cannot enter a scope that it has not got
                 self._portal.post(functools.partial(call.undo, mark_used))
             raise

@@ -12,7 +12,7 @@ from typing import Final
 import trio
 
 from coord.testing.local.processes import end, lines_of, open_process
-from coord_client import Check, Client, NoNode
+from coord_client import Check, Client, NoNode, Set
 from coord_client.recipes import Contender, Queue
 
 SESSION_TIMEOUT: Final = 3.0  # seconds; another worker is elected this long after a worker dies
@@ -118,7 +118,7 @@ async def faulty_jobs(client: Client, jobs: Sequence[str]) -> list[str]:
 async def is_late_write_refused(client: Client, leader: Contender) -> bool:
     """Send a write of a former leader, as if the network had delayed it. Return whether its fence has refused it."""
     try:
-        await client.transaction(Check(leader.znode)).set(REPORT, b"stale").commit()
+        await client.transaction(Check(leader.znode), Set(REPORT, b"stale"))
     except NoNode as error:
         return error.op_index == 0
     return False

@@ -115,12 +115,10 @@ def add(*, name: str, folder: Path, max_znodes: int, max_bytes: int, via: str | 
         if not pending.exists():
             create_folder(pending, files)
         inherited = OPEN_ACL_UNSAFE  # with this ACL, a system znode inherits the ACL of its parent
-        await client.multi(
-            [
-                Create(root, acl=_acl_of(pending / CLIENT_CERTIFICATE)),
-                Create(quota + LIMITS, limits, acl=inherited),
-                Create(quota + STATS, NO_USAGE, acl=inherited),
-            ]
+        await client.transaction(
+            Create(root, acl=_acl_of(pending / CLIENT_CERTIFICATE)),
+            Create(quota + LIMITS, limits, acl=inherited),
+            Create(quota + STATS, NO_USAGE, acl=inherited),
         )
 
     with errors_as_exit_codes(OSError):

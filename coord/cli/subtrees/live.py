@@ -58,10 +58,10 @@ async def append_items(client: Client, items: Sequence[Item]) -> None:
     """Add the items to their queues, in their order. A consumer may take an item before it has its descendants."""
     for batch in in_batches(client, items, lambda item: creation(client, *item[0]).size):
         creates = [_create(item[0][0][:-SEQUENCE_DIGITS], item[0][1], sequence=True) for item in batch]
-        for ((old, _), *descendants), new in zip(batch, await client.multi(creates), strict=True):
+        for ((old, _), *descendants), new in zip(batch, await client.transaction(*creates), strict=True):
             for path, content in descendants:
                 with suppress(NoNode, NodeExists):
-                    await client.multi([_create(f"{new}{path.removeprefix(old)}", content, sequence=False)])
+                    await client.transaction(_create(f"{new}{path.removeprefix(old)}", content, sequence=False))
 
 
 def _create(path: str, content: Content, *, sequence: bool) -> Create:

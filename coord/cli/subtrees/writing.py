@@ -48,7 +48,7 @@ async def check_changes(client: Client, changes: Sequence[Difference]) -> None:
     for batch in _batches(client, changes):
         _check_size(client, batch)
         with suppress(NoNode, NoAuth):  # a server refuses a transaction with a CRDT znode before it applies any check
-            await client.multi([Check(write.path) for write in batch])
+            await client.transaction(*(Check(write.path) for write in batch))
 
 
 def check_creation(client: Client, path: str, content: Content) -> None:

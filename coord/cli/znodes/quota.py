@@ -77,7 +77,7 @@ def set_(cluster: ClusterOptions, *, path: str, **limits: int | None) -> None:
         if await client.exists(directory + STATS) is None:
             changes.append(Create(directory + STATS, NO_USAGE, acl=inherited))
         with _needing_admin(path):
-            await client.multi(changes)
+            await client.transaction(*changes)
 
     cluster.run(write, writes=True, or_as_operator=True)
 
@@ -116,7 +116,7 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
         if not znodes:
             raise Failure(f"{path}: has no quota of its own; see `coord quota list`", ExitCode.NO)
         with _needing_admin(path):
-            await client.multi([Delete(znode) for znode in znodes])
+            await client.transaction(*(Delete(znode) for znode in znodes))
         empty = directory
         with suppress(NotEmpty, NoNode, NoAuth):
             while empty != QUOTA_PATH:

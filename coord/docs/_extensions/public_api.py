@@ -20,7 +20,7 @@ INTERNAL: Final = {
 """Members that only coord's own modules use, by the class that defines them."""
 
 CREATED_BY_COORD: Final = {
-    *("Client", "Watch", "ChangeStream", "Lease", "Leases", "Reads", "Stream", "Transaction", "WatchStream"),
+    *("Client", "Watch", "ChangeStream", "Lease", "Leases", "Reads", "Stream", "WatchStream"),
     *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
     *("Held", "Item", "Leadership", "Lockable", "LogReader", "Registration"),
     *("Draft", "Replicated", "ReplicatedValue", "Snapshot", "ValueDraft"),

@@ -359,7 +359,7 @@ def test_doctor_reads_hidden_acls_as_an_operator() -> None:
 def test_doctor_names_open_children_of_a_closed_root() -> None:
     with coord.embedded() as server, connect(server.address) as client:
         client.create("/closed", acl=[parse_acl("world:anyone:r")])
-        client.multi([Create(f"/open{number:04}") for number in range(acls.MAX_CHECKED_CHILDREN + 1)])
+        client.transaction(*(Create(f"/open{number:04}") for number in range(acls.MAX_CHECKED_CHILDREN + 1)))
         for path in "/zookeeper", "/zookeeper/quota", "/":
             client.set_acl(path, [parse_acl("world:anyone:r")])
 

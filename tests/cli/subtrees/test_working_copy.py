@@ -13,7 +13,7 @@ from kazoo.client import KazooClient
 
 import coord
 from coord.core.state.acl import MAX_ID_LENGTH, digest_of
-from coord_client import ACL, LockLost, recipes
+from coord_client import ACL, LockLost, Set, recipes
 from coord_client._history import scanning
 from coord_client.sync import Client, connect
 from coord_client.sync.recipes import Log, Queue
@@ -180,7 +180,7 @@ def test_export_never_shows_half_a_transaction(shell: Shell, client: Client, mon
 
     async def write_and_get(reader: Any, path: str) -> Any:
         if (number := next(numbers)) < 4:
-            await reader.transaction().set("/old", b"%d" % number).set("/old/child", b"%d" % number).commit()
+            await reader.transaction(Set("/old", b"%d" % number), Set("/old/child", b"%d" % number))
         return await get(reader, path)
 
     monkeypatch.setattr(scanning, "_get", write_and_get)

@@ -102,7 +102,7 @@ async def test_directory_has_values_queues_and_logs(client: Client) -> None:
 @pytest.mark.ci
 async def test_wide_directory_is_read_in_part(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inspection, "MAX_NAMES", 10)
-    await client.multi([Create(f"/{number}") for number in range(1500)])
+    await client.transaction(*(Create(f"/{number}") for number in range(1500)))
 
     assert 0 < len((await read_names(client, Directory("/"))).names) < 1500
 

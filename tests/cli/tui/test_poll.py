@@ -82,7 +82,7 @@ async def test_members_are_found_through_one_member(tmp_path: Path) -> None:
 async def test_list_that_takes_too_long_is_shown_in_part(coord_address: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """With one path in each page, the znodes of the flood need thousands of round trips."""
     async with connect(coord_address) as flood, connect(coord_address) as holder, holder.lock("/lock"):
-        await flood.multi([Create(f"/{number}", ephemeral=True) for number in range(4000)])
+        await flood.transaction(*(Create(f"/{number}", ephemeral=True) for number in range(4000)))
         async with asking(coord_address) as cluster:
             monkeypatch.setattr(pages, "MAX_PAGE_ITEMS", 1)
             monkeypatch.setattr(poll, "ANSWER_TIMEOUT", 0.2)

@@ -10,7 +10,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from coord.testing.local.embedded import embedded
-from coord_client import ACL
+from coord_client import ACL, Create, Delete
 from coord_client.sync import Client, connect
 from coord_client.sync.recipes import Counter, Log, Queue
 from coord_protocol.records import OPEN_ACL_UNSAFE
@@ -76,12 +76,10 @@ def test_lock_lists_its_holders_and_why_they_lost_it(shell: Shell, client: Clien
 def test_dropped_value_is_not_shown_as_empty(shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     shrink_backlog(monkeypatch)
     client.create("/config", b"x" * 1000)
-    before, transaction = now(client), client.transaction()
-    for path in "/config", *PATHS:
-        if path in PATHS:
-            client.create(path, bytes(LENGTH))
-        transaction.delete(path)
-    transaction.commit()
+    before = now(client)
+    for path in PATHS:
+        client.create(path, bytes(LENGTH))
+    client.transaction(Delete("/config"), *map(Delete, PATHS))
 
     deletion = shell.ask("history", "/config", "--json").document["changes"][-1]
 
@@ -354,9 +352,7 @@ def test_deleted_subtree_returns_with_acls_and_counters_and_without_locks(shell:
     """`rm -r` needs several transactions for this subtree."""
     client.create("/app/key", b"secret", acl=ONLY_ANN, make_parents=True)
     client.create("/app/jobs")
-    with client.transaction() as transaction:
-        for number in range(700):
-            transaction.create("/app/jobs/job-", b"%d" % number, sequence=True)
+    client.transaction(*(Create("/app/jobs/job-", b"%d" % number, sequence=True) for number in range(700)))
     client.delete("/app/jobs/job-0000000699")
     client.create("/app/lock/holder-", ephemeral=True, sequence=True, make_parents=True)
     good = shell.ask("export", "/app", COORD_AUTH=ANN).stdout

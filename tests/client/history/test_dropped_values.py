@@ -3,7 +3,7 @@
 import pytest
 
 import coord
-from coord_client import HistoryCompacted
+from coord_client import Delete, HistoryCompacted, Set
 from tests.client.history.dropping import LENGTH, PATHS, shrink_backlog
 
 
@@ -17,11 +17,8 @@ async def test_queries_report_a_dropped_value(monkeypatch: pytest.MonkeyPatch) -
         await client.set("/holder", b"x" * 1000)
         for path in PATHS:
             await client.create(path, bytes(LENGTH))
-        before, transaction = client.session.last_zxid, client.transaction()
-        transaction.set("/holder", b"y" * 1000)
-        for path in PATHS:
-            transaction.delete(path)
-        await transaction.commit()
+        before = client.session.last_zxid
+        await client.transaction(Set("/holder", b"y" * 1000), *map(Delete, PATHS))
 
         write = (await client.history.changes("/holder")).items[-1]
 

@@ -12,6 +12,8 @@ from coord_client import (
     OPEN_ACL_UNSAFE,
     ApiError,
     Client,
+    Create,
+    Delete,
     DeletionReason,
     EventType,
     ExtensionUnavailable,
@@ -21,6 +23,7 @@ from coord_client import (
     NoNode,
     NotOperator,
     PastZnode,
+    Set,
 )
 from coord_client._history import scanning
 from coord_protocol.jute import Record
@@ -60,9 +63,9 @@ async def write_at_random(client: Client, rng: Random) -> None:
             case 4:
                 await client.delete(path, recursive=rng.random() < 0.3)
             case 5:
-                await client.transaction().delete(path).create(path, data).create(f"{path}/a").set(path, b"").commit()
+                await client.transaction(Delete(path), Create(path, data), Create(f"{path}/a"), Set(path, b""))
             case _:
-                await client.transaction().create(f"{path}/b").set(any_path(), data).commit()
+                await client.transaction(Create(f"{path}/b"), Set(any_path(), data))
 
 
 @pytest.mark.ci
@@ -123,7 +126,7 @@ async def test_null_data_and_the_root_are_read_without_the_znodes_of_the_servers
         await client.admin.set_policy("/empty", "reads=linearizable")
         zxid = server.zxid
         await client.admin.clear_policy("/empty")
-        await client.transaction().set("/null", b"1").delete("/empty").commit()
+        await client.transaction(Set("/null", b"1"), Delete("/empty"))
 
         found = await client.history.read("/", at=zxid, recursive=True)
 

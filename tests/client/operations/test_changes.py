@@ -8,7 +8,7 @@ import pytest
 
 import coord
 from coord.core.frontend.handlers import changes as handler
-from coord_client import ChangeSet, ChangeStream, Client, EventType
+from coord_client import ChangeSet, ChangeStream, Client, Create, Delete, EventType, Set
 from coord_client._operations.pages import ChildPages
 from coord_protocol.errors import (
     ExtensionUnavailable,
@@ -68,7 +68,7 @@ async def test_watch_delivers_past_and_new_changes_with_data_and_stat(world: Cli
 
         async with client.watch("/app", recursive=True, after=first.czxid) as changes:
             past = await anext(changes)
-            await client.transaction().create("/app/a", b"1").set("/app/a", b"2").delete("/app/a").commit()
+            await client.transaction(Create("/app/a", b"1"), Set("/app/a", b"2"), Delete("/app/a"))
             together = await anext(changes)
 
         assert past == (written.mzxid, ((CHANGED, "/app", b"past", written),), written.mtime)
@@ -92,7 +92,7 @@ async def test_watch_without_recursive_covers_the_znode_and_its_list_of_children
 async def test_failed_transaction_is_no_change_and_the_end_of_a_session_is_one() -> None:
     async with scene() as (server, client, writer), client.watch("/app", recursive=True, after="now") as changes:
         with pytest.raises(NoNode):
-            await writer.transaction().create("/app/never").delete("/missing").commit()
+            await writer.transaction(Create("/app/never"), Delete("/missing"))
         await writer.create("/app/a", ephemeral=True)
         await writer.create("/app/b", ephemeral=True)
         server.expire(writer.session_id)
@@ -125,10 +125,8 @@ async def test_watch_misses_nothing_without_a_connection_or_a_session() -> None:
 @on_both_backends
 async def test_transaction_stays_whole_if_it_needs_many_pages() -> None:
     async with scene() as (server, client, writer), client.watch("/app", recursive=True, after="now") as changes:
-        transaction, paths = writer.transaction(), [f"/app/{number}" for number in range(handler.MAX_PAGE_WORK // 10)]
-        for path in paths:
-            transaction.create(path).set("/other", b"")
-        await transaction.commit()
+        paths = [f"/app/{number}" for number in range(handler.MAX_PAGE_WORK // 10)]
+        await writer.transaction(*(operation for path in paths for operation in (Create(path), Set("/other", b""))))
         pages = server.count(OpCode.READ_CHANGES)
         server.on_request = lambda opcode, record: (
             Action.CUT_AFTER
@@ -208,7 +206,7 @@ async def test_old_position_is_accepted_if_the_tree_proves_that_nothing_has_chan
 @on_both_backends
 async def test_change_needs_the_permission_to_read_then_and_now() -> None:
     async with scene() as (server, client, writer), client.watch("/app", recursive=True, after="now") as changes:
-        await writer.transaction().create("/app/opened", b"secret", acl=UNREADABLE).create("/app/open").commit()
+        await writer.transaction(Create("/app/opened", b"secret", acl=UNREADABLE), Create("/app/open"))
         await writer.create("/app/closed", b"secret")
         server.set_acl("/app/opened", OPEN_ACL_UNSAFE)
         server.set_acl("/app/closed", UNREADABLE)
@@ -283,9 +281,7 @@ async def test_watch_continues_at_other_members_and_after_a_restart_of_all() -> 
 @on_both_backends
 async def test_children_are_listed_in_pages() -> None:
     async with scene() as (_, client, _):
-        transaction, names = client.transaction(), [str(number) for number in range(1001)]
-        for name in names:
-            transaction.create(f"/app/{name}")
-        await transaction.commit()
+        names = [str(number) for number in range(1001)]
+        await client.transaction(*(Create(f"/app/{name}") for name in names))
 
         assert [page async for page in ChildPages(client.session, "/app")] == [names[:0:-1], ["0"]]

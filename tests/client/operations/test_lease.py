@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 from coord.core.state.leases import grace_ms
-from coord_client import Client, LeaseKey
+from coord_client import Client, LeaseKey, Set
 from coord_protocol.errors import (
     Code,
     ExtensionError,
@@ -155,12 +155,12 @@ async def test_fence_refuses_writes_after_lease_has_ended() -> None:
         async with client.lease() as lease:
             fence = lease.fence(await lease.create("/turn-", sequence=True))
             await client.set(fence.path, b"what its holder notes there is no matter")
-            await client.transaction(fence).set("/report", b"1").commit()
+            await client.transaction(fence, Set("/report", b"1"))
             with pytest.raises(LocalProtocolError, match="others may create it"):
                 lease.fence("/turn")
 
         with pytest.raises(NoNode) as refused:
-            await client.transaction(fence).set("/report", b"stale").commit()
+            await client.transaction(fence, Set("/report", b"stale"))
 
         assert refused.value.op_index == 0
         assert server.znodes["/report"].data == b"1"

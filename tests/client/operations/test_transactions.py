@@ -1,11 +1,22 @@
-"""Tests of transactions as `with` blocks, and of the deletion of subtrees."""
+"""Tests of transactions, and of the deletion of subtrees."""
 
 from contextlib import nullcontext, suppress
+from typing import Any
 
-import anyio
 import pytest
 
-from coord_client import BadArguments, BadVersion, LocalProtocolError, LockLost, NoAuth, NoNode, NotEmpty, sync
+from coord_client import (
+    BadArguments,
+    BadVersion,
+    Check,
+    Create,
+    Delete,
+    LockLost,
+    NoAuth,
+    NotEmpty,
+    Set,
+    sync,
+)
 from coord_client._connecting import open_client
 from coord_protocol.errors import Code
 from coord_protocol.requests import OpCode
@@ -15,84 +26,45 @@ from tests.client.opening import client_of, open_sync_client
 
 
 @on_both_backends
-async def test_block_commits_at_its_end() -> None:
+async def test_transaction_returns_one_result_for_each_operation() -> None:
+    async with client_of(InlineServer()) as client:
+        results = await client.transaction(Create("/a"), Create("/b"), Set("/a", b"1"), Check("/a", 1), Delete("/b"))
+
+        assert results == ["/a", "/b", await client.exists("/a"), None, None]
+
+
+@pytest.mark.parametrize("wrong", [[Delete("/a")], (Delete("/a"),), None, "/a", Delete])
+async def test_wrong_operation_names_the_remedy_and_nothing_is_sent(wrong: Any) -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        async with client.transaction() as transaction:
-            transaction.create("/a")
-            transaction.create("/a/b")
-            assert await client.exists("/a") is None
-            with pytest.raises(LocalProtocolError, match="no results"):
-                assert transaction.results
-        assert transaction.results == ["/a", "/a/b"]
-
-        async with client.transaction() as transaction:
-            await transaction.create("/a/n-", sequence=True).commit()
-        assert len(server.children("/a")) == 2
-
-
-@on_both_backends
-async def test_block_that_fails_or_is_cancelled_sends_nothing() -> None:
-    server = InlineServer()
-    async with client_of(server) as client:
-        with suppress(KeyError):
-            async with client.transaction().create("/a"):
-                raise KeyError
-        with anyio.CancelScope() as scope:
-            async with client.transaction().create("/a"):
-                scope.cancel()
-        await client.sync()
+        with pytest.raises(TypeError, match=r"must be a Check, Create, Set or Delete.*\*operations"):
+            await client.transaction(Create("/a"), wrong)
     assert server.count(OpCode.MULTI) == 0
 
 
-async def test_transaction_is_applied_once_and_can_be_repeated_after_an_error() -> None:
-    async with client_of(InlineServer()) as client:
-        transaction = client.transaction().create("/a/n-", sequence=True)
-        with pytest.raises(NoNode):
-            await transaction.commit()
-        await client.create("/a")
-        await transaction.commit()
-
-        with pytest.raises(LocalProtocolError, match="start a new transaction"):
-            await transaction.commit()
-        with pytest.raises(LocalProtocolError, match="start a new transaction"):
-            transaction.delete("/a")
-
-
-async def test_transaction_without_a_commit_causes_a_warning() -> None:
-    async with client_of(InlineServer()) as client:
-        with pytest.warns(RuntimeWarning, match="<transaction on /a> was never committed"):
-            client.transaction().create("/a")
-
-
-def test_threads_use_blocks_and_delete_subtrees() -> None:
+def test_threads_use_transactions_and_delete_subtrees() -> None:
     with open_sync_client("a", dial=InlineServer().dial) as client:
-        with client.transaction() as transaction:
-            transaction.create("/a").create("/a/b")
-        assert transaction.results == ["/a", "/a/b"]
-        with pytest.raises(NotEmpty), client.transaction() as transaction:
-            transaction.delete("/a")
-        with pytest.raises(KeyError), client.transaction().delete("/a/b"):
-            raise KeyError
-        assert client.exists("/a/b")
+        assert client.transaction(Create("/a"), Create("/a/b")) == ["/a", "/a/b"]
+        with pytest.raises(NotEmpty):
+            client.transaction(Delete("/a"))
 
         client.delete("/a", recursive=True)
         assert client.exists("/a") is None
 
 
-def test_thread_commits_nothing_and_gets_no_warning_after_the_loss_of_its_lock() -> None:
+def test_thread_commits_nothing_after_the_loss_of_its_lock() -> None:
     def work(client: sync.Client) -> None:
-        with client.lock("/lock") as held, client.transaction().create("/a"):
+        with client.lock("/lock") as held:
             with suppress(sync.ScopeEnded):
                 client.delete(held.znode)
                 client.exists_and_watch("/never")[1].wait()
             with pytest.raises(sync.ScopeEnded):
-                client.transaction().create("/b").commit()
+                client.transaction(Create("/a"))
 
     with open_sync_client("a", dial=InlineServer().dial) as client:
         with pytest.raises(LockLost):
             work(client)
-        assert (client.exists("/a"), client.exists("/b")) == (None, None)
+        assert client.exists("/a") is None
 
 
 @on_both_backends

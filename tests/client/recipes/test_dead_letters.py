@@ -233,7 +233,7 @@ async def test_fence_ends_with_the_block_although_the_item_is_kept(autojump_cloc
                     raise KeyError("bug")
 
         with pytest.raises(NoNode):
-            await client.transaction(item.fence()).commit()
+            await client.transaction(item.fence())
         with pytest.raises(WaitTimeout):
             await queue.take(timeout=0).__aenter__()
 

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from coord_client import Client
+from coord_client import Client, Create, Set
 from coord_client.recipes import Contender, Leadership
 from coord_protocol.errors import LockTimeout, NoCandidate, NoNode
 from coord_protocol.requests import OpCode
@@ -129,7 +129,7 @@ async def test_leader_stays_when_successor_is_unknown() -> None:
             await leadership.hand_over("x")
         with pytest.raises(NoCandidate, match="no candidate 'leader'"):
             await leadership.hand_over("leader")
-        await client.transaction(leadership.fence()).create("/led-on").commit()
+        await client.transaction(leadership.fence(), Create("/led-on"))
 
     assert reigns.led == ["a", "b"]
 
@@ -206,10 +206,10 @@ async def test_fence_refuses_writes_of_old_leader() -> None:
     async with client_of(server) as client:
         await client.create("/plan")
         async with client.election(PATH) as leadership:
-            await client.transaction(leadership.fence()).set("/plan", b"1").commit()
+            await client.transaction(leadership.fence(), Set("/plan", b"1"))
 
         with pytest.raises(NoNode):
-            await client.transaction(leadership.fence()).set("/plan", b"2").commit()
+            await client.transaction(leadership.fence(), Set("/plan", b"2"))
 
 
 @on_both_backends

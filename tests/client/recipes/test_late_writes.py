@@ -234,7 +234,7 @@ async def test_fence_of_an_item_fails_under_its_next_consumer() -> None:
         async with queue.take() as returned:
             returned.give_back()
         with pytest.raises(NoNode):
-            await new.multi([returned.fence()])
+            await new.transaction(returned.fence())
         items = [returned]
         tasks.start_soon(hold)
         await anyio.sleep(1.0)
@@ -244,6 +244,6 @@ async def test_fence_of_an_item_fails_under_its_next_consumer() -> None:
         async with queue.take() as current:
             for former in items:
                 with pytest.raises(NoNode):
-                    await new.multi([former.fence()])
+                    await new.transaction(former.fence())
             await current.consume(current.fence())
         server.heal()

@@ -6,7 +6,7 @@
 import anyio
 import pytest
 
-from coord_client import Client, Delete
+from coord_client import Client, Create, Delete
 from coord_client.recipes import Contender
 from coord_protocol.errors import (
     LockLost,
@@ -129,7 +129,7 @@ async def test_contender_deleted_together_with_holder_does_not_get_the_lock() ->
                     tasks.start_soon(hold, client, log)
                     await anyio.sleep(0.1)
                 znodes = [each.znode for each in await a.lock(PATH).contenders()]
-                await a.transaction(Delete(held.znode), Delete(znodes[1])).commit()
+                await a.transaction(Delete(held.znode), Delete(znodes[1]))
                 await anyio.sleep(600)
 
         with pytest.raises(LockLost):
@@ -232,7 +232,7 @@ async def test_write_to_waiting_contender_keeps_its_place_and_fence() -> None:
 
         async def write_fenced() -> None:
             async with client.lock(PATH, name="b") as held:
-                await client.transaction(held.fence()).create("/written").commit()
+                await client.transaction(held.fence(), Create("/written"))
 
         async with client.lock(PATH):
             tasks.start_soon(write_fenced)

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import anyio
 import pytest
 
-from coord_client import Client
+from coord_client import Client, Create
 from coord_client.recipes import Election, Lock, ReadWriteLock, Semaphore
 from coord_client.recipes.holding import Lockable
 from coord_protocol.errors import (
@@ -142,7 +142,7 @@ async def test_holder_has_the_common_attributes(server: InlineServer, case: Case
             assert stat is not None
             assert held.token == stat.czxid
             assert held.remaining() > 0
-            await client.transaction(held.fence()).create("/fenced").commit()
+            await client.transaction(held.fence(), Create("/fenced"))
         assert held.lost == "it was released"
 
 
@@ -357,7 +357,7 @@ async def test_loss_after_acquire_interrupts_nothing(server: InlineServer, case:
 
         await client.create("/unfenced")
         with pytest.raises(NoNode):
-            await client.transaction(held.fence()).create("/fenced").commit()
+            await client.transaction(held.fence(), Create("/fenced"))
         with pytest.raises(LockLost, match="DELETED"):
             held.check()
         with pytest.raises(LockLost, match="DELETED"):

@@ -6,7 +6,7 @@ import anyio
 import pytest
 
 from coord.core.state.leases import grace_ms
-from coord_client import Client
+from coord_client import Client, Set
 from coord_client.recipes import Held, Lock
 from coord_protocol.errors import (
     LockLost,
@@ -121,13 +121,13 @@ async def test_fence_refuses_writes_of_old_holder() -> None:
 
         async def lose(held: Held) -> None:
             helds.append(held)
-            await client.transaction(held.fence()).set("/report", b"1").commit()
+            await client.transaction(held.fence(), Set("/report", b"1"))
             await other.delete(held.znode)
 
         with pytest.raises(LockLost):
             await hold_until_lost(client, lose)
         with pytest.raises(NoNode) as refused:
-            await client.transaction(helds[0].fence()).set("/report", b"stale").commit()
+            await client.transaction(helds[0].fence(), Set("/report", b"stale"))
 
         assert refused.value.op_index == 0
         assert server.znodes["/report"].data == b"1"

@@ -8,6 +8,7 @@ import anyio.to_thread
 import pytest
 from kazoo.client import KazooClient
 
+from coord_client import Create, Set
 from coord_protocol.errors import LockLost, LockTimeout, NoCandidate, NoNode, PermitsDiffer
 from tests.client.contenders import PATH, standing
 from tests.client.ways import SESSION_TIMEOUT, ClientWorld, in_every_way
@@ -60,12 +61,12 @@ async def test_holder_has_remaining_time_and_is_refused_after_release(world: Cli
         async with world.recipes.Lock(client, PATH, margin=1.0) as held:
             assert 0 < held.remaining() <= SESSION_TIMEOUT
             held.check()
-            await client.transaction(held.fence()).set("/report", b"1").commit()
+            await client.transaction(held.fence(), Set("/report", b"1"))
         assert held.remaining() == 0
         with pytest.raises(LockLost):
             held.check()
         with pytest.raises(NoNode):
-            await client.transaction(held.fence()).set("/report", b"2").commit()
+            await client.transaction(held.fence(), Set("/report", b"2"))
 
 
 @in_every_way
@@ -207,7 +208,7 @@ async def test_semaphore_limits_the_number_of_holders(world: ClientWorld) -> Non
         semaphore = world.recipes.Semaphore(other, PATH, 2, timeout=0)
         async with world.recipes.Semaphore(client, PATH, 2, name="one"):
             async with world.recipes.Semaphore(client, PATH, 2, name="two") as permit:
-                await client.transaction(permit.fence()).create("/fenced").commit()
+                await client.transaction(permit.fence(), Create("/fenced"))
                 assert [each.name for each in await semaphore.holders()] == ["one", "two"]
                 with pytest.raises(LockTimeout):
                     await semaphore.__aenter__()

@@ -153,7 +153,7 @@ async def test_recipes_fail_after_the_last_number_of_coord() -> None:
 def test_zookeeper_repeats_its_last_number_or_assigns_negative_numbers(old_zookeeper: str) -> None:
     with connect(f"{old_zookeeper}/numbers/lock") as client:
         single = [client.create(f"/{name}", sequence=True) for name in "abc"]
-        together = client.multi([Create("/d", sequence=True)] * 3)
+        together = client.transaction(*([Create("/d", sequence=True)] * 3))
 
     assert single == ["/a2147483646", "/b2147483647", "/c2147483647"]
     assert together == ["/d2147483647", "/d-2147483648", "/d-2147483647"]

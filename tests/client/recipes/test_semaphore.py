@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from coord_client import Client
+from coord_client import Client, Delete
 from coord_client.recipes import Semaphore
 from coord_protocol.errors import (
     LocalProtocolError,
@@ -212,7 +212,7 @@ async def test_waiting_client_handles_deletion_of_the_path() -> None:
         tasks.start_soon(hold, client, "a", log)
         await anyio.sleep(0.5)
         assert log == []
-        await client.transaction().delete(permits[0]).delete(permits[1]).delete(PATH).commit()
+        await client.transaction(Delete(permits[0]), Delete(permits[1]), Delete(PATH))
 
     assert log == ["+a", "-a"]
     assert server.znodes[PATH].data == b"2"

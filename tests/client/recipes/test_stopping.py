@@ -12,6 +12,7 @@ from coord_client import (
     AuthFailed,
     Client,
     ClientClosed,
+    Create,
     LocalProtocolError,
     LockLost,
     SessionState,
@@ -221,7 +222,7 @@ async def test_long_job_gives_its_item_back_when_it_should_stop() -> None:
     async def export(item: Item[bytes]) -> None:
         while not item.should_stop():
             await anyio.sleep(1)
-        await client.transaction(item.fence()).create("/progress").commit()
+        await client.transaction(item.fence(), Create("/progress"))
         item.give_back()
 
     async with client_of(InlineServer()) as client:
@@ -325,7 +326,7 @@ async def test_clean_up_of_gathered_tasks_has_a_valid_grant() -> None:
             await asyncio.sleep(600)
         finally:
             await asyncio.sleep(seconds)
-            await client.transaction(held.fence()).create(f"/saved-{seconds}").commit()
+            await client.transaction(held.fence(), Create(f"/saved-{seconds}"))
 
     async def work(held: Held) -> None:
         await asyncio.gather(consume(held, 0), consume(held, 5))

@@ -3,7 +3,7 @@
 import anyio
 import pytest
 
-from coord_client import Create
+from coord_client import Create, Delete
 from coord_client.recipes import ChangeKind, TreeChange
 from coord_protocol.errors import BadArguments, LocalProtocolError
 from tests.client.ways import ClientWorld, in_every_way
@@ -55,7 +55,7 @@ async def test_changes_yields_existing_znodes_and_then_changes(world: ClientWorl
             assert brief(await anext(changes)) == (CHANGED, "/app/a", b"1", b"2")
             await other.create("/app/a/b", b"3")
             assert brief(await anext(changes)) == (ADDED, "/app/a/b", None, b"3")
-            await other.transaction().delete("/app/a/b").delete("/app/a").commit()
+            await other.transaction(Delete("/app/a/b"), Delete("/app/a"))
             gone = [brief(await anext(changes)) for _ in range(2)]
             assert gone == [(REMOVED, "/app/a/b", b"3", None), (REMOVED, "/app/a", b"2", None)]
             assert list(cache) == ["/app"]
@@ -137,7 +137,7 @@ async def test_large_tree_is_loaded_and_kept_up_to_date(world: ClientWorld) -> N
         await client.ensure_path("/app")
         for folder in range(10):
             creates = [Create(f"/app/{folder}/{number}", b"x" * 100) for number in range(99)]
-            await client.transaction(Create(f"/app/{folder}"), *creates).commit()
+            await client.transaction(Create(f"/app/{folder}"), *creates)
 
         async with world.recipes.TreeCache(client, "/app") as cache, cache.changes() as changes:
             assert len(cache) == 1001
@@ -158,7 +158,7 @@ async def test_ten_thousand_znodes_are_loaded_in_seconds(world: ClientWorld) -> 
         await client.ensure_path("/app")
         for folder in range(100):
             creates = [Create(f"/app/{folder}/{number}", b"x" * 100) for number in range(99)]
-            await client.transaction(Create(f"/app/{folder}"), *creates).commit()
+            await client.transaction(Create(f"/app/{folder}"), *creates)
         cache = world.recipes.TreeCache(client, "/app")
         with anyio.fail_after(10.0):
             await cache.__aenter__()

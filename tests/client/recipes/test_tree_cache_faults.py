@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from coord_client import OPEN_ACL_UNSAFE, Client, Create, EventType
+from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, EventType
 from coord_client._session.session_state import SessionState
 from coord_client.recipes import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import READS_AT_ONCE, TreeCache
@@ -352,7 +352,7 @@ class Gardener:
                 case 2:
                     await self._client.delete(path)
                 case 3:
-                    await self._client.transaction().delete(path).create(path, data).commit()
+                    await self._client.transaction(Delete(path), Create(path, data))
                 case _:
                     await self._client.set(path, data)
         except (NoNode, NodeExists, NotEmpty):
@@ -466,7 +466,7 @@ async def test_cache_reads_only_the_changed_znodes_after_a_reconnect(
 ) -> None:
     async with scene() as (server, client, other):
         for start in range(0, znodes, 200):
-            await other.multi([Create(f"/app/{number}") for number in range(start, start + 200)])
+            await other.transaction(*(Create(f"/app/{number}") for number in range(start, start + 200)))
         async with TreeCache(client, "/app") as cache:
             await interrupt(server, client, cache, expires=expires)
             for number in range(10):

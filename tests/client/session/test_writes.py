@@ -65,8 +65,11 @@ WRITES: Final[dict[str, tuple[OpCode, Write]]] = {
     "set": (OpCode.SET_DATA, lambda client: client.set("/a", b"new", 0)),
     "set_acl": (OpCode.SET_ACL, lambda client: client.set_acl("/a", READ_ACL_UNSAFE, 0)),
     "delete": (OpCode.DELETE, lambda client: client.delete("/a")),
-    "multi": (OpCode.MULTI, lambda client: client.multi([Create("/a/n-", sequence=True), Set("/a", b"new")])),
-    "long multi": (OpCode.MULTI, lambda client: client.multi([Create("/a/n-", bytes(2000), sequence=True)] * 20)),
+    "multi": (OpCode.MULTI, lambda client: client.transaction(Create("/a/n-", sequence=True), Set("/a", b"new"))),
+    "long multi": (
+        OpCode.MULTI,
+        lambda client: client.transaction(*([Create("/a/n-", bytes(2000), sequence=True)] * 20)),
+    ),
     "add": (OpCode.MULTI, lambda client: Counter(client, "/counter").add(5)),
     "grant": (OpCode.LEASE_GRANT, create_with_lease),
     "revoke": (OpCode.LEASE_REVOKE, revoke_twice),
@@ -130,7 +133,7 @@ async def test_refused_write_stays_refused_although_it_would_succeed_after_the_r
         (NodeExists, lambda client: client.create("/a")),
         (BadVersion, lambda client: client.set("/a", b"", 7)),
         (NoNode, lambda client: client.delete("/b")),
-        (NoNode, lambda client: client.multi([Create("/c"), Delete("/b")])),
+        (NoNode, lambda client: client.transaction(Create("/c"), Delete("/b"))),
     ]
     for error, write in refused:
         server = InlineServer()
@@ -355,7 +358,7 @@ async def test_idle_client_acknowledges_only_large_outcomes() -> None:
         await anyio.sleep(10)
         assert server.count(OpCode.RECALL) == 0
 
-        await client.multi([Create("/log/n-", sequence=True)] * 200)
+        await client.transaction(*([Create("/log/n-", sequence=True)] * 200))
         assert len(server.sessions[client.session_id].outcomes) == 1  # a write acknowledges the earlier writes
         await anyio.sleep(20)
 

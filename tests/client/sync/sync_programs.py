@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import NoReturn
 
 import coord_client
-from coord_client.sync import Client, SessionState, connect
+from coord_client.sync import Client, SessionState, Set, connect
 from coord_client.sync.recipes import ConfigCache, Held
 from coord_protocol.errors import LocalProtocolError, NodeExists
 
@@ -180,7 +180,7 @@ def forks_while_holding(server: str) -> None:
                     own.create("/child")
                 sys.exit(7)
             assert _status_of(child) == 7
-            client.transaction(held.fence()).set("/child", b"seen").commit()
+            client.transaction(held.fence(), Set("/child", b"seen"))
         assert client.session_id == session_id
         client.close()
         assert list(states) == [SessionState.CONNECTED], "the connection was disturbed"

@@ -14,7 +14,7 @@ import anyio
 import pytest
 
 from coord_client._session.dialing import ByteStream, dial_tcp
-from coord_client.sync import Client, connect
+from coord_client.sync import Client, Set, connect
 from coord_client.sync._portal import the_portal
 from coord_client.sync._scope import Scope
 from coord_client.sync.recipes import Held, Lock, Semaphore
@@ -160,7 +160,7 @@ def test_lost_lock_blocks_client_calls_of_its_thread(client: Client) -> None:
 
     def send_late(held: Held) -> None:
         with pytest.raises(NoNode):
-            client.transaction(held.fence()).set("/", b"late").commit()
+            client.transaction(held.fence(), Set("/", b"late"))
         log.append("refused")
 
     def work() -> None:
@@ -257,7 +257,7 @@ def test_another_thread_can_release_an_acquired_lock(client: Client) -> None:
     lock = client.lock("/lock")
     with ThreadPoolExecutor(1) as threads:
         held = threads.submit(lock.acquire).result(WAIT_TIMEOUT)
-    client.transaction(held.fence()).set("/", b"fenced").commit()
+    client.transaction(held.fence(), Set("/", b"fenced"))
 
     lock.release()
 

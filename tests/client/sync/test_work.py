@@ -8,7 +8,7 @@ from contextvars import Context
 
 import pytest
 
-from coord_client.sync import LockLost, WaitTimeout, connect
+from coord_client.sync import Create, LockLost, WaitTimeout, connect
 from coord_client.sync.recipes import Held, Item, Leadership, Partition, Partitioner, Queue
 from tests.waiting import WAIT_TIMEOUT, wait_until
 
@@ -113,12 +113,12 @@ def test_planned_stop_interrupts_one_long_wait_and_no_request(coord_address: str
                 began.set()
                 is_leaving.wait()
                 time.sleep(0.1)
-                client.transaction(held.fence()).create("/step").commit()
+                client.transaction(held.fence(), Create("/step"))
                 next(events)
             finally:
                 with pytest.raises(WaitTimeout):
                     events.next(timeout=2.5)
-                client.transaction(held.fence()).create("/saved").commit()
+                client.transaction(held.fence(), Create("/saved"))
 
     began, is_leaving = threading.Event(), threading.Event()
     with connect(coord_address) as client:

@@ -15,7 +15,7 @@ from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.logs import audit_log
 from coord.server.logs.audit_log import AuditLog
 from coord.server.server import RunningServer, serve
-from coord_client import connect
+from coord_client import Create, connect
 from coord_protocol.address import Address
 from tests.docs.reader import examples_in
 from tests.waiting import wait_until
@@ -147,9 +147,8 @@ async def test_flood_loses_no_record_on_a_slow_disk(
 @pytest.mark.ci
 async def test_stopping_server_completes_the_records_of_a_long_multi(file: Path, tmp_path: Path) -> None:
     async def change(server: RunningServer) -> None:
-        async with connect(str(server.address)) as client, client.transaction() as transaction:
-            for number in range(5000):
-                transaction.create(f"/{number}")
+        async with connect(str(server.address)) as client:
+            await client.transaction(*(Create(f"/{number}") for number in range(5000)))
 
     await serve(Settings(data=tmp_path / "data", client=Address("127.0.0.1", 0), audit_log=file), change)
 

@@ -211,7 +211,7 @@ class _User:
             elif sample < 0.7:
                 await client.delete(path)
             elif sample < 0.95:
-                await client.multi([Delete(path), Create(path, data)])
+                await client.transaction(Delete(path), Create(path, data))
             else:
                 await client.delete(RECORDS, recursive=True)
 

@@ -83,7 +83,7 @@ class _Writer:
         del operations[self._rng.choice((2, 4, 6, 6)) :]
         last: tuple[Op, ...] = Set(ROOT, self._value()), Create(other), Delete(other), Check(ROOT, 1)
         try:
-            await self._client.multi([*operations, self._rng.choice(last)])
+            await self._client.transaction(*operations, self._rng.choice(last))
         except REFUSALS:
             self._program.world.cluster.trace.mark("watched multi refused")
 
@@ -94,7 +94,7 @@ class _Writer:
         )
         acl, sample = self._rng.choice((closed, OPEN_ACL_UNSAFE)), self._rng.random()
         try:
-            await self._client.multi([Set(SECRET, self._value()), Set(ROOT, self._value())])
+            await self._client.transaction(Set(SECRET, self._value()), Set(ROOT, self._value()))
         except NoNode:
             await self._client.create(SECRET, self._value(), acl=acl)
         else:

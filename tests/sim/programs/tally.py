@@ -179,8 +179,8 @@ async def _begin_round(program: Program) -> None:
         await client.ensure_path(missing)
     (value, stat), (earlier, earlier_stat) = await client.get(ROUND), await client.get(EARLIER_ROUNDS)
     total = Set(EARLIER_ROUNDS, b"%d" % (int(value or 0) + int(earlier or 0)), earlier_stat.version)
-    await client.multi(
-        [Set(ROUND, b"", stat.version), total, Create(path, str(Policy(type=DataType.COUNTER)).encode())]
+    await client.transaction(
+        Set(ROUND, b"", stat.version), total, Create(path, str(Policy(type=DataType.COUNTER)).encode())
     )
     if value:
         program.world.cluster.trace.mark("CRDT policy set again")

@@ -134,7 +134,7 @@ class Claim:
 
     async def _delete_as_lost(self, znode: str) -> None:
         try:
-            await self._client.multi([loss_mark(znode), Delete(znode)])
+            await self._client.transaction(loss_mark(znode), Delete(znode))
         except NoAuth:
             await self._client.delete(znode)
 

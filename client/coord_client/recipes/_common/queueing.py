@@ -33,7 +33,7 @@ from typing import Final, Literal, NamedTuple
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent
-from coord_client._operations.transaction import Delete
+from coord_client._operations.transaction import Check, Delete
 from coord_client._session.request import Request
 from coord_client.recipes._common.own_znode import OwnZnode, Presence
 from coord_client.recipes._common.ranges import Range, range_request, read_range, try_range
@@ -253,7 +253,7 @@ class ContenderQueue:
             # From the last to the first, so that each contender learns of its own deletion before the deletions ahead.
             deletes = [Delete(znode) for znode in reversed(skipped)]
             try:
-                await self._client.transaction(*deletes, Delete(ours)).check(successor).commit()
+                await self._client.transaction(*deletes, Delete(ours), Check(successor))
                 return
             except NoNode as error:
                 if error.op_index == len(deletes):

@@ -68,7 +68,7 @@ class Appender:
         create = Create(layout.entry_prefix(segment), data, sequence=True)
         operations: list[Op] = [create, Set(layout.segment(segment), b"", count), *fencing(fence)]
         try:
-            path, stat, *_ = await client.multi(operations)
+            path, stat, *_ = await client.transaction(*operations)
         except NoNode:
             path, stat, *_ = await self._begin_segment(segment, operations)
         assert isinstance(stat, Stat), "the result of a Set is a Stat"

@@ -87,7 +87,7 @@ class Log:
             deletions = [Delete(self._layout.entry_at(position)) for position in range(first, kept)]
             operations: list[Op] = [Set(self.path, b"%d" % kept, version), *deletions, *fencing(fence)]
             with suppress(BadVersion):  # another client has truncated the log
-                await self._client.multi(operations)
+                await self._client.transaction(*operations)
 
     def _current_appender(self) -> Appender:
         if self._appender.lineage.is_lost:
