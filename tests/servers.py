@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from coord_client._admin.four_letter_words import ask
+from coord.admin.four_letter_words import ask
 from coord_protocol.address import Address
 from tests.java import SHORT_LIVED
 from tests.requirements import ZOOKEEPER_JAR

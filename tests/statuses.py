@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from coord_protocol.status import (
+from coord.core.status import (
     ChangeStatus,
     DurationStatistics,
     FeatureLevelStatus,

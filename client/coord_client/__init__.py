@@ -28,13 +28,8 @@ A *grant* is something that a client holds until it releases or loses it: a lock
 All errors can be imported from this package. `coord_protocol.errors` shows their hierarchy.
 """
 
-from typing import TYPE_CHECKING
-
-from coord_client._admin.admin import Admin
 from coord_client._client import Client
 from coord_client._connecting import connect
-from coord_client._history.queries import ClusterHistory
-from coord_client._history.results import Gap, History, Moment, PastChange, PastZnode, Tenure
 from coord_client._operations.changes import ChangeSet, ChangeStream, ZnodeEvent
 from coord_client._operations.lease_key import LeaseKey
 from coord_client._operations.leases import Lease, Leases
@@ -45,7 +40,6 @@ from coord_client._session.watches import Watch, WatchEvent, WatchStream
 from coord_client._signals import stop_on_signals
 from coord_client._znode import Znode
 from coord_client.crdt import Crdts
-from coord_client.recipes._recognition import HoldingKind
 from coord_protocol.errors import (
     ApiError,
     AppendConflict,
@@ -110,9 +104,8 @@ from coord_protocol.errors import (
     WaitTimeout,
     WatchOverflow,
 )
-from coord_protocol.extensions import Actor, DeletionReason, JoiningMember, LeaseInfo, SnapshotResponse
-from coord_protocol.policies import DataType, Policy, SubtreeConsistency
-from coord_protocol.proofs import LogHead
+from coord_protocol.extensions import DeletionReason, LeaseInfo
+from coord_protocol.policies import DataType
 from coord_protocol.records import (
     ACL,
     CREATOR_ALL_ACL,
@@ -124,26 +117,12 @@ from coord_protocol.records import (
     Stat,
 )
 
-if TYPE_CHECKING:
-    from coord_protocol.status import ServerStatus
-else:
-
-    def __getattr__(name: str) -> object:
-        if name != "ServerStatus":
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from coord_protocol.status import ServerStatus  # noqa: PLC0415  (its many data classes load slowly)
-
-        return ServerStatus
-
-
 __all__ = [
     "ACL",
     "CREATOR_ALL_ACL",
     "CREATOR_ALL_WORLD_READ_ACL",
     "OPEN_ACL_UNSAFE",
     "READ_ACL_UNSAFE",
-    "Actor",
-    "Admin",
     "ApiError",
     "AppendConflict",
     "AuthFailed",
@@ -155,7 +134,6 @@ __all__ = [
     "Check",
     "Client",
     "ClientClosed",
-    "ClusterHistory",
     "ClusterReset",
     "ConnectTimeout",
     "ConnectionLost",
@@ -171,14 +149,10 @@ __all__ = [
     "ExtensionError",
     "ExtensionUnavailable",
     "FrameTooLarge",
-    "Gap",
-    "History",
     "HistoryCompacted",
-    "HoldingKind",
     "InvalidAcl",
     "InvalidCallback",
     "InvalidRecord",
-    "JoiningMember",
     "Lease",
     "LeaseInfo",
     "LeaseKey",
@@ -188,10 +162,8 @@ __all__ = [
     "LockError",
     "LockLost",
     "LockTimeout",
-    "LogHead",
     "LogTruncated",
     "MarshallingError",
-    "Moment",
     "NewConfigNoQuorum",
     "NoAuth",
     "NoCandidate",
@@ -206,11 +178,8 @@ __all__ = [
     "NotReadOnly",
     "Op",
     "OperationTimeout",
-    "PastChange",
-    "PastZnode",
     "Permission",
     "PermitsDiffer",
-    "Policy",
     "ProofUnavailable",
     "ProtocolError",
     "QuotaExceeded",
@@ -220,20 +189,16 @@ __all__ = [
     "RequestTimeout",
     "RequestTooLarge",
     "RuntimeInconsistency",
-    "ServerStatus",
     "SessionExpired",
     "SessionMoved",
     "SessionRequiresSasl",
     "SessionState",
     "Set",
-    "SnapshotResponse",
     "StaleState",
     "StaleToken",
     "Stat",
     "Stream",
-    "SubtreeConsistency",
     "SystemFault",
-    "Tenure",
     "ThrottledOp",
     "TooManyItems",
     "Unimplemented",

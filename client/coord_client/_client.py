@@ -16,9 +16,6 @@ from __future__ import annotations
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from coord_client._admin.admin import Admin
-from coord_client._history.pages import HistoryReader
-from coord_client._history.queries import ClusterHistory
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.leases import DEFAULT_TTL, Lease, LeaseKeeper, Leases
 from coord_client._session.session import Session
@@ -42,8 +39,8 @@ V = TypeVar("V")
 class Client(BaseClient):
     """All operations of one session. `connect` creates a client, which is unusable after the end of that scope.
 
-    `lease`, `leases`, `history`, `crdt` and `admin` are coord's extensions. Their calls raise `ExtensionUnavailable` if
-    the server is a ZooKeeper.
+    `lease`, `leases` and `crdt` are coord's extensions. Their calls raise `ExtensionUnavailable` if the server is a
+    ZooKeeper.
     """
 
     def __init__(self, session: Session, default_acl: tuple[ACL, ...]) -> None:
@@ -51,12 +48,8 @@ class Client(BaseClient):
         self._lease_keeper = LeaseKeeper(self)
         self.leases: Leases = Leases(self._lease_keeper, session)
         """Existing leases and sessions: `await client.leases.list()`."""
-        self.history: ClusterHistory = ClusterHistory(HistoryReader(self))
-        """Past changes, holders and values of znodes: `await client.history.holders("/locks/report")`."""
         self.crdt: Crdts = Crdts(session, default_acl)
         """Counters, registers and sets that work without a quorum: `await client.crdt.counter("/visits").add(1)`."""
-        self.admin: Admin = Admin(self)
-        """The cluster's status, members and policies: `await client.admin.status()`."""
 
     def lease(
         self, ttl: float = DEFAULT_TTL, *, name: str | None = None, meta: bytes = b""

@@ -15,18 +15,18 @@ A policy (`coord policy set /config reads=linearizable`) sets the consistency fo
 
 from __future__ import annotations
 
+import json
 from typing import Final, Generic, Literal, NamedTuple, TypeVar, get_args
 
 import anyio
 
 from coord_client._session.request import ANSWER_OFFSET, Request
-from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
 from coord_client._znode import Znode
 from coord_protocol.address import Address
 from coord_protocol.arguments import require_optional_seconds
-from coord_protocol.errors import LocalProtocolError, NoNode, NotLeader
-from coord_protocol.extensions import ConsistencyCheck, Freshness, FreshnessRequest
+from coord_protocol.errors import LocalProtocolError, NoNode, NotLeader, RemoteProtocolError
+from coord_protocol.extensions import ConsistencyCheck, Freshness, FreshnessRequest, StatusResponse
 from coord_protocol.records import Stat
 from coord_protocol.requests import (
     ExistsRequest,
@@ -146,10 +146,20 @@ class Reads:
             await session.move_to(leader)
             return
         if leader is not None and (len(left_members) < SAME_MEMBER_LIMIT or len(set(left_members)) > 1):
-            status = await read_status(session)
-            own = status.members.get(status.member)
+            member, advertised = await _identify_server(session)
             # The address that a member advertises leads to no other member.
-            if own is None or any(str(address) != own.client for address in listed):
-                left_members.append(status.member)
+            if any(str(address) != advertised for address in listed):
+                left_members.append(member)
                 await session.leave_server("the leader is needed, and may be in the list under another name")
         await anyio.sleep(PAUSE)
+
+
+async def _identify_server(session: Session) -> tuple[int, str | None]:
+    """Return the member id of the session's server, and the address that it advertises to clients, if any."""
+    answer = await session.call_extension(Request(OpCode.STATUS, b"", is_repeatable=True))
+    try:
+        status = json.loads(StatusResponse.decode(answer.frame, ANSWER_OFFSET).json)
+        member = int(status["member"])
+        return member, status["members"].get(str(member), {}).get("client")
+    except (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError) as error:
+        raise RemoteProtocolError(f"the server sent an invalid status: {error!r}") from error

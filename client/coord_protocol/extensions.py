@@ -74,7 +74,7 @@ class StatusRequest(Record):
 
 
 class StatusResponse(Record):
-    """The server's status. `json` is a `coord_protocol.status.ServerStatus` as a JSON document."""
+    """The server's status. `json` is a `coord.core.status.ServerStatus` as a JSON document."""
 
     json: ustring
 
@@ -641,7 +641,7 @@ class ReadSnapshotResponse(Record):
 
 
 class ProveRequest(Record):
-    """Prove that the log was only appended to (`coord_protocol.proofs`).
+    """Prove that the log was only appended to (`coord.core.proofs`).
 
     `old_size`: size of an earlier head, which the proof extends; 0 for none. `zxid`: a write whose inclusion in the
     log is to be proven; 0 for none. The server answers `ProofUnavailable` if it has deleted the log that the proof

@@ -42,8 +42,8 @@ from coord.core.replica.round_trips import RoundTrips
 from coord.core.state.history.files import FileHead
 from coord.core.state.machine import Machine
 from coord.core.state.policies import SubtreeKind
+from coord.core.status import ServerStatus
 from coord_protocol.requests import OpCode
-from coord_protocol.status import ServerStatus
 
 NewBackend = Callable[[Machine, Notifier], Backend]
 """Creates a backend for a fixed subtree."""

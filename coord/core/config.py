@@ -14,7 +14,7 @@ from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
 from coord.core.state.history.change_history import MEMORY_BYTES
 from coord.core.state.tree import MAX_STATE_BYTES
 from coord.core.state.watches import MAX_WATCH_BYTES
-from coord_protocol.status import OperatorSocketAddress, SettingWarning
+from coord.core.status import OperatorSocketAddress, SettingWarning
 
 MAX_FRAME_BYTES: Final[Annotated[int, Limit(is_scaled=True)]] = 1_048_575
 """ZooKeeper's jute.maxbuffer default (0xfffff), as clients expect."""

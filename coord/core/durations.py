@@ -9,7 +9,7 @@ from math import ceil, inf
 from typing import Annotated, Final
 
 from coord.core.limits import Limit
-from coord_protocol.status import DurationStatistics
+from coord.core.status import DurationStatistics
 
 NEWEST_KEPT: Final[Annotated[int, Limit(smallest=2)]] = 512
 """Number of recent values: enough for a 99th percentile, and sorted in 40 µs."""

@@ -20,8 +20,9 @@ from typing import Final
 
 import click
 
+from coord.admin import Admin
+from coord.admin.four_letter_words import ask, monitor
 from coord_client import CoordError
-from coord_client._admin.four_letter_words import ask, monitor
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from coord_protocol.extensions import EXTENSIONS_VERSION, LeaseListRequest
@@ -48,6 +49,7 @@ from tests.bench.ensembles import Ensemble, Layout
 from tests.bench.trace.marks import Span
 from tests.bench.turns import TurnCoord, Turns, turns_file
 from tests.compatibility.differential.wire import Wire
+from tests.operating import operate
 
 SESSION_MS: Final = 60_000  # attackers do not ping, and some read for half a minute
 ANSWER_TIMEOUT: Final = 30.0  # seconds for one answer
@@ -394,7 +396,7 @@ def add_subtrees(address: Address) -> None:
         for path in [*POLICIES, *QUOTAS]:
             client.ensure_path(path)
         for path, policy in POLICIES.items():
-            client.admin.set_policy(path, policy)
+            operate(client, Admin.set_policy, path, policy)
         for path, znodes in QUOTAS.items():
             limits = b"count=-1,bytes=-1=;countHardLimit=%d" % znodes
             client.create(f"/zookeeper/quota{path}")

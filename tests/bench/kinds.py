@@ -8,10 +8,10 @@ import sys
 from collections.abc import Sequence
 from http.client import HTTPConnection, HTTPException
 
+from coord.admin.four_letter_words import ask
 from coord.cli.bench.load import LoadError
 from coord.cli.bench.scenario import znode_fixture
 from coord.testing.local.ports import LOOPBACK
-from coord_client._admin.four_letter_words import ask
 from coord_protocol.address import Address
 from tests.bench.ensembles import Layout
 from tests.bench.machine import environment_with_bytecode, require

@@ -15,9 +15,9 @@ from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 from typing import Any, Final, NamedTuple, Protocol
 
+from coord.admin.four_letter_words import open_socket
 from coord.cli.bench.load import SESSION_TIMEOUT_MS, LoadError
 from coord.cli.bench.workloads import create_request
-from coord_client._admin.four_letter_words import open_socket
 from coord_client._session.connection import Connection, Hello, Notified, Phase
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_protocol.address import Address

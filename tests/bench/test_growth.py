@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from coord.admin.four_letter_words import monitor
 from coord.cli.bench.scenario import Scenario, run_scenario
-from coord_client._admin.four_letter_words import monitor
 from tests.bench.ensembles import Ensemble
 from tests.bench.growth.__main__ import main
 from tests.bench.growth.figures import AXES, FIGURES, Results, read, superlinear, tables

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.admin import Admin
 from coord_client import Client, connect
 from coord_client.recipes import Counter, Log, Queue
 from tests.cli.application import PARTITIONS, Worker
@@ -91,13 +92,13 @@ async def test_guide_undoes_a_deletion_under_running_workers(coord_address: str,
         assert await Log(client, "/shop/audit-before").last() >= entries
         assert await mails.dead_letters.size() >= dead
         # An `rm` that gives up may leave an old dead letter, after it has deleted the error of that letter.
-        letters = await client.history.read("/shop/mails/dead", at=client.position(), recursive=True)
+        letters = await Admin(client).history.read("/shop/mails/dead", at=client.position(), recursive=True)
         assert sum(b"no such address" in (znode.data or b"") for znode in letters.values()) >= dead
         async with client.replicated("/shop/accounts", int) as accounts:
             assert (accounts["ann"] + accounts["bob"], accounts["carl"]) == (200, 7)
-        waiting = await client.history.read("/shop/mails/items", at=client.position(), recursive=True)
+        waiting = await Admin(client).history.read("/shop/mails/items", at=client.position(), recursive=True)
         assert {znode.data for znode in waiting.values()}.union(*(each.mails for each in workers)) >= set(backlog)
-        tenures = (await client.history.holders("/shop", recursive=True)).items
+        tenures = (await Admin(client).history.holders("/shop", recursive=True)).items
 
     assert len({each.path for each in tenures if each.kind == "partition" and each.until is None}) == PARTITIONS
     for path in {path for worker in workers for path, _ in worker.tokens}:

@@ -10,6 +10,7 @@ import pytest
 import trio
 
 import coord
+from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.survey import ask_cluster
 from coord_client import NotOperator, connect
@@ -82,21 +83,21 @@ async def test_server_that_relays_the_local_cluster_gets_no_operator_rights_ther
     async with coord.embedded() as local, connect(local.address) as victim:
         async with relay(local.address, in_status(claim)) as hostile, connect(hostile.address) as operator:
             with pytest.raises(NotOperator):
-                await operator.admin.revoke_lease(victim.session_id)
+                await Admin(operator).revoke_lease(victim.session_id)
 
         async with connect(local.address) as operator:
-            assert await operator.admin.snapshot()
+            assert await Admin(operator).snapshot()
 
 
 async def test_learned_server_gives_operator_rights_only_if_it_lists_a_named_server() -> None:
     async with coord.embedded() as local, relay(local.address) as hostile:
         async with ClusterOptions(hostile.address).at(Address.parse(local.address)).connect() as client:
             with pytest.raises(NotOperator):
-                await client.admin.snapshot()
+                await Admin(client).snapshot()
 
         alias = Address("localhost", Address.parse(local.address).port)
         async with ClusterOptions(local.address).at(alias).connect() as client:
-            assert await client.admin.snapshot()
+            assert await Admin(client).snapshot()
 
 
 @pytest.mark.parametrize("is_same_cluster", [True, False])
@@ -133,4 +134,4 @@ async def test_client_follows_a_leader_hint_out_of_its_list_only_without_credent
         async with connect(hostile.address) as client:
             assert (await client.reads("leader").exists("/missing")).value is None
             with pytest.raises(NotOperator):
-                await client.admin.snapshot()
+                await Admin(client).snapshot()

@@ -4,8 +4,8 @@ servers."""
 from dataclasses import replace
 
 from coord.cli.common.survey import member_addresses, members_to_ask
+from coord.core.status import MemberStatus, Part, ServerStatus
 from coord_protocol.address import Address
-from coord_protocol.status import MemberStatus, Part, ServerStatus
 from tests import statuses
 
 HERE, OTHER, NEW = Address("localhost", 2181), Address("10.0.0.2", 2181), Address("::1", 2181)

@@ -11,9 +11,9 @@ import trio
 
 import coord
 import coord_client
+from coord.admin.operators import as_operator
 from coord.testing.local.ports import free_ports
 from coord_client import CREATOR_ALL_ACL, Client, NoAuth
-from coord_client._admin.operators import as_operator
 from coord_client.sync import connect
 from tests.cli.commands import Shell
 from tests.passwords import SUPER_DIGEST

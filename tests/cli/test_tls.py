@@ -9,13 +9,13 @@ from pathlib import Path
 import click
 import pytest
 
+from coord.admin.four_letter_words import ask, monitor
 from coord.cli import main
 from coord.cli.common import znode_paths
 from coord.cli.common.cluster import ClusterOptions
 from coord.server.configuration.settings import Settings, TlsSettings
 from coord.testing.local.embedded import Embedding
 from coord.testing.local.ports import free_ports
-from coord_client._admin.four_letter_words import ask, monitor
 from coord_protocol.address import Address
 from tests.certificates import Authority, Papers
 from tests.cli.commands import TEST_TIMEOUT, Shell

@@ -3,6 +3,7 @@
 import anyio
 import pytest
 
+from coord.admin import Admin
 from coord_client import OPEN_ACL_UNSAFE, Check, Create, Delete, EventType, Set
 from coord_client._session.watches import WatchStream
 from coord_protocol.errors import (
@@ -195,7 +196,7 @@ async def test_watch_reports_all_changes_until_closed() -> None:
                 EventType.DELETED,
             ]
 
-        assert (await client.admin.status()).watches == 0
+        assert (await Admin(client).status()).watches == 0
 
 
 @on_both_backends
@@ -281,7 +282,7 @@ async def test_watch_is_removed_on_zookeeper_without_persistent_type() -> None:
     async with client_of(server) as client:
         async with client.watch("/a"):
             pass
-        assert (await client.admin.status()).watches == 0
+        assert (await Admin(client).status()).watches == 0
 
         async with client.watch("/a"):
             _, change = await client.exists_and_watch("/a")
@@ -298,7 +299,7 @@ async def test_client_uses_offered_extensions() -> None:
     async with client_of(server, name="worker 7") as client:
         await client.sync()
         zxid = server.zxid
-        status = await client.admin.status()
+        status = await Admin(client).status()
         assert (status.member, status.leader, status.applied_index) == (1, 1, zxid)
         (lease,) = await client.leases.list("session")
         assert (lease.lease_id, lease.name) == (client.session_id, "worker 7")
@@ -309,7 +310,7 @@ async def test_extensions_raise_clear_error_on_zookeeper() -> None:
     """No request is sent, because ZooKeeper would close the connection."""
     server = InlineServer(extensions=False)
     async with client_of(server) as client:
-        for operation in (client.admin.status(), client.leases.list()):
+        for operation in (Admin(client).status(), client.leases.list()):
             with pytest.raises(ExtensionUnavailable, match="plain ZooKeeper"):
                 await operation
 

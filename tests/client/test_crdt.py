@@ -8,6 +8,7 @@ import trio
 
 import coord
 from coord import SimulatedWorld
+from coord.admin import Admin, Policy
 from coord.core.backends.crdt.backend import CrdtBackend
 from coord.testing.local.cluster import LocalCluster
 from coord.testing.local.ports import free_ports
@@ -19,7 +20,6 @@ from coord_client import (
     ExtensionUnavailable,
     LocalProtocolError,
     NotEmpty,
-    Policy,
     WaitTimeout,
     connect,
 )
@@ -27,6 +27,7 @@ from coord_client.recipes import Counter, TreeCache
 from coord_client.sync import connect as connect_in_thread
 from coord_protocol.errors import BadArguments, NoAuth, NoNode, NotReadOnly, OperationTimeout
 from coord_protocol.policies import DataType, policy_path
+from tests.operating import operate
 
 COUNTER = "kind=crdt type=counter"
 
@@ -57,7 +58,7 @@ async def client() -> AsyncIterator[Client]:
 async def create_each_type(client: Client) -> None:
     """Create the subtrees /counter, /max, /register and /set."""
     for type_ in DataType:
-        await client.admin.set_policy(f"/{type_}", Policy(type=type_))
+        await Admin(client).set_policy(f"/{type_}", Policy(type=type_))
 
 
 @pytest.mark.parametrize("type_", DataType)
@@ -66,8 +67,8 @@ async def test_new_znode_has_the_default_acl_or_is_refused(type_: DataType) -> N
     async with coord.simulated(servers=1) as world:
         stranger = await world.connect()
         owner = await world.connect(auth=[("digest", "ann:secret")], default_acl=CREATOR_ALL_ACL)
-        await stranger.admin.set_policy("/open", Policy(type=type_))
-        await owner.admin.set_policy("/own", Policy(type=type_))
+        await Admin(stranger).set_policy("/open", Policy(type=type_))
+        await Admin(owner).set_policy("/own", Policy(type=type_))
 
         await write(owner, "/own/written")
         await owner.ensure_path("/own/created")
@@ -85,7 +86,7 @@ async def test_new_znode_has_the_default_acl_or_is_refused(type_: DataType) -> N
 async def test_default_acl_does_not_apply_to_a_znode_that_exists() -> None:
     async with coord.simulated(servers=1) as world:
         client = await world.connect(auth=[("digest", "ann:secret")], default_acl=CREATOR_ALL_ACL)
-        await (await world.connect()).admin.set_policy("/open", COUNTER)
+        await Admin(await world.connect()).set_policy("/open", COUNTER)
         await client.ensure_path("/open/a", acl=OPEN_ACL_UNSAFE)
 
         await client.ensure_path("/open/a")
@@ -155,10 +156,10 @@ async def test_register_write_without_seen_replaces_all_texts(client: Client) ->
 
 
 async def test_conflicting_policy_is_named_and_creates_no_znode(client: Client) -> None:
-    await client.admin.set_policy("/totals", COUNTER)
-    await client.admin.set_policy("/flags", "kind=chain")
-    await client.admin.set_policy("/app/a/config", "reads=linearizable")
-    await client.admin.set_policy("/site/visits", COUNTER)
+    await Admin(client).set_policy("/totals", COUNTER)
+    await Admin(client).set_policy("/flags", "kind=chain")
+    await Admin(client).set_policy("/app/a/config", "reads=linearizable")
+    await Admin(client).set_policy("/site/visits", COUNTER)
 
     for path, policy, conflict in (
         ("/totals/a/b", "kind=chain", f"is inside /totals ({COUNTER})"),
@@ -169,7 +170,7 @@ async def test_conflicting_policy_is_named_and_creates_no_znode(client: Client) 
         ("/site", "kind=chain", f"contains /site/visits ({COUNTER})"),
     ):
         with pytest.raises(BadArguments) as refused:
-            await client.admin.set_policy(path, policy)
+            await Admin(client).set_policy(path, policy)
         assert str(refused.value).startswith(f"{path}: {conflict}; choose ")
     assert [await client.exists(path) for path in ("/totals/a", "/flags/a", "/app")] == [None] * 3
 
@@ -177,8 +178,8 @@ async def test_conflicting_policy_is_named_and_creates_no_znode(client: Client) 
 @pytest.mark.ci
 async def test_errors_without_a_quorum_say_so(coord_world: SimulatedWorld) -> None:
     majority = await coord_world.connect(servers=[1])
-    await majority.admin.set_policy("/totals", COUNTER)
-    await majority.admin.set_policy("/flags", "kind=chain")
+    await Admin(majority).set_policy("/totals", COUNTER)
+    await Admin(majority).set_policy("/flags", "kind=chain")
     await trio.sleep(1)
     coord_world.partition({1, 2}, {3})
     await trio.sleep(5)
@@ -190,11 +191,11 @@ async def test_errors_without_a_quorum_say_so(coord_world: SimulatedWorld) -> No
 
 
 async def test_closed_subtree_is_reopened_by_its_policy(client: Client) -> None:
-    await client.admin.set_policy("/totals", f"{COUNTER} writes=off")
+    await Admin(client).set_policy("/totals", f"{COUNTER} writes=off")
     with pytest.raises(ExtensionError, match="reopen the subtree with `coord policy set`"):
         await client.crdt.counter("/totals").add()
 
-    await client.admin.set_policy("/totals", COUNTER)
+    await Admin(client).set_policy("/totals", COUNTER)
 
     assert await client.crdt.counter("/totals").add() == 1
 
@@ -228,79 +229,79 @@ async def test_new_cluster_accepts_a_policy_at_once(tmp_path: Path) -> None:
     async with LocalCluster(tmp_path, ports[:3], ports[3:]) as cluster:
         await cluster.start(1, 2, 3)
         async with connect(cluster.address(1)) as client:
-            await client.admin.set_policy("/totals", COUNTER, timeout=30)
+            await Admin(client).set_policy("/totals", COUNTER, timeout=30)
 
             assert await client.crdt.counter("/totals").add(5) == 5
 
 
 async def test_nearest_policy_is_inherited(client: Client) -> None:
-    await client.admin.set_policy("/a", "reads=linearizable")
-    await client.admin.set_policy("/a/b/c", "reads=any")
+    await Admin(client).set_policy("/a", "reads=linearizable")
+    await Admin(client).set_policy("/a/b/c", "reads=any")
 
-    assert await client.admin.get_policy("/a/b") is None
-    assert str(await client.admin.get_policy("/a/b", inherited=True)) == "reads=linearizable"
-    assert str(await client.admin.get_policy("/a/b/c/d", inherited=True)) == "reads=any"
-    assert [await client.admin.clear_policy(path) for path in ("/a", "/a", "/a/b/c")] == [True, False, True]
+    assert await Admin(client).get_policy("/a/b") is None
+    assert str(await Admin(client).get_policy("/a/b", inherited=True)) == "reads=linearizable"
+    assert str(await Admin(client).get_policy("/a/b/c/d", inherited=True)) == "reads=any"
+    assert [await Admin(client).clear_policy(path) for path in ("/a", "/a", "/a/b/c")] == [True, False, True]
     assert await client.exists(policy_path("/a/b/c")) is None
 
 
 async def test_crdt_policy_is_replaced_unless_data_would_be_converted(client: Client) -> None:
-    await client.admin.set_policy("/totals", "kind=crdt type=set")
-    await client.admin.set_policy("/totals", COUNTER)
+    await Admin(client).set_policy("/totals", "kind=crdt type=set")
+    await Admin(client).set_policy("/totals", COUNTER)
     await client.crdt.counter("/totals/home").add(5)
 
     with pytest.raises(NotEmpty, match=r"^/totals: is not empty, [^:]*; choose a new path"):
-        await client.admin.set_policy("/totals", "kind=crdt type=max")
+        await Admin(client).set_policy("/totals", "kind=crdt type=max")
     assert await client.crdt.counter("/totals/home").add(1) == 6
-    await client.admin.set_policy("/totals", "reads=linearizable")
+    await Admin(client).set_policy("/totals", "reads=linearizable")
 
     assert (await client.get("/totals/home")).data == b"6"
-    assert str(await client.admin.get_policy("/totals")) == "reads=linearizable"
+    assert str(await Admin(client).get_policy("/totals")) == "reads=linearizable"
 
 
 @pytest.mark.ci
 async def test_crdt_policy_stays_open_until_each_member_has_merged(coord_world: SimulatedWorld) -> None:
     client = await coord_world.connect(servers=[1])
-    await client.admin.set_policy("/totals", COUNTER)
+    await Admin(client).set_policy("/totals", COUNTER)
     await trio.sleep(1)
     coord_world.partition({1, 2}, {3})
     await trio.sleep(5)
     await (await coord_world.connect(servers=[3], read_only=True)).crdt.counter("/totals").add(5)
 
     with pytest.raises(WaitTimeout, match="/totals: the subtree keeps its CRDT policy"):
-        await client.admin.clear_policy("/totals", timeout=0.5)
+        await Admin(client).clear_policy("/totals", timeout=0.5)
     assert await client.crdt.counter("/totals").add(1) == 1
     with trio.move_on_after(0.5):
-        await client.admin.clear_policy("/totals")
+        await Admin(client).clear_policy("/totals")
     assert await client.crdt.counter("/totals").add(1) == 2
     coord_world.heal()
 
-    assert await client.admin.clear_policy("/totals")
+    assert await Admin(client).clear_policy("/totals")
     assert (await client.get("/totals")).data == b"7"
 
 
 @pytest.mark.ci
 async def test_policy_is_cleared_although_another_client_gives_up_clearing_it(coord_world: SimulatedWorld) -> None:
     patient, impatient = await coord_world.connect(servers=[1]), await coord_world.connect(servers=[1])
-    await patient.admin.set_policy("/totals", COUNTER)
+    await Admin(patient).set_policy("/totals", COUNTER)
     coord_world.partition({1, 2}, {3})
     await trio.sleep(5)
 
     async def give_up() -> None:
         with trio.move_on_after(1):
-            await impatient.admin.clear_policy("/totals")
+            await Admin(impatient).clear_policy("/totals")
         coord_world.heal()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(give_up)
         await trio.sleep(0.5)
-        assert await patient.admin.clear_policy("/totals")
+        assert await Admin(patient).clear_policy("/totals")
 
 
 async def test_addition_is_sent_again_if_the_server_sends_its_client_away(
     client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await client.admin.set_policy("/totals", COUNTER)
+    await Admin(client).set_policy("/totals", COUNTER)
     answers = iter([False, True])
     monkeypatch.setattr(CrdtBackend, "accepts_writes", lambda self, has_session: next(answers))
 
@@ -309,7 +310,7 @@ async def test_addition_is_sent_again_if_the_server_sends_its_client_away(
 
 @pytest.mark.ci
 async def test_cache_follows_a_counter_through_merges_and_the_end_of_its_policy(client: Client) -> None:
-    await client.admin.set_policy("/totals", COUNTER)
+    await Admin(client).set_policy("/totals", COUNTER)
     async with TreeCache(client, "/totals") as cache:
 
         async def cached() -> bytes | None:
@@ -323,7 +324,7 @@ async def test_cache_follows_a_counter_through_merges_and_the_end_of_its_policy(
         await client.crdt.counter("/totals").add()
         assert await cached() == b"201"
 
-        await client.admin.clear_policy("/totals")
+        await Admin(client).clear_policy("/totals")
         await client.set("/totals", b"plain")
         assert await cached() == b"plain"
 
@@ -337,23 +338,23 @@ async def test_max_register_that_is_created_without_data_is_zero(client: Client)
 
 def test_policy_is_relative_to_the_chroot(coord_address: str) -> None:
     with connect_in_thread(f"{coord_address}/crdt-tenant") as tenant, connect_in_thread(coord_address) as outside:
-        tenant.admin.set_policy("/totals", COUNTER)
+        operate(tenant, Admin.set_policy, "/totals", COUNTER)
 
         assert tenant.crdt.counter("/totals/home").add(-2) == -2
-        assert str(outside.admin.get_policy("/crdt-tenant/totals")) == COUNTER
-        assert outside.admin.get_policy("/totals") is None
+        assert str(operate(outside, Admin.get_policy, "/crdt-tenant/totals")) == COUNTER
+        assert operate(outside, Admin.get_policy, "/totals") is None
         with pytest.raises(BadArguments, match=r"^/totals/a: is inside /totals "):
-            tenant.admin.set_policy("/totals/a", "kind=chain")
+            operate(tenant, Admin.set_policy, "/totals/a", "kind=chain")
         with pytest.raises(BadArguments, match=r"^/totals/\.\.: "):
             tenant.crdt.grow_only_set("/totals").add("..")
-        assert tenant.admin.clear_policy("/totals")
-        assert outside.admin.get_policy("/crdt-tenant/totals") is None
+        assert operate(tenant, Admin.clear_policy, "/totals")
+        assert operate(outside, Admin.get_policy, "/crdt-tenant/totals") is None
 
 
 @pytest.mark.needs("zookeeper")
 async def test_zookeeper_has_no_policies(zookeeper_address: str) -> None:
     async with connect(zookeeper_address) as client:
         with pytest.raises(ExtensionUnavailable, match="/totals: the server has no policies"):
-            await client.admin.set_policy("/totals", COUNTER)
+            await Admin(client).set_policy("/totals", COUNTER)
 
         assert await client.exists("/totals") is None

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from coord.admin import Admin
 from coord_client import Client
 
 
@@ -49,7 +50,7 @@ class Kind:
         """Create the root of the subtree, and set its policy."""
         await client.ensure_path(self.root)
         if self.policy:
-            await client.admin.set_policy(self.root, self.policy)
+            await Admin(client).set_policy(self.root, self.policy)
 
     def __str__(self) -> str:
         return self.name

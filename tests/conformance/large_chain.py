@@ -19,6 +19,7 @@ from typing import Final
 
 import trio
 
+from coord.admin import Admin
 from coord.testing.local.cluster import running
 from coord_client import Client, connect
 from coord_client._operations.transaction import Create
@@ -47,7 +48,7 @@ async def coord(*arguments: str | Path) -> None:
 
 async def assert_complete(client: Client, parents: list[str]) -> None:
     """Check the policy, the names of all znodes, and the data of every 500th znode."""
-    assert [(subtree.path, subtree.policy) for subtree in (await client.admin.status()).subtrees] == [(ROOT, POLICY)]
+    assert [(subtree.path, subtree.policy) for subtree in (await Admin(client).status()).subtrees] == [(ROOT, POLICY)]
     assert await client.count_descendants(ROOT) == len(parents) * GROUP_ZNODES
     for parent in parents:
         assert set(await client.get_children(parent)) == set(CHILDREN)
@@ -60,7 +61,7 @@ async def back_up_and_restore(directory: Path, znodes: int) -> None:
     backup, parents = directory / "backup", [f"{ROOT}/{number}" for number in range(znodes // GROUP_ZNODES)]
     async with running(directory / "old") as old, connect(old.servers, session_timeout=SESSION_TIMEOUT) as client:
         await client.ensure_path(ROOT)
-        await client.admin.set_policy(ROOT, POLICY)
+        await Admin(client).set_policy(ROOT, POLICY)
         with timed("fill"):
             for parent in parents:
                 paths = [parent, *(f"{parent}/{name}" for name in CHILDREN)]

@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from coord.admin import Admin
 from coord_client import connect
 from coord_client.recipes import Counter, Queue
 from coord_protocol.errors import ExtensionError
@@ -20,7 +21,7 @@ async def test_chroot_above_or_at_the_subtree_changes_only_the_paths(coord_addre
         await client.ensure_path(kind.root)
         async with connect(f"{coord_address}/app") as above, connect(coord_address + kind.root) as inside:
             if kind.policy:
-                await above.admin.set_policy(root, kind.policy)
+                await Admin(above).set_policy(root, kind.policy)
             _, change = await above.exists_and_watch(f"{root}/a")
 
             assert await inside.create("/a", kind.data(1)) == "/a"
@@ -31,7 +32,7 @@ async def test_chroot_above_or_at_the_subtree_changes_only_the_paths(coord_addre
             assert (event.type, event.path) == (EventType.CREATED, f"{root}/a")
             assert await inside.get_children("/") == ["a"]
             assert (await inside.get("/a")).data == (await client.get(f"{kind.root}/a")).data == kind.shown(2)
-        policies = {subtree.path: subtree.policy for subtree in (await client.admin.status()).subtrees}
+        policies = {subtree.path: subtree.policy for subtree in (await Admin(client).status()).subtrees}
         assert policies == ({kind.root: kind.policy} if kind.policy else {})
 
 

@@ -13,6 +13,7 @@ import pytest
 import trio
 
 from coord import embedded
+from coord.admin import Admin
 from coord.testing.local.cluster import LocalCluster, running
 from coord_client import connect
 from tests.cli.commands import Shell
@@ -44,7 +45,7 @@ async def write_everywhere(cluster: LocalCluster, member: int, number: int) -> N
             write = client.create if number == 1 else client.set
             await write(f"{kind.root}/a", kind.data(number))
         with trio.fail_after(TEST_TIMEOUT):
-            while (await client.admin.status()).unmerged:
+            while (await Admin(client).status()).unmerged:
                 await trio.sleep(0.02)
 
 
@@ -91,7 +92,7 @@ def new_cluster(
 async def test_new_cluster_has_the_data_and_the_policy(new_cluster: str, remains: Remains, kind: Kind) -> None:
     path = f"{kind.root}/a"
     async with connect(new_cluster) as client:
-        policies = {subtree.path: subtree.policy for subtree in (await client.admin.status()).subtrees}
+        policies = {subtree.path: subtree.policy for subtree in (await Admin(client).status()).subtrees}
         assert policies.get(kind.root, "") == kind.policy
         assert remains.acknowledged[kind] == (3 if Exemption.UNMERGED_BACKUP.covers(kind) else 2)
         assert (await client.get(path)).data == kind.shown(2)

@@ -13,6 +13,7 @@ from coord_client.sync import connect
 from tests.docs.reader import examples_in
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.java import SHORT_LIVED
+from tests.operating import operate
 from tests.requirements import GO_PATH, JARS
 from tests.waiting import wait_until
 
@@ -55,4 +56,8 @@ def test_each_program_waits_for_the_lock(coord_address: str, tmp_path: Path) -> 
             wait_until(lambda: len(client.get_children("/locks/report")) == 1 + len(programs))
             assert report.read_text() == ""
         wait_until(lambda: report.read_text().count("writes the report") == len(programs), timeout=TEST_TIMEOUT)
-        wait_until(lambda: len(client.history.holders("/locks/report").items) == 1 + len(programs))
+        wait_until(
+            lambda: (
+                len(operate(client, lambda admin: admin.history.holders("/locks/report")).items) == 1 + len(programs)
+            )
+        )

@@ -5,9 +5,10 @@ from contextlib import contextmanager
 
 import trio
 
+from coord.admin import Admin
+from coord.core.status import MemberStatus
 from coord.testing.local.cluster import LocalCluster
 from coord_client import connect
-from coord_protocol.status import MemberStatus
 from tests.waiting import POLL_PAUSE, WAIT_TIMEOUT
 
 TEST_TIMEOUT = 20.0  # seconds; reached only by a failing test
@@ -28,7 +29,7 @@ async def until_peers_are(cluster: LocalCluster, member: int, condition: Callabl
     with trio.fail_after(WAIT_TIMEOUT):
         async with connect(cluster.address(member)) as client:
             while True:
-                status = await client.admin.status()
+                status = await Admin(client).status()
                 if all(condition(peer) for number, peer in status.members.items() if number != member):
                     return
                 await trio.sleep(POLL_PAUSE)

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import pytest
 import trio
 
+from coord.admin.operators import as_operator
 from coord.backup.backup_file import Backup, Draft
 from coord.backup.download import Report, back_up
 from coord.core.raft.types import MemberId
@@ -17,7 +18,6 @@ from coord.server.storage.files import StoppedFiles
 from coord.server.storage.recovery import recover
 from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Client, SessionState, Set, connect
-from coord_client._admin.operators import as_operator
 from coord_protocol.paths import join
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.e2e.restoring import NewCluster, coord

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.admin import Admin
 from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from coord_protocol.errors import ConnectionLost, OperationTimeout
@@ -48,7 +49,7 @@ class Register:
 async def wait_for_leases(clients: dict[int, Client]) -> None:
     with trio.fail_after(TEST_TIMEOUT):
         for client in clients.values():
-            while (chain := (await client.admin.status()).chain) is None or not chain.is_serving:
+            while (chain := (await Admin(client).status()).chain) is None or not chain.is_serving:
                 await trio.sleep(0.05)
 
 
@@ -76,7 +77,7 @@ async def test_no_member_shows_an_older_value(tmp_path: Path) -> None:
         register = Register()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(register.write, writing)
-            await clients[writer].admin.set_policy("/flags", "kind=chain")
+            await Admin(clients[writer]).set_policy("/flags", "kind=chain")
             await wait_for_leases(clients)
             for member, client in clients.items():
                 nursery.start_soon(register.read, member, client)

@@ -10,10 +10,10 @@ from signal import SIGTERM
 import pytest
 import trio
 
+from coord.admin.four_letter_words import ask
 from coord.testing.local.cluster import LocalCluster, running
 from coord.testing.local.ports import free_ports
 from coord_client import Client, connect
-from coord_client._admin.four_letter_words import ask
 from coord_protocol.errors import CoordError
 from tests.e2e.clusters import TEST_TIMEOUT, paused
 from tests.waiting import until

@@ -10,13 +10,14 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.admin import Admin
+from coord.core.status import EventKind, Role
 from coord.server.storage.records import MAGIC, SECTOR_BYTES
 from coord.testing.local import network
 from coord.testing.local.cluster import LocalCluster, running
 from coord.testing.local.ports import free_ports
 from coord_client import connect
 from coord_protocol.errors import CoordError
-from coord_protocol.status import EventKind, Role
 from tests.waiting import until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
@@ -133,7 +134,7 @@ async def has_restored(cluster: LocalCluster, member: int) -> bool:
     """Return whether the member has reported a loss, and serves as a follower again."""
     try:
         async with connect(cluster.address(member), connect_timeout=1.0) as client:
-            status = await client.admin.status()
+            status = await Admin(client).status()
     except CoordError:
         return False
     events = {event.what for event in status.events}

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.admin import Admin
 from coord.testing.local.cluster import LocalCluster, running
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord_client import Client, connect
@@ -25,7 +26,7 @@ async def bootstrapped(directory: Path) -> AsyncIterator[tuple[LocalCluster, Cli
     """A cluster of three members and a client. Its log has a configuration that can be changed."""
     async with running(directory) as cluster, connect(cluster.servers) as client:
         with trio.fail_after(TEST_TIMEOUT):
-            while not (await client.admin.status()).change.index:
+            while not (await Admin(client).status()).change.index:
                 await trio.sleep(0.05)
         yield cluster, client
 
@@ -33,7 +34,7 @@ async def bootstrapped(directory: Path) -> AsyncIterator[tuple[LocalCluster, Cli
 async def is_done(client: Client) -> None:
     """Wait until the requested change of members is done."""
     with trio.fail_after(TEST_TIMEOUT):
-        while (change := (await client.admin.status()).change).doing:
+        while (change := (await Admin(client).status()).change).doing:
             await trio.sleep(0.05)
     assert not change.failure
 
@@ -44,7 +45,7 @@ async def start_beside(cluster: LocalCluster, member: int, client: Client, addre
         nursery.start_soon(cluster.start, member)
         remedy = f"member {member} is not in the cluster's configuration: run `coord member add {member} HOST:PORT`"
         await until(lambda: remedy in cluster.log_tail(member))
-        await client.admin.change_members([JoiningMember(member, address, False)])
+        await Admin(client).change_members([JoiningMember(member, address, False)])
     await is_done(client)
 
 
@@ -85,7 +86,7 @@ async def test_fourth_member_joins_and_serves_without_two_initial_members(tmp_pa
 async def test_member_with_wrong_address_is_reached_at_its_address_in_the_settings(tmp_path: Path) -> None:
     """The member does not reach itself at the wrong address, so it dials no member."""
     async with bootstrapped(tmp_path) as (cluster, client):
-        await client.admin.change_members([JoiningMember(3, "127.0.0.1:1", False)])
+        await Admin(client).change_members([JoiningMember(3, "127.0.0.1:1", False)])
         await is_done(client)
 
         await cluster.kill(3)
@@ -110,7 +111,7 @@ async def test_removed_member_logs_it_and_refuses_clients(tmp_path: Path) -> Non
 
         async with connect(cluster.address(leader)) as operator:
             for member in (one, other):
-                await operator.admin.change_members([], [member])
+                await Admin(operator).change_members([], [member])
                 await is_done(operator)
 
             await until(lambda: f"member {one} was removed from the cluster" in cluster.log_tail(one))
@@ -137,7 +138,7 @@ async def test_members_find_each_other_after_all_have_moved(tmp_path: Path) -> N
     async with bootstrapped(tmp_path) as (cluster, client):
         await client.create("/a", b"kept")
         for member, port in enumerate(ports, 1):
-            await client.admin.change_members([JoiningMember(member, f"{LOOPBACK}:{port}", False)])
+            await Admin(client).change_members([JoiningMember(member, f"{LOOPBACK}:{port}", False)])
             await is_done(client)
 
     async with LocalCluster(tmp_path, free_ports(3), ports) as cluster:
@@ -155,7 +156,7 @@ async def test_initial_member_recovers_although_all_other_initial_members_were_r
             new = await cluster.add()
             await start_beside(cluster, new, client, cluster.peer_address(new))
         async with connect(cluster.address(new)) as operator:
-            await operator.admin.change_members([], [2, 3])
+            await Admin(operator).change_members([], [2, 3])
             await is_done(operator)
             for gone in (1, 2, 3):
                 await cluster.kill(gone)
@@ -179,6 +180,6 @@ async def test_removed_member_disconnects_its_clients(tmp_path: Path) -> None:
             connect(cluster.address(leader)) as operator,
             connect(cluster.address(gone), session_timeout=3000) as client,
         ):
-            await operator.admin.change_members([], [gone])
+            await Admin(operator).change_members([], [gone])
 
             await until(lambda: client.session.transport is None)

@@ -12,11 +12,12 @@ import pytest
 import trio
 from kazoo.security import make_digest_acl_credential
 
+from coord.admin import Admin
+from coord.admin.four_letter_words import ask
 from coord.core.state.acl import digest_of
 from coord.server.monitoring.four_letter_words import WORDS
 from coord.testing.local.ports import free_ports
 from coord_client import ACL, Client, CoordError, connect
-from coord_client._admin.four_letter_words import ask
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.extensions import LeaseGrantRequest, LeaseGrantResponse
 from coord_protocol.jute import Record
@@ -94,7 +95,7 @@ async def use_in_acls(address: str, parent: str, replies: list[bytes]) -> None:
                 await client.create(f"{parent}/kept-{number}", acl=acl)
         replies += [
             await reply_to(client, OpCode.WHO_AM_I),
-            repr((await client.leases.list(), await client.admin.status())).encode(),
+            repr((await client.leases.list(), await Admin(client).status())).encode(),
         ]
         replies += [ask(address, word).encode() for word in WORDS]
 

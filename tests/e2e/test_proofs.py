@@ -7,6 +7,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from coord.admin import Admin
+from coord.core.proofs import LogHead
 from coord.core.raft.ready import Persist
 from coord.core.raft.types import MemberId
 from coord.server.storage.files import RealFiles
@@ -16,7 +18,6 @@ from coord.server.storage.wal import Wal
 from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from coord_protocol.errors import ClusterReset
-from coord_protocol.proofs import LogHead
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -32,7 +33,7 @@ async def check_all(cluster: LocalCluster, heads: list[LogHead], zxid: int) -> N
     for member in cluster.members:
         async with connect(cluster.address(member)) as client:
             for head in heads:
-                newer = await client.admin.prove(head, zxid=zxid)
+                newer = await Admin(client).prove(head, zxid=zxid)
                 assert newer.zxid >= head.zxid
                 assert LogHead.parse(str(newer)) == newer
 
@@ -42,12 +43,12 @@ async def test_each_member_proves_all_heads(tmp_path: Path) -> None:
     async with running(tmp_path, options=("--snapshot-log-bytes", "1000000")) as cluster:
         async with connect(cluster.servers) as client:
             await client.create("/a")
-            first = await client.admin.head()
+            first = await Admin(client).head()
             await write(client, 50)
             zxid = (await client.set("/a", b"mine")).mzxid
-            heads = [await client.admin.head()]
+            heads = [await Admin(client).head()]
             await write(client, 20)
-            heads.append(await client.admin.prove(heads[0], zxid=zxid))
+            heads.append(await Admin(client).prove(heads[0], zxid=zxid))
         await check_all(cluster, [first, *heads], zxid)
 
         for member in cluster.members:
@@ -58,7 +59,7 @@ async def test_each_member_proves_all_heads(tmp_path: Path) -> None:
 
         async with connect(cluster.servers) as client:
             with pytest.raises(ClusterReset, match="no write of zxid"):
-                await client.admin.prove(zxid=1 << 40)
+                await Admin(client).prove(zxid=1 << 40)
 
 
 def rewrite_log(directory: Path) -> None:
@@ -79,7 +80,7 @@ async def test_rewritten_log_is_detected(tmp_path: Path) -> None:
     async with running(tmp_path, size=1) as cluster:
         async with connect(cluster.servers) as client:
             await client.create("/account", b"balance=100")
-            head = await client.admin.head()
+            head = await Admin(client).head()
         await cluster.kill(1)
         rewrite_log(tmp_path / "member-1")
         await cluster.start()
@@ -87,4 +88,4 @@ async def test_rewritten_log_is_detected(tmp_path: Path) -> None:
         async with connect(cluster.servers) as client:
             assert (await client.get("/account")).data == b"balance=900", "the server does not notice it"
             with pytest.raises(ClusterReset, match="is not the same as before"):
-                await client.admin.prove(head)
+                await Admin(client).prove(head)

@@ -10,8 +10,8 @@ import trio
 from kazoo.client import KazooClient, KazooState, KeeperState
 from kazoo.exceptions import NotReadOnlyCallError
 
+from coord.admin.four_letter_words import ask
 from coord.testing.local.cluster import LocalCluster, running
-from coord_client._admin.four_letter_words import ask
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.java import SHORT_LIVED
 from tests.requirements import ZOOKEEPER_JAR

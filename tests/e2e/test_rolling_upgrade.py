@@ -10,6 +10,7 @@ from typing import Final
 import pytest
 import trio
 
+from coord.admin import Admin
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL
 from coord.testing.local.cluster import LocalCluster
 from coord.testing.local.ports import free_ports
@@ -61,7 +62,7 @@ async def active_levels(cluster: LocalCluster) -> set[int]:
     levels = set()
     for member in cluster.members:
         async with connect(cluster.address(member)) as client:
-            levels.add((await client.admin.status()).feature_level.active)
+            levels.add((await Admin(client).status()).feature_level.active)
     return levels
 
 
@@ -82,7 +83,7 @@ async def upgrade_one_by_one(
             for member in cluster.members:
                 assert await active_levels(cluster) == {levels[0]}, "as long as one runs the earlier release"
                 async with connect(cluster.address(member)) as operator:
-                    await operator.admin.snapshot()  # written by the earlier release, and read by the later one
+                    await Admin(operator).snapshot()  # written by the earlier release, and read by the later one
                 await cluster.stop(member)
                 await load.progress()
                 cluster.environments[member] = after

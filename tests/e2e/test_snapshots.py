@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.admin import Admin
 from coord.testing.local.cluster import LocalCluster, running
 from coord_client import Client, connect
 from tests.e2e.clusters import TEST_TIMEOUT
@@ -83,9 +84,9 @@ async def test_damaged_newest_snapshot_loses_nothing(tmp_path: Path) -> None:
     async with running(tmp_path, size=1, options=OPTIONS) as cluster, connect(cluster.servers) as client:
         await client.create("/fill")
         await fill(client, 0, 300)
-        await client.admin.snapshot()
+        await Admin(client).snapshot()
         await fill(client, 300, 200)
-        await client.admin.snapshot()
+        await Admin(client).snapshot()
         (member,) = cluster.members
         await cluster.kill(member)
         newest = snapshots_of(cluster, member)[-1]

@@ -9,13 +9,14 @@ from typing import Final
 import pytest
 import trio
 
+from coord.admin import Admin
+from coord.admin.four_letter_words import ask
 from coord.core.state.acl import digest_of
 from coord.server.monitoring.four_letter_words import WORDS
 from coord.server.monitoring.http import PATHS
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, connect
-from coord_client._admin.four_letter_words import ask
 from coord_protocol.address import Address
 from coord_protocol.extensions import EXTENSIONS_VERSION
 from coord_protocol.frames import LENGTH, REQUEST_HEADER, frame
@@ -104,7 +105,7 @@ async def store_secrets(stack: AsyncExitStack, server: str, *, closes_root: bool
     await lease.create("/closed/private-of-lease")
     await ended.create("/gone")
     await ended.create("/gone/private-of-ended-session", ephemeral=True)
-    await owner.admin.revoke_lease(ended.session_id)
+    await Admin(owner).revoke_lease(ended.session_id)
     await owner.delete("/gone")
     if closes_root:
         await owner.set_acl("/", CLOSED)

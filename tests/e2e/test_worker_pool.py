@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.admin import Admin
 from coord.cli.demo.worker_pool import (
     LEADER,
     RESULTS,
@@ -87,7 +88,7 @@ async def test_sigterm_releases_the_leadership_and_repeats_no_job(tmp_path: Path
         await scene.all_done_once()
         assert await scene.pool.processes[leader].wait() == 0
         assert set(scene.pool.begun.values()) == {1}
-        ends = {holder.reason for holder in (await scene.client.history.holders(LEADER)).items}
+        ends = {holder.reason for holder in (await Admin(scene.client).history.holders(LEADER)).items}
         assert ends == {DeletionReason.RELEASED, None}
 
 

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.admin import Admin
+from coord.admin.four_letter_words import monitor
 from coord.testing.local.cluster import running
 from coord_client import connect
-from coord_client._admin.four_letter_words import monitor
 from tests.platform.portable_names import FOR_CLIENT, FOR_SERVER
 from tests.platform.without.sitecustomize import FEATURES, environment_without
 
@@ -47,13 +48,19 @@ for package in map(importlib.import_module, ["coord_protocol", "coord_client"]):
     for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
         importlib.import_module(module.name)
 
-from coord_client import NotOperator, fencing, sync
+import anyio
+from coord.admin import Admin
+from coord_client import NotOperator, connect, fencing, sync
 
+async def operate():
+    async with connect(address) as client:
+        try:
+            await Admin(client).snapshot()
+        except NotOperator:
+            print("not an operator")
+
+anyio.run(operate)
 with sync.connect(address) as client, client.lock("/lock") as held:
-    try:
-        client.admin.snapshot()
-    except NotOperator:
-        print("not an operator")
     try:
         with fencing.FileFence(fence).admit(held.token):
             print("admitted without a lock")
@@ -86,7 +93,7 @@ async def test_server_works_without(hidden: Collection[str], tmp_path: Path, mon
         async with connect(address) as first, connect(address) as second:
             await first.create("/large", bytes(500_000))
             assert len((await second.get("/large")).data) == 500_000
-            assert (await first.admin.snapshot()).zxid
+            assert (await Admin(first).snapshot()).zxid
         numbers = await trio.to_thread.run_sync(monitor, address)
         assert 3 < int(numbers["zk_open_file_descriptor_count"]) < 100
         lock = [sys.executable, "-m", "coord", "lock", "--servers", address, "/lock", "--", "echo", "locked"]

@@ -9,6 +9,7 @@ from tempfile import TemporaryDirectory
 
 import trio
 
+from coord.admin import Admin
 from coord.testing.local.cluster import running
 from coord_client import connect
 from tests.release import BACKUP, COMMIT, DATA, EXPORT, FROZEN, NAMES, sample
@@ -28,7 +29,7 @@ async def freeze_data(directory: Path) -> None:
     """Write the sample before and after a snapshot, and kill the server. So its log still has the second sample."""
     async with running(directory, 1) as cluster, connect(cluster.servers) as client:
         await sample.write(client, sample.IN_SNAPSHOT)
-        await client.admin.snapshot()
+        await Admin(client).snapshot()
         await sample.write(client, sample.IN_LOG)
         await cluster.kill(1)
     with tarfile.open(DATA, "w:xz") as archive:

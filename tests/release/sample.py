@@ -11,6 +11,7 @@ from typing import Final
 
 import trio
 
+from coord.admin import Admin
 from coord_client import ACL, Client, Create, Delete, recipes
 from coord_protocol.records import Permission
 from tests.cli.commands import Shell
@@ -49,7 +50,7 @@ async def write(client: Client, root: str) -> None:
     await _write_recipes(client, root)
     for name, policy in POLICIES.items():
         await client.ensure_path(f"{root}/{name}")
-        await client.admin.set_policy(f"{root}/{name}", policy)
+        await Admin(client).set_policy(f"{root}/{name}", policy)
     await client.put(f"{root}/chain/value", b"chained")
     await client.crdt.counter(f"{root}/visits/total").add(7)
     await client.crdt.grow_only_set(f"{root}/tags/all").add("red")
@@ -118,7 +119,7 @@ async def _check_recipes(client: Client, root: str) -> None:
 
 async def check_policies(client: Client, root: str) -> None:
     for name, policy in POLICIES.items():
-        assert str(await client.admin.get_policy(f"{root}/{name}")) == policy
+        assert str(await Admin(client).get_policy(f"{root}/{name}")) == policy
     assert (await client.get(f"{root}/chain/value")).data == b"chained"
     assert await client.crdt.counter(f"{root}/visits/total").add(1) == 8
     assert await client.crdt.grow_only_set(f"{root}/tags/all").elements() == {"red"}
@@ -136,5 +137,5 @@ async def check_leases(client: Client, root: str) -> None:
 
 async def check_history(client: Client, root: str) -> None:
     created = (await client.get(f"{root}/config")).stat.czxid
-    assert (await client.history.read(f"{root}/config", at=created))[f"{root}/config"].data == b"first"
-    assert [tenure.name for tenure in (await client.history.holders(f"{root}/lock")).items] == ["ann"]
+    assert (await Admin(client).history.read(f"{root}/config", at=created))[f"{root}/config"].data == b"first"
+    assert [tenure.name for tenure in (await Admin(client).history.holders(f"{root}/lock")).items] == ["ann"]

@@ -14,6 +14,7 @@ from coord.core.crdt.delta import DeltaChanges, DeltaId
 from coord.core.crdt.entries import Element
 from coord.core.raft.types import MemberId
 from coord.core.replica.replica import Replica
+from coord.core.status import HistoryCopy
 from coord.testing.sim.cluster import SimulatedCluster
 from coord.testing.sim.network.links import NetworkProfile
 from coord.testing.sim.profile import ClusterProfile, Hardware
@@ -22,7 +23,6 @@ from coord.testing.sim.simulated import SimulatedWorld
 from coord.testing.sim.timing.clock import Timeline
 from coord.testing.sim.timing.scheduler import virtual_time
 from coord.testing.sim.trace import Trace
-from coord_protocol.status import HistoryCopy
 from tests.sim.generator.swarm import MEGABIT, NEVER
 
 pytestmark = pytest.mark.ci

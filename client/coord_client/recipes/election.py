@@ -31,9 +31,9 @@ from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.streams import Stream, changes_of
 from coord_client.recipes._common.claim import Claim
+from coord_client.recipes._common.marks import ELECTION_MARK
 from coord_client.recipes._common.queueing import LOCK_RULES, Contender, ContenderQueue, Layout
 from coord_client.recipes._common.recovery import children_and_watch
-from coord_client.recipes._recognition import ELECTION_MARK
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.errors import NoCandidate, NoNode
 

@@ -49,8 +49,8 @@ from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.timeouts import waiting
 from coord_client.recipes._common.claim import Claim
+from coord_client.recipes._common.marks import CLOCK_DATA, JOB_MARK
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
-from coord_client.recipes._recognition import CLOCK_DATA, JOB_MARK
 from coord_client.recipes.holding import Held
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import BadVersion, LocalProtocolError, MarshallingError, NoNode

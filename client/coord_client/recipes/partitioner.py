@@ -53,10 +53,10 @@ from coord_client._session.watches import Watch
 from coord_client.recipes._assignment import assign
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.claim import Claim, require_margin
+from coord_client.recipes._common.marks import PARTITION_MARK
 from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes._common.recovery import children_and_watch
-from coord_client.recipes._recognition import PARTITION_MARK
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadVersion, LocalProtocolError, NodeExists, NoNode, RequestTooLarge

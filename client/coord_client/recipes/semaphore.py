@@ -26,9 +26,9 @@ from coord_client._operations.parents import Parent
 from coord_client._operations.transaction import Delete
 from coord_client._runtime.concurrency import for_each
 from coord_client._session.request import ANSWER_OFFSET, Request
+from coord_client.recipes._common.marks import PERMIT_NAME
 from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes._common.queueing import LOCK_RULES, QUEUE_SUFFIX, Contender, ContenderQueue, read_contenders
-from coord_client.recipes._recognition import is_permit
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import BadVersion, LocalProtocolError, NoAuth, NoNode, PermitsDiffer
@@ -167,7 +167,7 @@ class _Permits:
 
     async def _permits_among(self, names: list[str]) -> list[str]:
         """Return the permits among the children. A nested recipe may have a permit's name, but is not ephemeral."""
-        known = {name: name in self._known for name in names if is_permit(name)}
+        known = {name: name in self._known for name in names if PERMIT_NAME.fullmatch(name)}
 
         async def look_up(name: str) -> None:
             known[name] = True

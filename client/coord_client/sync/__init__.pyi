@@ -15,7 +15,6 @@ from coord_client import (
     CREATOR_ALL_WORLD_READ_ACL,
     OPEN_ACL_UNSAFE,
     READ_ACL_UNSAFE,
-    Actor,
     ApiError,
     AppendConflict,
     AuthFailed,
@@ -39,14 +38,10 @@ from coord_client import (
     ExtensionError,
     ExtensionUnavailable,
     FrameTooLarge,
-    Gap,
-    History,
     HistoryCompacted,
-    HoldingKind,
     InvalidAcl,
     InvalidCallback,
     InvalidRecord,
-    JoiningMember,
     LeaseInfo,
     LeaseKey,
     LeaseLost,
@@ -54,10 +49,8 @@ from coord_client import (
     LockError,
     LockLost,
     LockTimeout,
-    LogHead,
     LogTruncated,
     MarshallingError,
-    Moment,
     NewConfigNoQuorum,
     NoAuth,
     NoCandidate,
@@ -72,11 +65,8 @@ from coord_client import (
     NoWatcher,
     Op,
     OperationTimeout,
-    PastChange,
-    PastZnode,
     Permission,
     PermitsDiffer,
-    Policy,
     ProofUnavailable,
     ProtocolError,
     QuotaExceeded,
@@ -86,19 +76,15 @@ from coord_client import (
     RequestTimeout,
     RequestTooLarge,
     RuntimeInconsistency,
-    ServerStatus,
     SessionExpired,
     SessionMoved,
     SessionRequiresSasl,
     SessionState,
     Set,
-    SnapshotResponse,
     StaleState,
     StaleToken,
     Stat,
-    SubtreeConsistency,
     SystemFault,
-    Tenure,
     ThrottledOp,
     TooManyItems,
     Unimplemented,
@@ -126,8 +112,6 @@ __all__ = [
     "CREATOR_ALL_WORLD_READ_ACL",
     "OPEN_ACL_UNSAFE",
     "READ_ACL_UNSAFE",
-    "Actor",
-    "Admin",
     "ApiError",
     "AppendConflict",
     "AuthFailed",
@@ -139,7 +123,6 @@ __all__ = [
     "Check",
     "Client",
     "ClientClosed",
-    "ClusterHistory",
     "ClusterReset",
     "ConnectTimeout",
     "ConnectionLost",
@@ -155,14 +138,10 @@ __all__ = [
     "ExtensionError",
     "ExtensionUnavailable",
     "FrameTooLarge",
-    "Gap",
-    "History",
     "HistoryCompacted",
-    "HoldingKind",
     "InvalidAcl",
     "InvalidCallback",
     "InvalidRecord",
-    "JoiningMember",
     "Lease",
     "LeaseInfo",
     "LeaseKey",
@@ -172,10 +151,8 @@ __all__ = [
     "LockError",
     "LockLost",
     "LockTimeout",
-    "LogHead",
     "LogTruncated",
     "MarshallingError",
-    "Moment",
     "NewConfigNoQuorum",
     "NoAuth",
     "NoCandidate",
@@ -190,11 +167,8 @@ __all__ = [
     "NotReadOnly",
     "Op",
     "OperationTimeout",
-    "PastChange",
-    "PastZnode",
     "Permission",
     "PermitsDiffer",
-    "Policy",
     "ProofUnavailable",
     "ProtocolError",
     "QuotaExceeded",
@@ -205,20 +179,16 @@ __all__ = [
     "RequestTooLarge",
     "RuntimeInconsistency",
     "ScopeEnded",
-    "ServerStatus",
     "SessionExpired",
     "SessionMoved",
     "SessionRequiresSasl",
     "SessionState",
     "Set",
-    "SnapshotResponse",
     "StaleState",
     "StaleToken",
     "Stat",
     "Stream",
-    "SubtreeConsistency",
     "SystemFault",
-    "Tenure",
     "ThrottledOp",
     "TooManyItems",
     "Unimplemented",
@@ -306,101 +276,6 @@ def stop_on_signals(client: Client, *others: Client) -> AbstractContextManager[N
     without a message.
     """
 
-class Admin:
-    """Calls that inspect and operate the cluster. `Client.admin` is this object.
-
-    Some calls require operator rights. Operators are clients with the credentials of `super`, and processes on the
-    server's machine that run as the server's user or as root. Other clients get `NotOperator`.
-
-    All methods raise `ExtensionUnavailable` on ZooKeeper."""
-
-    def status(self) -> ServerStatus:
-        """Return the server's status: its own state and its cluster's state."""
-
-    def set_policy(
-        self, path: str, policy: Policy | str, *, acl: Sequence[ACL] | None = None, timeout: float = ...
-    ) -> None:
-        """Set the policy of a subtree for all clients. Requires ADMIN permission on `path`.
-
-        `policy` is a `Policy` or its text, such as "kind=crdt type=counter". For `kind=crdt` and `kind=chain`, a
-        missing `path` is created with `acl`, as in `Client.ensure_path`. A new CRDT subtree must be empty, or
-        `NotEmpty` is raised. A policy that conflicts with a policy above or below `path` raises `BadArguments`.
-
-        The call waits for all members in a new cluster, and also when it replaces a CRDT policy (see `clear_policy`).
-        After `timeout` seconds it raises `WaitTimeout`, and the subtree keeps its old policy. If the server is
-        silent, the call raises `OperationTimeout`."""
-
-    def get_policy(self, path: str, *, inherited: bool = False) -> Policy | None:
-        """Return the policy that was set for `path`, or None. `str(policy)` is its text.
-
-        With `inherited`, return the policy that applies to `path`, which may be the policy of an ancestor."""
-
-    def clear_policy(self, path: str, *, timeout: float = ...) -> bool:
-        """Remove the policy that was set for `path`, and return whether there was one. The znodes remain.
-
-        A CRDT subtree refuses writes while the call waits for the last deltas of all members. After `timeout` seconds
-        the call raises `WaitTimeout`, and the subtree keeps its policy and accepts writes again. If the server is
-        silent, the call raises `OperationTimeout`."""
-
-    def revoke_lease(self, lease_id: int) -> None:
-        """End the lease or session `lease_id`, and delete its znodes. Requires operator rights. Raises `NoLease`.
-
-        The client of an ended session gets `SessionExpired` at once. The holder of an ended lease learns of the end
-        with its next keep-alive. Until then, the old holder and a new holder may both rely on the same path."""
-
-    def snapshot(self) -> SnapshotResponse:
-        """Tell the server to write a snapshot to its disk, and wait for it. Requires operator rights.
-
-        Without the credentials of `super`, a server on this machine writes the snapshot: the connected server, if
-        possible. The snapshot has everything applied before the request. Servers also write snapshots by themselves as
-        their logs grow."""
-
-    def change_members(
-        self,
-        joining: Sequence[JoiningMember] = (),
-        leaving: Sequence[int] = (),
-        *,
-        version: int = ...,
-        force: bool = False,
-    ) -> None:
-        """Begin a change of the cluster's members; `status().change` reports its progress. Requires operator rights.
-
-        A joining member becomes a voter when it has caught up, unless it is to be a learner; at that moment, the
-        members in `leaving` lose their votes. If `joining` names an existing member, that member gets the new address
-        or role.
-
-        `version`: index of the configuration to change, or -1 for any.
-
-        Raises `BadVersion`, `ChangeRefused`, `NotOperator`.
-
-        The change is given up if no majority of the new voters is running, even with `force`.
-
-        With CRDT subtrees, the change is given up if a leaving member is down. `force` removes that member anyway,
-        which loses the writes that no other member has."""
-
-    def transfer_leadership(self, to: int = 0) -> None:
-        """Tell the leader to transfer leadership to member `to`, or with 0 to any voter. Requires operator rights.
-
-        The client must be connected to the leader. Returns when the transfer has begun; `status()` names the leader.
-        Raises `NotLeader` or `NotOperator`, and `ChangeRefused` if a transfer is impossible."""
-
-    def head(self) -> LogHead:
-        """Return the head of the cluster's log: a hash of everything committed before this call.
-
-        Store the head outside of the cluster, and verify later with `prove` that this log was not changed."""
-
-    def prove(self, head: LogHead | None = None, *, zxid: int = 0) -> LogHead:
-        """Verify that the cluster's log still begins with everything before `head`, and return the current head.
-
-        `zxid`: a write (`Stat.mzxid`) that the log must contain. Raises `ClusterReset` if the proof fails, and
-        `ProofUnavailable` if the log after `head` or that write is deleted. Servers keep at least the newest 64 MiB of
-        the log, so store the returned head for the next call."""
-
-    def erase_history(self) -> None:
-        """Erase `Client.history` on all members, for example after a secret was stored by mistake.
-
-        Requires operator rights. Watches can no longer resume from earlier positions."""
-
 class ChangeStream(Stream[ChangeSet]):
     """An iterator over the change sets of a watch, for one task. `Client.watch` opens it.
 
@@ -427,13 +302,11 @@ class ChangeStream(Stream[ChangeSet]):
 class Client(_BaseClient):
     """All operations of one session. `connect` creates a client, which is unusable after the end of that scope.
 
-    `lease`, `leases`, `history`, `crdt` and `admin` are coord's extensions. Their calls raise `ExtensionUnavailable` if
-    the server is a ZooKeeper."""
+    `lease`, `leases` and `crdt` are coord's extensions. Their calls raise `ExtensionUnavailable` if the server is a
+    ZooKeeper."""
 
     leases: Leases
-    history: ClusterHistory
     crdt: Crdts
-    admin: Admin
 
     def lease(self, ttl: float = ..., *, name: str | None = None, meta: bytes = b"") -> AbstractContextManager[Lease]:
         """Grant a lease: `with client.lease(ttl=10, name="nightly") as lease: …`; see
@@ -505,72 +378,6 @@ class Client(_BaseClient):
 
     def __enter__(self) -> Self: ...
     def __exit__(self, kind: object, error: object, trace: object) -> None: ...
-
-class ClusterHistory:
-    """The past of the cluster's znodes. `Client.history` is this object.
-
-    A *moment* is a zxid (`int`), a time (`datetime`; local if it has no time zone), or a distance into the past
-    (`timedelta`). A moment in the future raises `LocalProtocolError`, except for a time as `until`.
-
-    Times are the cluster's time, which follows the leader's clock. After that clock was set, a query with a time has a
-    gap before this step. Zxids still reach the earlier changes.
-
-    A query covers all writes that were acknowledged before the call, unless a client with `read_only` is connected to a
-    server without a quorum.
-
-    All methods raise `ExtensionUnavailable` on ZooKeeper. The queries raise `NoAuth` if `path` is unreadable."""
-
-    def changes(
-        self,
-        path: str,
-        *,
-        since: Moment | None = None,
-        until: Moment | None = None,
-        recursive: bool = False,
-        only_ephemeral: bool = False,
-        limit: int | None = None,
-        max_data_bytes: int | None = None,
-    ) -> History[PastChange]:
-        """Return the changes of the znode `path` after `since`, up to and including `until`. It need not exist.
-
-        `recursive`: also return the changes of all descendants. `only_ephemeral`: return only the changes of znodes
-        that a session or lease owns. `limit`: return only the newest changes, at most this many. `max_data_bytes`:
-        length to which the data of each version is cut.
-
-        Check `gap` and `is_filtered` of the result before you conclude that nothing has changed. An old large
-        value may be missing; see `PastZnode.is_data_dropped`."""
-
-    def holders(
-        self, path: str, *, since: Moment | None = None, until: Moment | None = None, recursive: bool = False
-    ) -> History[Tenure]:
-        """Return the holders of the lock, election or semaphore `path` at any time between `since` and `until`.
-
-        The recipes of kazoo and Curator are recognized too. `path` can also be a party, a service, or any ephemeral
-        znode, such as the znode of a lease. Contenders that have only waited are left out. Each tenure has its real
-        beginning and end, also if they are outside of the period.
-
-        `recursive`: also return the holders of everything below `path`. Use it for a queue, for partitions, and for a
-        periodic job. This reads all znodes of the subtree.
-
-        If `is_filtered` is set in the result, a contender may be listed although it waited for a hidden holder."""
-
-    def read(self, path: str, *, at: Moment, recursive: bool = False, with_acls: bool = False) -> dict[str, PastZnode]:
-        """Return the znode `path` as it was at the moment `at`, by its path. The result is empty if it did not exist.
-
-        `recursive`: also return its descendants, all at the same moment. The servers' own znodes in /zookeeper are left
-        out. `with_acls`: also return the ACLs.
-
-        Raises `HistoryCompacted` if the server's history begins after `at`, or has dropped a large value of that
-        moment. Raises `NoAuth` if ACLs hide a znode or one of its changes since then.
-
-        `Stat.pzxid` is only an upper bound if children were created or deleted later. Without `recursive`, the fields
-        about children can be from a later time if ACLs hide a child. A CRDT znode can show writes that are not merged
-        yet, because these writes are not in the history."""
-
-    def children(self, path: str, *, at: Moment) -> list[str]:
-        """Return the sorted names of the children that `path` had at the moment `at`.
-
-        Raises `NoNode` if `path` did not exist then, and the errors of `read`."""
 
 class Crdts:
     """The data types of CRDT subtrees; see `coord_client.crdt`. `Client.crdt` is this object."""

@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import islice
 
+from coord.admin.four_letter_words import open_socket
 from coord.cli.bench.load import (
     ANONYMOUS,
     SESSION_TIMEOUT_MS,
@@ -23,7 +24,6 @@ from coord.cli.bench.load import (
     nothing,
 )
 from coord.cli.bench.workloads import Workload, build, child_path, create_request, key_path, parent_path
-from coord_client._admin.four_letter_words import open_socket
 from coord_client._session.connection import Connection, Hello, Phase
 from coord_client._session.request import Request, RequestState
 from coord_protocol.address import Address

@@ -26,6 +26,9 @@ import anyio.to_thread
 import click
 from click.core import ParameterSource
 
+from coord.admin import Admin
+from coord.admin.four_letter_words import monitor
+from coord.admin.operators import as_operator
 from coord.cli.common.acl_option import acl_entry
 from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes, first_leaf
 from coord.cli.common.parameters import Duration, Parsed
@@ -33,8 +36,6 @@ from coord.cli.common.suggestions import similar_path
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.platform.unix_tool import SIGNAL_CHECK_INTERVAL
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client
-from coord_client._admin.four_letter_words import monitor
-from coord_client._admin.operators import as_operator
 from coord_client._connecting import open_client
 from coord_client._operations.policies import crdt_type
 from coord_client._profiles.settings import DEFAULT_SERVERS, OPTIONS, choose_settings
@@ -49,7 +50,7 @@ from coord_protocol.errors import AuthFailed, CoordError, LocalProtocolError, No
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
 
-    from coord_protocol.status import ServerStatus
+    from coord.core.status import ServerStatus
 
 DEFAULT_TIMEOUT: Final = 5.0  # seconds; longer than an election takes, short enough for interactive use
 ELECTION_POLL: Final = 0.05  # seconds; one heartbeat
@@ -183,7 +184,7 @@ class ClusterOptions:
                 await self._trust_if_same_cluster(client)
             elif (self.named and self.auth) or self.logins:
                 with suppress(CoordError):  # a plain ZooKeeper has no status, and names no other servers
-                    if (cluster_id := (await client.admin.status()).cluster_id) is not None:
+                    if (cluster_id := (await Admin(client).status()).cluster_id) is not None:
                         self.cluster_ids.add(cluster_id)
             yield client
 
@@ -198,7 +199,7 @@ class ClusterOptions:
         does not have the user's operator rights. So the operator socket is used only if the learned server also lists a
         named server as a member.
         """
-        status = await client.admin.status()
+        status = await Admin(client).status()
         members = {member.client for member in status.members.values()}
         client.session.may_use_operator_socket = not members.isdisjoint(map(str, self.named))
         if status.cluster_id in self.cluster_ids:
@@ -220,7 +221,7 @@ class ClusterOptions:
             if awaits_election:
                 await _await_election(client, timeout)
             with anyio.move_on_after(timeout):
-                return await read_unfiltered(client, lambda one: one.admin.status(), lambda status: status.is_filtered)
+                return await read_unfiltered(client, lambda one: Admin(one).status(), lambda status: status.is_filtered)
         raise OperationTimeout(f"{address}: no status in {timeout:g} s")
 
     async def monitor(self, address: Address, timeout: float) -> dict[str, str]:
@@ -310,7 +311,7 @@ async def _await_election(client: Client, timeout: float) -> None:
     """Wait up to `timeout` seconds until the server knows a leader and its cluster, so that a start or an election is
     not reported as an outage."""
     with anyio.move_on_after(timeout):
-        while (status := await client.admin.status()).leader is None or status.cluster_id is None:
+        while (status := await Admin(client).status()).leader is None or status.cluster_id is None:
             await anyio.sleep(ELECTION_POLL)
 
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.cli.common.survey import clone_problem
+from coord.core.status import Part, Role, ServerStatus
 from coord.server.peers.handshake import AuthFailure
-from coord_protocol.status import Part, Role, ServerStatus
 
 MAX_SILENCE_MS: Final = 1000  # time without a message from a member to the leader; about twenty heartbeats
 

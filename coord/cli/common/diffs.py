@@ -5,7 +5,8 @@ from difflib import Match, SequenceMatcher
 from itertools import accumulate, islice
 from typing import Final
 
-from coord_client import EventType, PastChange
+from coord.admin import PastChange
+from coord_client import EventType
 
 MAX_COMPARISONS: Final = 1_000_000
 """Comparisons of lines in one diff: about 0.2 s. The parts that remain are shown as removed and added as a whole."""

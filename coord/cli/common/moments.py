@@ -7,15 +7,16 @@ from typing import Final, overload
 
 import click
 
+from coord.admin import Admin, PastZnode
+from coord.admin.history.pages import CLOCK_TOLERANCE, HistoryReader
+from coord.admin.history.results import time_of
+from coord.admin.history.undoing import read_znodes
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.formatting import duration
 from coord.cli.common.parameters import Parsed, is_zxid, parse_zxid
 from coord.cli.common.znode_documents import local_time, ms_of
 from coord.server.configuration.durations import parse_duration
-from coord_client import Client, PastZnode
-from coord_client._history.pages import CLOCK_TOLERANCE, HistoryReader
-from coord_client._history.results import time_of
-from coord_client._history.undoing import read_znodes
+from coord_client import Client
 
 FORMS: Final = "a zxid, a time such as 14:30 or 2025-03-01T14:30Z, or a duration such as 2h"
 
@@ -81,7 +82,7 @@ async def resolve(client: Client, option: str, moment: TypedMoment | None) -> in
     if isinstance(moment, int):
         click.echo(f"note: {option} is zxid {moment}", err=True)
         return moment
-    now = time_of((await client.admin.status()).history.now_ms)
+    now = time_of((await Admin(client).status()).history.now_ms)
     try:
         found = time_at(moment, now)
     except (ValueError, OverflowError) as error:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from coord.cli.common.exit_codes import ExitCode, exit_code_of
+from coord.core.status import ServerStatus
 from coord.server.peers.handshake import DIALS_NO_MEMBER
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.address import Address
@@ -24,7 +25,6 @@ from coord_protocol.errors import (
     OperationTimeout,
     SessionRequiresSasl,
 )
-from coord_protocol.status import ServerStatus
 
 NO_ANSWER: Final = "no answer"
 LOGIN_NEEDED: Final = "login needed"

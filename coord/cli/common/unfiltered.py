@@ -4,9 +4,9 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, TypeVar
 
+from coord.admin.operators import as_operator
 from coord.cli.common.exit_codes import AS_SUPERUSER
 from coord_client import Client
-from coord_client._admin.operators import as_operator
 from coord_protocol.errors import NotOperator
 
 T = TypeVar("T")

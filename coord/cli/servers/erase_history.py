@@ -5,6 +5,7 @@ This is a command without arguments, and not an option of `coord history PATH`, 
 
 import click
 
+from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions, cluster_options
 from coord.cli.common.confirmation import require_terminal_or_yes, yes_option
 
@@ -27,5 +28,5 @@ def erase_history(cluster: ClusterOptions, *, yes: bool) -> None:
     require_terminal_or_yes(yes)
     if not yes:
         click.confirm(f"Erase the history of ALL znodes on all members of {cluster.servers}?", abort=True, err=True)
-    cluster.run(lambda client: client.admin.erase_history(), writes=True)
+    cluster.run(lambda client: Admin(client).erase_history(), writes=True)
     click.echo("erased the history of all znodes; the log, snapshots and backups keep their copies", err=True)

@@ -8,6 +8,8 @@ import trio
 from rich.console import Console
 from rich.text import Text
 
+from coord.admin import Admin
+from coord.admin.four_letter_words import open_socket
 from coord.cli.common.cluster import ClusterOptions, cluster_options, connection_options, json_option
 from coord.cli.common.diagnosis import describe_preferred, diagnose, leader_status, link_problems
 from coord.cli.common.exit_codes import ExitCode, Failure, exit_code_of
@@ -25,14 +27,13 @@ from coord.cli.common.survey import (
 )
 from coord.cli.common.tables import PlainTable
 from coord.core.raft.membership import MAX_MEMBER_ID
+from coord.core.status import HistoryCopy, Part, ServerStatus, encode_json
 from coord_client import Client
-from coord_client._admin.four_letter_words import open_socket
 from coord_protocol.address import Address
 from coord_protocol.dns import describe
 from coord_protocol.errors import CoordError, LocalProtocolError
 from coord_protocol.extensions import JoiningMember
 from coord_protocol.printable import printable
-from coord_protocol.status import HistoryCopy, Part, ServerStatus, encode_json
 
 POLL_INTERVAL: Final = 0.1  # seconds between status requests; each step of a change takes at least one heartbeat
 COPY_POLL_INTERVAL: Final = 0.5  # seconds; each request opens a connection
@@ -168,10 +169,10 @@ def move(cluster: ClusterOptions, *, id: int, address: str) -> None:
     """Change the address of member ID for other members to HOST:PEERPORT. Open connections are kept."""
 
     async def readdress(client: Client) -> None:
-        known = (await client.admin.status()).members.get(id)
+        known = (await Admin(client).status()).members.get(id)
         if known is None:
             raise Failure(f"there is no member {id}: add it with `coord member add {id} {address}`", ExitCode.NO)
-        await client.admin.change_members([JoiningMember(id, address, known.part is Part.LEARNER)])
+        await Admin(client).change_members([JoiningMember(id, address, known.part is Part.LEARNER)])
         await _wait(client)
 
     cluster.run(readdress, writes=True)
@@ -204,11 +205,11 @@ def transfer(cluster: ClusterOptions, *, to: int | None) -> None:
         addresses.append(advertised)
 
     async def hand_over(client: Client) -> int | None:
-        if (await client.admin.status()).member != leader:
+        if (await Admin(client).status()).member != leader:
             return None  # a load balancer has chosen another member this time
-        await client.admin.transfer_leadership(to or 0)
+        await Admin(client).transfer_leadership(to or 0)
         while True:
-            status = await client.admin.status()
+            status = await Admin(client).status()
             if status.leader not in (None, leader):
                 return status.leader
             if status.leader == leader and not status.is_handing_over:
@@ -246,7 +247,7 @@ def _change(
     """
 
     async def change(client: Client) -> ServerStatus | None:
-        await client.admin.change_members(joining, leaving, force=force)
+        await Admin(client).change_members(joining, leaving, force=force)
         return None if no_wait else await _wait(client)
 
     for new in joining:
@@ -324,7 +325,7 @@ async def _show_progress(client: Client) -> ServerStatus:
     """Show the progress of the change, and return the first status after its end."""
     reported: set[str] = set()
     with Console(stderr=True).status("") as shown:
-        while (status := await client.admin.status()).change.doing:
+        while (status := await Admin(client).status()).change.doing:
             for number, line in link_problems(status).items():
                 if status.members[number].part is Part.LEARNER and line not in reported:
                     reported.add(line)

@@ -2,10 +2,11 @@
 
 import click
 
+from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions, cluster_options
 from coord.cli.common.parameters import Parsed, parse_zxid
+from coord.core.proofs import LogHead
 from coord_protocol.errors import LocalProtocolError
-from coord_protocol.proofs import LogHead
 
 
 @click.command()
@@ -21,4 +22,4 @@ def prove(cluster: ClusterOptions, *, head: LogHead | None, zxid: int) -> None:
     A head is a short text that identifies everything the cluster had committed. Store the head outside of the cluster,
     and pass it as HEAD the next time. Exits with 1 if entries of the log were changed or removed since.
     """
-    click.echo(cluster.run(lambda client: client.admin.prove(head, zxid=zxid)))
+    click.echo(cluster.run(lambda client: Admin(client).prove(head, zxid=zxid)))

@@ -6,6 +6,7 @@ from typing import IO
 
 import click
 
+from coord.admin.policies import crdt_subtrees
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.lines import print_lines
@@ -20,7 +21,6 @@ from coord.cli.subtrees.live import MAX_ATTEMPTS, LivePlan, append_items, plan_l
 from coord.cli.subtrees.reading import StoredZnode, read_moment, read_subtree
 from coord.cli.subtrees.writing import check_changes, check_creation, write_changes
 from coord_client import OPEN_ACL_UNSAFE, Client
-from coord_client._operations.policies import crdt_subtrees
 from coord_protocol.errors import BadArguments, NoNode
 from coord_protocol.paths import is_within, parent_of, validate_path
 from coord_protocol.policies import DataType

@@ -8,11 +8,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from coord.admin.recognition import Container, step_of
 from coord.cli.subtrees.document import Content, tree_order
 from coord.cli.subtrees.reading import StoredZnode
 from coord.cli.subtrees.writing import creation, in_batches
 from coord_client import Client, Create, EventType
-from coord_client.recipes._recognition import Container, step_of
 from coord_protocol.errors import NodeExists, NoNode
 from coord_protocol.paths import SEQUENCE_DIGITS, is_within, parent_of
 

@@ -4,13 +4,14 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final, TypeAlias
 
+from coord.admin import Moment, PastZnode
+from coord.admin.history.pages import HistoryReader
+from coord.admin.history.scanning import OnStep, all_paths, scan
+from coord.admin.history.undoing import read_znodes
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.progress import Tally
 from coord.core.state.acl import ADMIN, permits
-from coord_client import Client, Moment, PastZnode
-from coord_client._history.pages import HistoryReader
-from coord_client._history.scanning import OnStep, all_paths, scan
-from coord_client._history.undoing import read_znodes
+from coord_client import Client
 from coord_protocol.errors import NoAuth, NoNode
 
 MAX_SCANS: Final = 5

@@ -7,6 +7,7 @@ writes it contains, and a client that reads it can tell whether a write is missi
 from collections.abc import Awaitable, Callable
 from typing import Final, NamedTuple
 
+from coord.admin import Admin
 from coord_client import Client
 
 MAX_AGE: Final = 1.0  # seconds
@@ -56,7 +57,7 @@ class Choice(NamedTuple):
 
         The initial data `+0` means 0 in both kinds of znodes: as a plain number, and as an addition to a CRDT counter.
         """
-        await client.admin.set_policy(f"/tour-{self.name}", self.policy)
+        await Admin(client).set_policy(f"/tour-{self.name}", self.policy)
         for member in members:
             await client.create(self.path(member), b"+0", make_parents=True)
 

@@ -13,6 +13,7 @@ from typing import Final
 
 import trio
 
+from coord.admin import Admin
 from coord.testing.local.cluster import LocalCluster
 from coord_client import Client, connect
 
@@ -64,7 +65,7 @@ async def lost_update(a: Client, b: Client) -> list[str]:
     await b.set("/colour", b"blue")
     plain = (await b.get("/colour")).data
 
-    await a.admin.set_policy("/colours", "kind=crdt type=register")
+    await Admin(a).set_policy("/colours", "kind=crdt type=register")
     of_a, of_b = a.crdt.register("/colours/sky"), b.crdt.register("/colours/sky")
     seen = (await of_a.write("green")).seen
     await b.sync()
@@ -89,7 +90,7 @@ async def concurrent_increments(a: Client, b: Client) -> list[str]:
     await b.set("/visits", b"%d" % (read_by_b + 1))
     plain = (await b.get("/visits")).data
 
-    await a.admin.set_policy("/counters", "kind=crdt type=counter")
+    await Admin(a).set_policy("/counters", "kind=crdt type=counter")
     await b.sync()
     await a.crdt.counter("/counters/visits").add(1)
     await b.crdt.counter("/counters/visits").add(1)
@@ -105,10 +106,10 @@ async def concurrent_increments(a: Client, b: Client) -> list[str]:
 async def dirty_read(cluster: LocalCluster, clients: Mapping[int, Client]) -> list[str]:
     """B reads at each server while A's write is on its way through the chain."""
     a = clients[min(clients)]
-    await a.admin.set_policy("/flags", "kind=chain")
+    await Admin(a).set_policy("/flags", "kind=chain")
     await a.create("/flags/beta", b"off")
     for client in clients.values():
-        while (chain := (await client.admin.status()).chain) is None or not chain.is_serving:
+        while (chain := (await Admin(client).status()).chain) is None or not chain.is_serving:
             await trio.sleep(PAUSE)
     steps = [f"The value is off. A writes on, with {LINK_DELAY * 1000:.0f} ms between servers. B reads at each server"]
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import trio
 
+from coord.admin import HoldingKind
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.survey import StatusAnswer
 from coord.cli.tui.frame import Frame
@@ -23,7 +24,7 @@ from coord.cli.tui.screen import Question, Screen, View, names_of, opened, posit
 from coord.cli.tui.terminal import Terminal
 from coord.cli.tui.view import ScreenSize, view
 from coord.platform import existing_signals
-from coord_client import Client, HoldingKind
+from coord_client import Client
 from coord_protocol.errors import CoordError, NoAuth
 from coord_protocol.paths import join
 

@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from coord.admin import HoldingKind
 from coord.cli.common.formatting import count, duration
 from coord.cli.tui.frame import DOT, SELECTED, Line, shortened
 from coord.cli.tui.holdings import LEASE_ID_PREFIX, WITH_QUEUE, Holding, QueuedZnode
@@ -11,7 +12,6 @@ from coord.cli.tui.model import ClusterView
 from coord.cli.tui.screen import Screen, opened, position_in, row_ids
 from coord.cli.tui.styles import LABEL, TITLE, TROUBLE, remaining_bar
 from coord.cli.tui.timeline import timeline
-from coord_client import HoldingKind
 from coord_protocol.printable import printable
 
 MOST_DATA: Final = 60  # characters of a znode's or lease's data that are shown

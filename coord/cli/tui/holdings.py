@@ -1,6 +1,6 @@
 """Turn the list of sessions and leases into *holdings*: one for each recipe, and one for each other znode.
 
-`coord_client._history.holders` decides which contenders hold. Other znodes of several owners in one directory are
+`coord.admin.history.holders` decides which contenders hold. Other znodes of several owners in one directory are
 listed as a group.
 """
 
@@ -8,9 +8,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from coord_client import Actor, HoldingKind
-from coord_client._history.holders import Lifetime, Place, places_of
-from coord_client.recipes._recognition import Container, Recipe, Rule, is_permit, is_permit_count, number_of
+from coord.admin import Actor, HoldingKind
+from coord.admin.history.holders import Lifetime, Place, places_of
+from coord.admin.recognition import Container, Recipe, Rule, is_permit, is_permit_count, number_of
 from coord_protocol.extensions import LeaseInfo
 from coord_protocol.paths import parent_of, split
 

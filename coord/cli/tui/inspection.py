@@ -11,15 +11,16 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from coord.admin import Admin, History, HoldingKind, PastChange, Tenure
+from coord.admin.recognition import INNER_NAMES, Container, Recipe, step_of
 from coord.cli.common.diffs import differences
 from coord.cli.common.formatting import count, duration
 from coord.cli.common.znode_documents import ms_of
 from coord.cli.tui.holdings import name_of
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Entry, Timeline, Versions, ZnodeLine
-from coord_client import Client, EventType, History, HoldingKind, PastChange, Tenure
+from coord_client import Client, EventType
 from coord_client._operations.pages import ChildPages
 from coord_client._runtime.concurrency import for_each
-from coord_client.recipes._recognition import INNER_NAMES, Container, Recipe, step_of
 from coord_client.recipes.log._layout import Layout, last_in
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join
@@ -38,7 +39,7 @@ MAX_LINES: Final = 200  # of a value or of one change
 async def read_holders(client: Client, recipe: Recipe, since: int) -> History[Tenure]:
     """Return the holders of a recipe after a zxid."""
     is_nested = recipe.kind in (HoldingKind.GROUP, HoldingKind.JOB, Container.PARTITIONS)
-    return await client.history.holders(recipe.path, since=since, recursive=is_nested)
+    return await Admin(client).history.holders(recipe.path, since=since, recursive=is_nested)
 
 
 async def read_timeline(client: Client, known: Timeline, kind: HoldingKind | Container) -> Timeline:
@@ -47,7 +48,7 @@ async def read_timeline(client: Client, known: Timeline, kind: HoldingKind | Con
     if kind is Container.QUEUE:  # the query would read all items; the page shows only the losses
         return replace(known, zxid=0)
     # `holders` has no limit, so the newest changes decide on its period.
-    changed = await client.history.changes(
+    changed = await Admin(client).history.changes(
         path, since=since, recursive=True, only_ephemeral=True, limit=MAX_LOCK_CHANGES, max_data_bytes=0
     )
     if since is not None and not changed.items and not changed.gap:
@@ -191,7 +192,7 @@ async def read_versions(client: Client, known: Versions) -> Versions:
     if version == known.version:
         return known
     data = (await client.get(path)).data if stat else b""
-    found = await client.history.changes(path, limit=MAX_VERSIONS, max_data_bytes=MAX_SHOWN_BYTES)
+    found = await Admin(client).history.changes(path, limit=MAX_VERSIONS, max_data_bytes=MAX_SHOWN_BYTES)
     changes = [line for change in reversed(found.items) for line in _lines_of_change(change)]
     if gap := _gap_of(found, MAX_VERSIONS):
         changes.append(ZnodeLine(f"GAP: {gap[1]}", gap[0]))

@@ -7,10 +7,10 @@ from typing import Generic, TypeVar
 
 from rich.cells import cell_len
 
+from coord.admin.history.pages import CLOCK_TOLERANCE
 from coord.cli.common.formatting import count
 from coord.cli.tui.frame import DOT, RULE, Line, fitted, shortened
 from coord.cli.tui.styles import HEADING, LABEL, TITLE, TROUBLE
-from coord_client._history.pages import CLOCK_TOLERANCE
 from coord_protocol.printable import printable_time
 
 T = TypeVar("T")

@@ -5,6 +5,8 @@ from typing import Final
 
 from rich.cells import cell_len
 
+from coord.admin import HoldingKind
+from coord.admin.recognition import Container
 from coord.cli.common.formatting import duration
 from coord.cli.tui.frame import CUT, RULE, SELECTED, Line, shortened
 from coord.cli.tui.holdings import Holding, QueuedZnode, single_znode
@@ -12,8 +14,6 @@ from coord.cli.tui.layout import GAP, NARROW, Column, heading, list_title, row, 
 from coord.cli.tui.model import ClusterView
 from coord.cli.tui.screen import Screen, Sort, position_in, rows_of
 from coord.cli.tui.styles import LABEL, remaining_bar
-from coord_client import HoldingKind
-from coord_client.recipes._recognition import Container
 from coord_protocol.printable import printable
 
 _ABBREVIATIONS: Final = {

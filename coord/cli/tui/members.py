@@ -7,7 +7,7 @@ from coord.cli.tui.frame import FAILS, LEADS_MARK, Line, fitted, sparkline
 from coord.cli.tui.layout import Column, heading, row, widths_of
 from coord.cli.tui.model import ClusterView, MemberView
 from coord.cli.tui.styles import LABEL, LEADS, TROUBLE
-from coord_protocol.status import Role, ServerStatus
+from coord.core.status import Role, ServerStatus
 
 
 def members(model: ClusterView, width: int, height: int | None) -> list[Line]:

@@ -9,13 +9,14 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from coord.admin import Tenure
+from coord.admin.history.holders import role_in
+from coord.admin.recognition import Recipe
 from coord.cli.common.diagnosis import Diagnosis
 from coord.cli.tui.holdings import WITH_QUEUE, Holding, QueuedZnode
-from coord_client import Stat, Tenure
-from coord_client._history.holders import role_in
-from coord_client.recipes._recognition import Recipe
+from coord.core.status import ServerStatus
+from coord_client import Stat
 from coord_protocol.extensions import LeaseInfo
-from coord_protocol.status import ServerStatus
 
 OWN_NAME: Final = "coord top"
 """Name of the sessions that `coord top` opens."""

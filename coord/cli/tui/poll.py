@@ -16,6 +16,8 @@ from typing import Final
 
 import trio
 
+from coord.admin import Admin
+from coord.admin.operators import as_operator
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.survey import (
     NOT_COORD,
@@ -30,13 +32,12 @@ from coord.cli.common.survey import (
 )
 from coord.cli.tui.model import OWN_NAME, Sample, ServerAnswer
 from coord.cli.tui.reading import DetailReader
+from coord.core.status import Role, ServerStatus
 from coord_client import Client
-from coord_client._admin.operators import as_operator
 from coord_client._operations.pages import add_older_znodes, read_leases
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, ExtensionUnavailable, NotOperator
 from coord_protocol.extensions import LeaseInfo
-from coord_protocol.status import Role, ServerStatus
 
 ANSWER_TIMEOUT: Final = 0.5  # seconds; a healthy server answers in a few milliseconds
 SESSION_TIMEOUT: Final = 6.0  # seconds; the client leaves a frozen server after two thirds of this
@@ -141,7 +142,7 @@ class ServerPoller:
         """
         while not self._is_stopped:
             try:
-                status = await client.admin.status()
+                status = await Admin(client).status()
                 if may_ask_for_rights and (status.is_filtered or self.needs_operator_rights):
                     raise NotOperator
                 self.client = client

@@ -5,6 +5,7 @@ from typing import Final
 
 import trio
 
+from coord.admin import Admin
 from coord.cli.common.exit_codes import AS_SUPERUSER
 from coord_client import Client
 from coord_protocol.errors import CoordError, NoLease, NotOperator
@@ -28,7 +29,7 @@ async def end(clients: Sequence[Client], lease: LeaseInfo, cluster_id: str) -> s
             if not await _is_in_cluster(client, cluster_id):
                 continue
             try:
-                await client.admin.revoke_lease(lease.lease_id)
+                await Admin(client).revoke_lease(lease.lease_id)
                 return f"revoked {what}"
             except NoLease:
                 return f"{what} has already ended"
@@ -49,6 +50,6 @@ async def _is_in_cluster(client: Client, cluster_id: str) -> bool:
     there.
     """
     try:
-        return (await client.admin.status()).cluster_id == cluster_id
+        return (await Admin(client).status()).cluster_id == cluster_id
     except CoordError:
         return False

@@ -15,7 +15,7 @@ from coord.cli.common.survey import member_ids
 from coord.cli.tui.events import MemberEvents
 from coord.cli.tui.holdings import Holding, holdings_of
 from coord.cli.tui.model import ClusterView, MemberView, Sample, ServerAnswer
-from coord_protocol.status import ServerStatus
+from coord.core.status import ServerStatus
 
 KEPT: Final = 240  # samples; more than the width of any terminal
 

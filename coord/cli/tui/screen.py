@@ -11,10 +11,10 @@ from enum import StrEnum
 from math import inf
 from typing import Any, Final
 
+from coord.admin import HoldingKind, Tenure
+from coord.admin.history.holders import is_loss
 from coord.cli.tui.holdings import WITH_QUEUE, WITH_SUMMARY, Holding, QueuedZnode
 from coord.cli.tui.model import ClusterEvent, ClusterView, Directory, Topic
-from coord_client import HoldingKind, Tenure
-from coord_client._history.holders import is_loss
 from coord_protocol.paths import is_valid_path, join, split
 
 PAGE: Final = 10  # lines

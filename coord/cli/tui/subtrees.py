@@ -6,7 +6,7 @@ from typing import NamedTuple
 from coord.cli.tui.frame import Line
 from coord.cli.tui.layout import Column, heading, row, widths_of
 from coord.cli.tui.styles import LABEL, TROUBLE
-from coord_protocol.status import ServerStatus
+from coord.core.status import ServerStatus
 
 
 class SubtreeRow(NamedTuple):

@@ -11,6 +11,8 @@ from typing import Final
 
 from rich.cells import cell_len
 
+from coord.admin import Tenure
+from coord.admin.history.holders import is_loss, role_in
 from coord.cli.common.formatting import count, duration
 from coord.cli.common.znode_documents import ms_of
 from coord.cli.tui.events import why_ended
@@ -20,8 +22,6 @@ from coord.cli.tui.layout import Column, clock, heading, row, ruled, visible, wi
 from coord.cli.tui.model import ClusterView, Timeline
 from coord.cli.tui.screen import Screen, tenure_id
 from coord.cli.tui.styles import LABEL, TITLE, TROUBLE
-from coord_client import Tenure
-from coord_client._history.holders import is_loss, role_in
 
 HELD: Final = "▆"
 UNKNOWN: Final = "?"

@@ -6,6 +6,8 @@ from typing import Final
 
 from rich.cells import cell_len, chop_cells
 
+from coord.admin import HoldingKind
+from coord.admin.recognition import Container
 from coord.cli.common.formatting import count, duration
 from coord.cli.tui.frame import DOT, SELECTED, Line, shortened
 from coord.cli.tui.holdings import WITH_QUEUE, Holding
@@ -13,8 +15,6 @@ from coord.cli.tui.layout import Column, clock, heading, list_title, row, ruled,
 from coord.cli.tui.model import ClusterView, Entry, ZnodeLine
 from coord.cli.tui.screen import Screen, names_of, position_in
 from coord.cli.tui.styles import LABEL, TITLE, TROUBLE
-from coord_client import HoldingKind
-from coord_client.recipes._recognition import Container
 from coord_protocol.paths import join
 from coord_protocol.printable import printable
 

@@ -9,6 +9,10 @@ from typing import Any, Final, NamedTuple
 
 import click
 
+from coord.admin import Actor, Admin, Gap, PastChange, PastZnode, Tenure
+from coord.admin.history.holders import role_in
+from coord.admin.history.pages import HistoryReader, Selection
+from coord.admin.recognition import INNER_NAMES
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.diffs import differences
 from coord.cli.common.exit_codes import AS_SUPERUSER, ExitCode, Failure
@@ -18,10 +22,7 @@ from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document, format_id, iso_time, ms_of, stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.znodes.digest import Digest, Removal, Summary
-from coord_client import Actor, Client, DeletionReason, EventType, Gap, PastChange, PastZnode, Tenure
-from coord_client._history.holders import role_in
-from coord_client._history.pages import HistoryReader, Selection
-from coord_client.recipes._recognition import INNER_NAMES
+from coord_client import Client, DeletionReason, EventType
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.extensions import HistoryScope
 from coord_protocol.paths import join
@@ -135,7 +136,7 @@ def _is_later(first: int | datetime | None, second: int | datetime | None) -> bo
 async def _require_known(client: Client, path: str) -> None:
     """Raise `NoNode` if a znode neither exists nor has a change in any period. Its path is probably mistyped."""
     if await client.exists(path) is None:
-        ever = await client.history.changes(path, limit=1, max_data_bytes=0)
+        ever = await Admin(client).history.changes(path, limit=1, max_data_bytes=0)
         if not ever.items and not ever.is_filtered:
             reach = f", nor in the history since {format_time(ever.gap.time)}" if ever.gap else ""
             raise NoNode(path, summary=f"no such znode{reach}")
@@ -143,7 +144,7 @@ async def _require_known(client: Client, path: str) -> None:
 
 async def _read_all(client: Client, query: _Query) -> _Report:
     path, since, until, recursive, most = query
-    found = await client.history.changes(
+    found = await Admin(client).history.changes(
         path, since=since, until=until, recursive=recursive, limit=most + 1, max_data_bytes=MAX_DATA_BYTES
     )
     return _Report(found.items[-most:], found.gap, found.is_filtered, len(found.items) > most)
@@ -154,7 +155,7 @@ async def _read_digest(client: Client, query: _Query) -> _Report:
     path, since, until, recursive, most = query
     digest = Digest(path, most, recursive=recursive)
     reads_below = recursive or await _may_have_inner_znodes(client, path)
-    held = await client.history.holders(path, since=since, until=until, recursive=reads_below)
+    held = await Admin(client).history.holders(path, since=since, until=until, recursive=reads_below)
     holders = digest.take_holders(held.items)
     selection = Selection(path, HistoryScope.SUBTREE if reads_below else HistoryScope.ZNODE, False, MAX_DATA_BYTES)
     limit = inf if reads_below or holders else most + 1  # no change of a single plain znode is routine

@@ -7,6 +7,7 @@ from typing import Any, Final, Literal
 
 import click
 
+from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.formatting import duration
@@ -213,6 +214,6 @@ def _end(cluster: ClusterOptions, lease_id: int, kind: Kind) -> None:
         if found != kind:
             shown = format_id(lease_id)
             raise Failure(f"{shown} is a {found}: to end it, use coord {found} revoke {shown}", ExitCode.NO)
-        await client.admin.revoke_lease(lease_id)
+        await Admin(client).revoke_lease(lease_id)
 
     cluster.run(end, writes=True)

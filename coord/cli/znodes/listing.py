@@ -9,6 +9,7 @@ from typing import Final
 
 import click
 
+from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.lines import print_lines
 from coord.cli.common.moments import TypedMoment, at_option, read_past, resolve
@@ -39,7 +40,7 @@ def ls(cluster: ClusterOptions, *, path: str, is_long: bool, at: TypedMoment | N
     async def read_names(client: Client) -> list[str]:
         if at is None:
             return await client.get_children(path, in_pages=True)
-        return await client.history.children(path, at=await resolve(client, "--at", at))
+        return await Admin(client).history.children(path, at=await resolve(client, "--at", at))
 
     if not is_long:
         names = sorted(run(read_names))

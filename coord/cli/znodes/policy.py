@@ -4,6 +4,7 @@ import json
 
 import click
 
+from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.tables import PlainTable
@@ -54,7 +55,7 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
 
     async def write(client: Client) -> None:
         # The ACL is passed explicitly, because a session on the operator socket lacks the user's default ACL.
-        await client.admin.set_policy(path, new, acl=cluster.default_acl, timeout=cluster.timeout)
+        await Admin(client).set_policy(path, new, acl=cluster.default_acl, timeout=cluster.timeout)
 
     cluster.run(write, writes=True, endless=True, or_as_operator=True)
 
@@ -88,11 +89,11 @@ def clear(cluster: ClusterOptions, *, path: str) -> None:
     """
 
     async def remove(client: Client) -> None:
-        if await client.admin.clear_policy(path, timeout=cluster.timeout):
+        if await Admin(client).clear_policy(path, timeout=cluster.timeout):
             return
-        inherited = await client.admin.get_policy(path, inherited=True)
+        inherited = await Admin(client).get_policy(path, inherited=True)
         for subtree in reversed(["/", *subtrees_containing(path)]) if inherited else ():
-            if await client.admin.get_policy(subtree) == inherited:
+            if await Admin(client).get_policy(subtree) == inherited:
                 raise Failure(f"{path}: has no policy of its own; it is inside {subtree} ({inherited})", ExitCode.NO)
         raise Failure(f"{path}: has no policy of its own", ExitCode.NO)
 

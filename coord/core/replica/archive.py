@@ -29,7 +29,7 @@ from coord.core.state.history.change_history import MAX_ATTEMPTS, FileRead
 from coord.core.state.history.changes import Segment
 from coord.core.state.history.files import FileHead, encode_body, encode_segment
 from coord.core.state.history.path_filter import SECRET_BYTES, filter_of
-from coord_protocol.status import HistoryStatus, ServerStatus
+from coord.core.status import HistoryStatus, ServerStatus
 
 FILE_BYTES: Final[Annotated[int, Limit(smallest=1)]] = 1024 * 1024
 """Size at which a file ends. Reading and searching a file takes about five milliseconds."""

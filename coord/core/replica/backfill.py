@@ -23,7 +23,7 @@ from coord.core.replica.pacing import Pace
 from coord.core.state.history.change_history import FileRead
 from coord.core.state.history.changes import Position
 from coord.core.state.history.files import decode_body, decode_head, encode_head
-from coord_protocol.status import HistoryCopy
+from coord.core.status import HistoryCopy
 
 FETCH_TIMEOUT: Final = 1.0
 """Seconds after which the next member is asked for a missing file."""

@@ -7,7 +7,7 @@ from coord.core.frontend.logins import LoginSecrets
 from coord.core.raft.types import MemberId
 from coord.core.replica.events import Event
 from coord.core.state.leases import EndedLease
-from coord_protocol.status import CertificateStatus, SecurityStatus
+from coord.core.status import CertificateStatus, SecurityStatus
 
 
 @dataclass(frozen=True, slots=True)

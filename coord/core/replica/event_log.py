@@ -20,7 +20,7 @@ from coord.core.raft.ready import (
     TransferStarted,
 )
 from coord.core.raft.types import Integrity, MemberId, Term
-from coord_protocol.status import EventKind, ServerEvent
+from coord.core.status import EventKind, ServerEvent
 
 KEPT: Final[Annotated[int, Limit(smallest=1)]] = 50
 """Number of kept events."""

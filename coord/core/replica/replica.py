@@ -60,7 +60,7 @@ from coord.core.replica.messages import REPLICA_MESSAGES, FetchSnapshot, Forward
 from coord.core.replica.status import StatusCollector, role_of
 from coord.core.replica.subsystem import Subsystem, Subsystems
 from coord.core.state.machine import Origin
-from coord_protocol.status import Role, ServerStatus
+from coord.core.status import Role, ServerStatus
 
 Frames = list[tuple[MemberId, Sequence[PeerMessage]]]
 """Messages for other members. Each item becomes one frame."""

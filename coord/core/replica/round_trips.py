@@ -17,7 +17,7 @@ from coord.core.raft.types import MAX_NUMBER
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.messages import Ping, Pong
 from coord.core.replica.subsystem import Subsystem
-from coord_protocol.status import PINGS_KEPT, ServerStatus
+from coord.core.status import PINGS_KEPT, ServerStatus
 
 LOST_AFTER: Final = 1.0
 """Seconds after which an unanswered ping no longer delays the next ping. A later answer still counts."""

@@ -14,9 +14,7 @@ from coord.core.raft.membership import MemberInfo
 from coord.core.replica.context import ReplicaContext
 from coord.core.replica.subsystem import Subsystems
 from coord.core.state.configuration import NOTHING_ANNOUNCED, without_wildcard
-from coord.version import __version__
-from coord_protocol.policies import policy_path
-from coord_protocol.status import (
+from coord.core.status import (
     ChangeStatus,
     FeatureLevelStatus,
     MemberStatus,
@@ -28,6 +26,8 @@ from coord_protocol.status import (
     SubtreeStatus,
     TimingStatus,
 )
+from coord.version import __version__
+from coord_protocol.policies import policy_path
 
 MAX_SUBTREES: Final[Annotated[int, Limit(smallest=1)]] = 20
 """Number of subtrees in a status. There may be thousands of policies, and monitoring asks each second."""

@@ -18,7 +18,7 @@ from coord.core.frontend.clock import TurnClock
 from coord.core.raft import MemberId
 from coord.core.replica.disk_requests import DiskRequest
 from coord.core.replica.messages import PeerMessage, ReplicaMessage
-from coord_protocol.status import ServerStatus
+from coord.core.status import ServerStatus
 
 SHORTEST_PAUSE: Final = 0.005
 """Shortest time between two ticks of the background subsystems, in seconds. Leases end later by up to this time."""

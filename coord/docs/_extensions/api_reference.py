@@ -38,7 +38,7 @@ from coord.docs._extensions.public_api import FIXTURES, INTERNAL, PACKAGES, has_
 WITH_CONSTANTS: Final = (
     "coord_protocol.records",
     "coord_client._operations.transaction",
-    "coord_client._history.results",
+    "coord.admin.history.results",
 )
 """Modules that assign the constants and type aliases that the packages export."""
 

@@ -4,7 +4,7 @@ from typing import Final
 
 from coord_protocol.jute import Record
 
-PACKAGES: Final = ("coord", "coord_client", "coord_client.recipes", "coord_client.sync")
+PACKAGES: Final = ("coord", "coord.admin", "coord_client", "coord_client.recipes", "coord_client.sync")
 
 FIXTURES: Final = "coord.testing.local.pytest_plugin"
 
@@ -25,7 +25,7 @@ CREATED_BY_COORD: Final = {
     *("Held", "Item", "Leadership", "Lockable", "LogReader", "Registration"),
     *("Draft", "Replicated", "ReplicatedValue", "Snapshot", "ValueDraft"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
-    *("Admin", "ClusterHistory", "Partition", "ServerStatus"),
+    *("ClusterHistory", "Partition", "ServerStatus"),
 }
 """Classes whose constructors are left out, like the constructors of exceptions, enums and records."""
 

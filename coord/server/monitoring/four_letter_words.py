@@ -37,6 +37,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 
+from coord.core.status import DurationStatistics
 from coord.server.monitoring.statistics import (
     MAX_LISTED,
     NOT_SERVING,
@@ -50,7 +51,6 @@ from coord.server.monitoring.statistics import (
     group,
 )
 from coord.version import __version__
-from coord_protocol.status import DurationStatistics
 
 _AND_MORE = f"... and more; only the first {MAX_LISTED} are listed\n"
 

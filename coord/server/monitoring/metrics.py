@@ -12,10 +12,10 @@ import time
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from coord.core.status import Role
 from coord.platform.process import resident_bytes
 from coord.server.monitoring.four_letter_words import monitored
 from coord.server.monitoring.statistics import Statistics
-from coord_protocol.status import Role
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 

@@ -20,8 +20,8 @@ from typing import Any, Protocol, TypeVar
 from coord.core.durations import Durations
 from coord.core.frontend.visibility import Viewer
 from coord.core.state.watches import WatchCount
+from coord.core.status import DurationStatistics, Part, RequestCounts, ServerStatus
 from coord.version import __version__
-from coord_protocol.status import DurationStatistics, Part, RequestCounts, ServerStatus
 
 T = TypeVar("T")
 K = TypeVar("K")

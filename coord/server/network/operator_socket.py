@@ -19,10 +19,10 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Final
 
+from coord.core.status import OperatorSocketAddress
 from coord.platform.sockets import can_identify_peers, lasting_path
 from coord.server.configuration.settings import BACKLOG
 from coord_protocol.address import Address
-from coord_protocol.status import OperatorSocketAddress
 
 log = logging.getLogger("coord.server")
 

@@ -15,10 +15,10 @@ from typing import Generic, TypeVar
 
 import trio
 
+from coord.core.status import CertificateStatus
 from coord.server.configuration.settings import ConfigError
 from coord.server.security.validity import describe, is_valid
 from coord_protocol.renewable import Renewable
-from coord_protocol.status import CertificateStatus
 
 log = logging.getLogger("coord.server")
 

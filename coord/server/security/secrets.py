@@ -16,6 +16,7 @@ from typing import Any, Final
 
 import trio
 
+from coord.core.status import CertificateStatus, SecuritySetting, SecurityStatus, SettingWarning
 from coord.server.configuration.settings import ConfigError, Settings, read_super_digest
 from coord.server.security.certificates import load_certificates
 from coord.server.security.peer_credentials import credentials_of
@@ -23,7 +24,6 @@ from coord.server.security.secret_files import SecretFiles
 from coord.server.security.unsafe_settings import FINGERPRINT_LENGTH, security_status, unsafe_settings
 from coord.server.security.users import read_users
 from coord.server.security.validity import DAY, describe, is_valid, needs_attention, remedy_for
-from coord_protocol.status import CertificateStatus, SecuritySetting, SecurityStatus, SettingWarning
 
 log = logging.getLogger("coord.server")
 

@@ -19,6 +19,7 @@ from typing import Final
 
 import tomli
 
+from coord.core.status import SecuritySetting, SecurityStatus, SettingWarning
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.settings import ConfigError, Settings
 from coord.server.security.certificates import context_of, shake_hands, trusting
@@ -26,7 +27,6 @@ from coord.server.security.distinguished_names import issuer_of, public_key_of, 
 from coord.server.security.member_cas import read_member_cas
 from coord.server.security.validity import read_certificates
 from coord_protocol.address import Address
-from coord_protocol.status import SecuritySetting, SecurityStatus, SettingWarning
 
 FINGERPRINT_LENGTH: Final = 8  # hex digits; enough to tell the values of a few members apart
 

@@ -10,9 +10,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
+from coord.core.status import CertificateStatus
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
 from coord.server.security.distinguished_names import issuer_of, period_of, public_key_of, subject_of
-from coord_protocol.status import CertificateStatus
 
 DAY: Final = 86_400
 TIME_TO_RENEW: Final = 14 * DAY  # automatic renewal happens weeks before expiry, so with 14 days left it has failed

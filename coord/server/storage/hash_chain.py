@@ -5,7 +5,7 @@ Only entry batches change the log hash. So two members with the same log have th
 whatever else they have written to disk. Truncating the log restores an earlier log hash. For this, the log hash and the
 term before each entry batch are kept: 32 bytes each, compared with kilobytes for the entry batch itself in Raft's log.
 
-The Merkle tree proves to clients that the log was only appended to (`coord_protocol.proofs`). Its leaves are derived
+The Merkle tree proves to clients that the log was only appended to (`coord.core.proofs`). Its leaves are derived
 from the log hash, so it costs two hashes of a few bytes for each entry batch.
 """
 
@@ -15,11 +15,11 @@ from hashlib import sha256
 
 import msgspec
 
+from coord.core.proofs import Batch, leaf_hash
 from coord.core.raft.types import BEGINNING, Index, LogId, Term
 from coord.server.storage.merkle import MerkleTree
 from coord.server.storage.records import EMPTY_LOG_HASH, LOG_HASH_BYTES
 from coord_protocol.extensions import LogProof
-from coord_protocol.proofs import Batch, leaf_hash
 
 
 class LogSummary(msgspec.Struct, frozen=True, gc=False):

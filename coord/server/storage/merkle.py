@@ -1,4 +1,4 @@
-"""Merkle tree over the log's entry batches (`coord_protocol.proofs`), which proves to clients that the log was only
+"""Merkle tree over the log's entry batches (`coord.core.proofs`), which proves to clients that the log was only
 appended to.
 
 A *node* is a complete subtree: its level, and its position among the nodes of the level. Level 0 are the leaves. Nodes
@@ -13,7 +13,7 @@ largest nodes that together contain the deleted leaves. There is one peak for ea
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from coord_protocol.proofs import HASH_BYTES, node_hash
+from coord.core.proofs import HASH_BYTES, node_hash
 
 KEPT_LEVEL: Final = 5
 KEPT_LEAVES: Final = 1 << KEPT_LEVEL

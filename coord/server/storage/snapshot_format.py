@@ -24,12 +24,12 @@ from struct import Struct
 from typing import NamedTuple
 from zlib import crc32
 
+from coord.core.proofs import HASH_BYTES
 from coord.core.raft.types import Index, LogId, Term
 from coord.server.storage.errors import DamagedFile, NewerFormat
 from coord.server.storage.files import ReadableFiles
 from coord.server.storage.hash_chain import LogSummary
 from coord.server.storage.records import FORMAT
-from coord_protocol.proofs import HASH_BYTES
 
 MAGIC = b"CSP1"
 HEAD, STATE, END = 1, 2, 3

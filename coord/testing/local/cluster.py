@@ -22,13 +22,13 @@ from typing import Final, Self
 
 import trio
 
+from coord.admin.four_letter_words import ask, monitor
 from coord.server.configuration.environment import VARIABLES
 from coord.server.configuration.zookeeper import zookeeper_variables
 from coord.testing.local.network import Network, open_network
 from coord.testing.local.ports import LOOPBACK, free_ports
 from coord.testing.local.processes import end, open_process
 from coord_client import connect
-from coord_client._admin.four_letter_words import ask, monitor
 from coord_protocol.errors import OperationTimeout
 
 NOT_INHERITED: Final = {*VARIABLES, "NOTIFY_SOCKET"} - {"COORD_SUPER_DIGEST"}

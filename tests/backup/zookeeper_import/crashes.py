@@ -18,9 +18,9 @@ from typing import Final
 from kazoo.security import make_digest_acl_credential
 
 import coord
+from coord.admin.four_letter_words import monitor
 from coord.backup.zookeeper_import.files import ServerFiles
 from coord.cli.bench.load import Action
-from coord_client._admin.four_letter_words import monitor
 from coord_protocol.address import Address
 from tests.backup.zookeeper_import.damage import state_of
 from tests.backup.zookeeper_import.keeper import PROPERTIES, Tree, client_of, tree_of, zookeeper

@@ -7,9 +7,10 @@ from concurrent.futures import ProcessPoolExecutor
 from multiprocessing.pool import ThreadPool
 from typing import Final
 
+from coord.admin import Admin
+from coord.admin.four_letter_words import monitor
 from coord.cli.bench.load import LoadError, LoadResult
 from coord.cli.bench.scenario import Scenario, run_scenario, znode_fixture
-from coord_client._admin.four_letter_words import monitor
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from tests.bench.ensembles import SIZE, Ensemble, Layout
@@ -18,6 +19,7 @@ from tests.bench.growth.figures import Round
 from tests.bench.growth.trees import write_directories
 from tests.bench.trace.marks import Span
 from tests.bench.turns import TurnCoord, Turns, turns_file
+from tests.operating import operate
 
 WATCHERS: Final = 1000  # clients that share the watches
 SESSIONS: Final = 64  # sessions of the load, with one outstanding request each
@@ -115,7 +117,7 @@ def _snapshot_gap(ensemble: Ensemble, duration: float) -> float:
 
 def _take_snapshot(address: Address) -> None:
     with connect(str(address)) as operator:
-        operator.admin.snapshot()
+        operate(operator, Admin.snapshot)
 
 
 def _expire(ensemble: Ensemble) -> float:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from coord.admin import Admin
 from coord.cli.demo.dev import PEER_PORT_OFFSET
 from coord.testing.local.ports import BLOCK, free_ports
 from coord_client import connect
@@ -31,7 +32,7 @@ async def test_dev_runs_three_members_until_ctrl_c(tmp_path: Path) -> None:
     async with coord("dev", "--first-port", str(port), "--data", str(tmp_path / "dev"), directory=tmp_path) as dev:
         await dev.until_printed(f"connect to {servers}")
         async with connect(servers) as client:
-            assert sorted((await client.admin.status()).members) == [1, 2, 3]
+            assert sorted((await Admin(client).status()).members) == [1, 2, 3]
 
         assert await dev.interrupt() == 0
 

@@ -18,6 +18,7 @@ from coord.cli.servers.doctor.findings import Finding, Verdict, bad
 from coord.cli.servers.doctor.machine import check_data, evaluate_syncs
 from coord.cli.servers.doctor.servers import Probe, check_servers, probe_cluster
 from coord.core.state.acl import open_entry
+from coord.core.status import DurationStatistics, HistoryCopy, HistoryStatus, Role
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
 from coord_client import Create
@@ -26,7 +27,6 @@ from coord_client.sync import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import NoAuth
 from coord_protocol.policies import POLICY_PATH
-from coord_protocol.status import DurationStatistics, HistoryCopy, HistoryStatus, Role
 from tests import statuses
 from tests.certificates import Authority
 from tests.cli.commands import Shell

@@ -16,6 +16,7 @@ from coord.core.durations import Durations
 from coord.core.raft.ready import TransferAborted
 from coord.core.replica.inputs import TransferLeadership
 from coord.core.replica.round_trips import MAX_SAMPLE_AGE
+from coord.core.status import Part, ServerStatus, TimingStatus
 from coord.server.configuration.keys import KEYS
 from coord.server.configuration.loading import load_settings
 from coord.server.configuration.plausibility import BUSY_STALL, implausible_settings
@@ -23,7 +24,6 @@ from coord.testing.local.cluster import running
 from coord_protocol.address import Address
 from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest, ConnectResponse
-from coord_protocol.status import Part, ServerStatus, TimingStatus
 from tests import statuses
 from tests.cli.commands import Shell
 from tests.core.slow_world import SlowWorld

@@ -10,12 +10,12 @@ import trio.testing
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.survey import StatusAnswer
 from coord.cli.servers.member import _change, await_history
+from coord.core.status import HistoryCopy, HistoryStatus, ServerStatus, encode_json
 from coord_client import Client
 from coord_protocol.address import Address
 from coord_protocol.errors import Code, ConnectionLost
 from coord_protocol.extensions import JoiningMember, StatusResponse
 from coord_protocol.requests import OpCode
-from coord_protocol.status import HistoryCopy, HistoryStatus, ServerStatus, encode_json
 from tests import statuses
 from tests.client.inline_server import Action, InlineServer, Reply
 

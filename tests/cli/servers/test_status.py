@@ -14,11 +14,11 @@ from rich.console import Console
 
 from coord.cli.common.survey import StatusAnswer
 from coord.cli.servers.status import describe_history, status, table, unfinished_upgrade
+from coord.core.status import FeatureLevelStatus, HistoryCopy, HistoryStatus, MemberStatus, Part, Role
 from coord.testing.local.cluster import running
 from coord.testing.local.embedded import embedded
 from coord.testing.local.ports import free_ports
 from coord_protocol.address import Address
-from coord_protocol.status import FeatureLevelStatus, HistoryCopy, HistoryStatus, MemberStatus, Part, Role
 from tests import statuses
 from tests.cli.commands import Shell
 from tests.cli.processes import coord

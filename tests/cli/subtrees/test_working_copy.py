@@ -12,9 +12,10 @@ import pytest
 from kazoo.client import KazooClient
 
 import coord
+from coord.admin import Admin
+from coord.admin.history import scanning
 from coord.core.state.acl import MAX_ID_LENGTH, digest_of
 from coord_client import ACL, LockLost, Set, recipes
-from coord_client._history import scanning
 from coord_client.sync import Client, connect
 from coord_client.sync.recipes import Log, Queue
 from coord_protocol.errors import DataInconsistency, NoAuth
@@ -23,6 +24,7 @@ from coord_protocol.policies import DataType
 from coord_protocol.records import MAX_ACL_ENTRIES
 from examples.replicated_bank import Account, transfer
 from tests.cli.commands import TEST_TIMEOUT, Ended, Shell
+from tests.operating import operate
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 
@@ -218,7 +220,7 @@ def test_superuser_copies_odd_acls_and_the_largest_data() -> None:
 @on_coord
 def test_crdt_subtrees_continue_in_their_copy(shell: Shell, client: Client) -> None:
     for root, type_ in product(("/old", "/new"), DataType):
-        client.admin.set_policy(f"{root}/{type_}", f"kind=crdt type={type_}")
+        operate(client, Admin.set_policy, f"{root}/{type_}", f"kind=crdt type={type_}")
     client.crdt.counter("/old/counter/home").add(7)
     client.crdt.counter("/old/counter/shop").add(-2)
     client.crdt.counter("/new/counter/home").add(100)
@@ -253,7 +255,7 @@ def test_crdt_subtrees_continue_in_their_copy(shell: Shell, client: Client) -> N
 def test_load_that_a_crdt_subtree_cannot_take_changes_nothing(
     shell: Shell, client: Client, type_: str, data: bytes, acl: list[ACL] | None, options: tuple[str, ...]
 ) -> None:
-    client.admin.set_policy("/new/z", f"kind=crdt type={type_}")
+    operate(client, Admin.set_policy, "/new/z", f"kind=crdt type={type_}")
     client.create("/new/z/hits" if type_ == "max" else "/new/z/other", b"5" if type_ == "max" else b"")
     client.create("/old/a", make_parents=True)
     client.create("/old/z")
@@ -271,7 +273,7 @@ def test_load_that_a_crdt_subtree_cannot_take_changes_nothing(
 def test_load_gives_new_crdt_znodes_the_default_acl_or_changes_nothing(
     shell: Shell, client: Client, stored: str, in_file: list[str] | None, code: int
 ) -> None:
-    client.admin.set_policy("/new/z", "kind=crdt type=set")
+    operate(client, Admin.set_policy, "/new/z", "kind=crdt type=set")
     assert shell.ask("acl", "set", "/new/z", stored, COORD_AUTH="digest:ann:pw").code == 0
     document = json.loads(shell.ask("export", "/new", "--no-acls", COORD_AUTH="digest:ann:pw").stdout)
     document["znodes"] |= {path: {"data": ""} for path in ("/a", "/z/b", "/z/b/c")}

@@ -5,6 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
+from coord.admin import Actor, HoldingKind, Tenure
 from coord.cli.common.znode_documents import ms_of
 from coord.cli.tui.events import gap_event, tenure_events
 from coord.cli.tui.model import (
@@ -21,10 +22,7 @@ from coord.cli.tui.model import (
     ZnodeLine,
 )
 from coord.cli.tui.samples import Samples
-from coord_client import Actor, DeletionReason, HoldingKind, Stat, Tenure
-from coord_client.recipes._recognition import ELECTION_MARK
-from coord_protocol.extensions import LeaseInfo
-from coord_protocol.status import (
+from coord.core.status import (
     ChainStatus,
     DurationStatistics,
     EventKind,
@@ -37,6 +35,9 @@ from coord_protocol.status import (
     ServerStatus,
     SubtreeStatus,
 )
+from coord_client import DeletionReason, Stat
+from coord_client.recipes._common.marks import ELECTION_MARK
+from coord_protocol.extensions import LeaseInfo
 from tests import statuses
 
 NOON_MS: Final = 43_200_000  # on 1 January 1970, in UTC

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from coord.cli.common.diagnosis import diagnose, leader_of
+from coord.core.status import MemberStatus, Part, Role, ServerStatus
 from coord.server.peers.handshake import AuthFailure
-from coord_protocol.status import MemberStatus, Part, Role, ServerStatus
 from tests import statuses
 
 LINKED = MemberStatus(client="", peer="peer:1", part=Part.VOTER, is_linked=True, silent_ms=10)

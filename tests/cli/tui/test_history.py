@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 import pytest
 import trio
 
+from coord.admin import Admin
 from coord.cli.tui import events, history
 from coord.cli.tui.history import HistoryFollower
 from coord.cli.tui.holdings import holdings_of
@@ -63,7 +64,7 @@ async def test_loss_names_the_lock_and_the_reason_but_no_waiting_client(client: 
     async with client.lease(60.0) as lease:
         holder = await lease.create(f"{LOCK}/lock-", b"holder", sequence=True)
         await client.delete(await client.create(f"{LOCK}/lock-", b"waiter", ephemeral=True, sequence=True))
-        await client.admin.revoke_lease(lease.id)
+        await Admin(client).revoke_lease(lease.id)
         lease.detach()
 
     model = await updated(HistoryFollower(), client)
@@ -100,7 +101,7 @@ async def test_holder_holds_since_the_hand_over_and_not_since_it_has_queued(
 
 async def test_erased_history_is_a_gap(client: Client) -> None:
     await hold_briefly(client, "forgotten")
-    await client.admin.erase_history()
+    await Admin(client).erase_history()
 
     assert stories(await updated(HistoryFollower(), client)) == ["GAP gap"]
 

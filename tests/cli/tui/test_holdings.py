@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from coord.admin import HoldingKind
 from coord.cli.tui.holdings import Holding, QueuedZnode, holdings_of
-from coord_client import HoldingKind
 from coord_protocol.extensions import LeaseInfo
 from tests.cli.tui.scene import curator, kazoo, lease_info
 

@@ -5,12 +5,13 @@ from contextlib import suppress
 
 import pytest
 
+from coord.admin import Admin, HoldingKind
+from coord.admin.recognition import Container, Recipe
 from coord.cli.tui import inspection
 from coord.cli.tui.inspection import read_entries, read_names, read_summary, read_timeline, read_versions
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Timeline, Versions
-from coord_client import ACL, Client, Create, DeletionReason, HoldingKind, connect
+from coord_client import ACL, Client, Create, DeletionReason, connect
 from coord_client.recipes import Log, Queue
-from coord_client.recipes._recognition import Container, Recipe
 from coord_protocol.records import Permission
 from examples.replicated_bank import Account
 
@@ -62,7 +63,7 @@ async def test_timeline_is_limited_and_shows_its_gap(client: Client, monkeypatch
 
 async def test_timeline_has_a_holder_from_before_the_history(client: Client) -> None:
     async with client.lock("/lock", name="a"):
-        await client.admin.erase_history()
+        await Admin(client).erase_history()
         timeline = await read_timeline(client, Timeline("/lock"), HoldingKind.LOCK)
 
     assert [each.name for each in timeline.tenures] == ["a"]
@@ -109,7 +110,7 @@ async def test_wide_directory_is_read_in_part(client: Client, monkeypatch: pytes
 
 async def test_versions_have_authors_diffs_and_a_gap(client: Client) -> None:
     await client.create("/config", b"host: db1\npool: 10")
-    await client.admin.erase_history()
+    await Admin(client).erase_history()
     first = await read_versions(client, Versions("/config"))
     await client.set("/config", b"host: db1\npool: 20")
 

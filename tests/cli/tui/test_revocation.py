@@ -9,6 +9,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl_credential
 
 import coord
+from coord.admin import Admin
 from coord.cli.tui.revocation import end
 from coord.cli.tui.screen import Screen
 from coord.cli.tui.view import ScreenSize, view
@@ -32,7 +33,7 @@ async def granted(client: Client) -> tuple[LeaseInfo, str]:
     async with client.lease(600.0, name="maintenance") as lease:
         lease.detach()
     (info,) = await client.leases.list("lease")
-    return info, (await client.admin.status()).cluster_id or ""
+    return info, (await Admin(client).status()).cluster_id or ""
 
 
 async def test_lease_is_revoked_once(coord_address: str) -> None:

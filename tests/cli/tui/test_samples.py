@@ -5,7 +5,7 @@ from typing import Any
 
 from coord.cli.tui.model import ClusterEvent, ClusterView, Sample, ServerAnswer, Topic
 from coord.cli.tui.samples import NEVER_SEEN, Samples
-from coord_protocol.status import EventKind
+from coord.core.status import EventKind
 from tests.cli.tui.scene import ADDRESSES, LEASES, NOON_MS, event, model, samples, status
 
 

@@ -2,9 +2,10 @@
 
 import pytest
 
+from coord.admin import Actor, HoldingKind, PastChange, PastZnode, Tenure
+from coord.admin.history.results import EPOCH
 from coord.cli.znodes.digest import Digest
-from coord_client import Actor, DeletionReason, EventType, HoldingKind, PastChange, PastZnode, Stat, Tenure
-from coord_client._history.results import EPOCH
+from coord_client import DeletionReason, EventType, Stat
 
 ADA = Actor(1, "session", "ada", "")
 

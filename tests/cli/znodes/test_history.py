@@ -14,8 +14,8 @@ from coord_client import ACL, Create, Delete
 from coord_client.sync import Client, connect
 from coord_client.sync.recipes import Counter, Log, Queue
 from coord_protocol.records import OPEN_ACL_UNSAFE
+from tests.admin.history.dropping import LENGTH, PATHS, shrink_backlog
 from tests.cli.commands import Shell
-from tests.client.history.dropping import LENGTH, PATHS, shrink_backlog
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
 

@@ -3,6 +3,7 @@
 import anyio
 import pytest
 
+from coord.admin import Admin
 from coord.core.state.leases import grace_ms
 from coord_client import Client, LeaseKey, Set
 from coord_protocol.errors import (
@@ -106,7 +107,7 @@ async def test_lease_requests_are_not_sent_to_zookeeper() -> None:
         with pytest.raises(ExtensionUnavailable, match="CREATE_WITH_LEASE"):
             await client.create("/a", lease=LeaseKey(7, bytes(16)))
         with pytest.raises(ExtensionUnavailable, match="END_LEASE"):
-            await client.admin.revoke_lease(7)
+            await Admin(client).revoke_lease(7)
 
         assert server.count(OpCode.LEASE_GRANT) == 0
 

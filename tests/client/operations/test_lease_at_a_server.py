@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 import anyio
 import pytest
 
+from coord.admin import Admin
 from coord_client import Client, Lease, LeaseKey, Set
 from coord_protocol.errors import LeaseLost, NodeExists, NoLease, SessionExpired
 from tests.client.relay import relaying
@@ -71,7 +72,7 @@ async def test_lease_survives_its_session(world: ClientWorld) -> None:
             await lease.create("/owner")
             await client.create("/session", ephemeral=True)
             with client.states() as states:
-                await operator.admin.revoke_lease(session_id)
+                await Admin(operator).revoke_lease(session_id)
                 seen = [(await anext(states)).value for _ in range(4)]
             assert seen == ["connected", "suspended", "lost", "connected"]
             await anyio.sleep(2.5)  # longer than the lease lasts without keep-alives
@@ -103,19 +104,19 @@ async def test_operator_revokes_lease_and_its_body_is_cancelled(world: ClientWor
     async with world.connect() as client, world.connect() as operator:
 
         async def lose(lease: Lease) -> None:
-            await operator.admin.revoke_lease(lease.id)
+            await Admin(operator).revoke_lease(lease.id)
 
         started_at = time.monotonic()
         assert await hold_until_lost(client, 6.0, lose) < started_at + 6.0, "with the next keep-alive"
         with pytest.raises(NoLease):
-            await operator.admin.revoke_lease(4711)
+            await Admin(operator).revoke_lease(4711)
 
 
 @in_every_way(extensions=True)
 async def test_client_notices_that_operator_ended_its_session(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as operator:
         _, change = await client.exists_and_watch("/a")
-        await operator.admin.revoke_lease(client.session_id)
+        await Admin(operator).revoke_lease(client.session_id)
 
         with anyio.fail_after(10), pytest.raises(SessionExpired):
             await change.wait()

@@ -8,7 +8,9 @@ from pathlib import Path
 import anyio
 import pytest
 
+from coord.admin import Admin
 from coord.core.state.leases import grace_ms
+from coord.core.status import OperatorSocketAddress, encode_json
 from coord_client import Client, Lease
 from coord_protocol.errors import (
     Code,
@@ -21,7 +23,6 @@ from coord_protocol.errors import (
 )
 from coord_protocol.extensions import StatusResponse
 from coord_protocol.requests import OpCode
-from coord_protocol.status import OperatorSocketAddress, encode_json
 from tests import statuses
 from tests.client.backends import backend_of, block, on_both_backends
 from tests.client.inline_server import TICK, Action, InlineServer, Reply
@@ -263,15 +264,15 @@ async def test_operator_ends_leases_and_sessions_of_other_clients() -> None:
         session_id = client.session_id
 
         async def lose(lease: Lease) -> None:
-            await operator.admin.revoke_lease(lease.id)
+            await Admin(operator).revoke_lease(lease.id)
 
         await hold_until_lost(client, lose)
-        await operator.admin.revoke_lease(session_id)
+        await Admin(operator).revoke_lease(session_id)
         await anyio.sleep(1.0)
 
         assert client.session_id != session_id
         with pytest.raises(NoLease):
-            await operator.admin.revoke_lease(session_id)
+            await Admin(operator).revoke_lease(session_id)
 
 
 @on_both_backends
@@ -279,7 +280,7 @@ async def test_client_without_operator_rights_is_refused() -> None:
     server = InlineServer()
     async with client_of(server) as stranger, client_of(server) as client:
         with pytest.raises(NotOperator):
-            await stranger.admin.revoke_lease(client.session_id)
+            await Admin(stranger).revoke_lease(client.session_id)
 
 
 async def test_socket_of_another_server_grants_no_operator_rights(tmp_path: Path) -> None:
@@ -291,4 +292,4 @@ async def test_socket_of_another_server_grants_no_operator_rights(tmp_path: Path
     server.on_request = lambda opcode, _: Reply(Code.OK, status) if opcode == OpCode.STATUS else Action.SERVE
     async with await anyio.create_unix_listener(path), client_of(server) as client:
         with pytest.raises(NotOperator):
-            await client.admin.revoke_lease(client.session_id)
+            await Admin(client).revoke_lease(client.session_id)

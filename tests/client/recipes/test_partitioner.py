@@ -10,6 +10,7 @@ import anyio
 import pytest
 
 import coord
+from coord.admin import Admin
 from coord_client import Client, LocalProtocolError
 from coord_client.recipes import Partition, Partitioner
 from coord_protocol.errors import RequestTooLarge
@@ -348,7 +349,7 @@ async def test_history_takes_no_list_for_a_lock() -> None:
         async with Partitioner(client, PATH, [0]).running(work):
             await anyio.sleep(1)
 
-        tenures = (await client.history.holders(PATH, recursive=True)).items
+        tenures = (await Admin(client).history.holders(PATH, recursive=True)).items
 
         assert [(each.kind, each.path) for each in tenures] == [("partition", f"{PATH}/owners/0")]
         assert {each.name for each in tenures} == {"worker"}

@@ -11,6 +11,7 @@ import pytest
 import trio.testing
 
 import coord
+from coord.admin import Admin
 from coord_client import Client, ConnectionLost, LocalProtocolError, OperationTimeout, Stream, WaitTimeout
 from coord_client._connecting import open_client
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
@@ -55,8 +56,8 @@ CALLS: dict[str, Callable[[Given, float], Awaitable[object]]] = {
     "ReplicatedValue.update": lambda it, timeout: it.total.update(add(1), timeout=timeout),
     "ReplicatedValue.set": lambda it, timeout: it.total.set(Total(7), timeout=timeout),
     "ReplicatedValue.sync": lambda it, timeout: it.total.sync(timeout=timeout),
-    "set_policy": lambda it, timeout: it.client.admin.set_policy("/new", "reads=linearizable", timeout=timeout),
-    "clear_policy": lambda it, timeout: it.client.admin.clear_policy("/old", timeout=timeout),
+    "set_policy": lambda it, timeout: Admin(it.client).set_policy("/new", "reads=linearizable", timeout=timeout),
+    "clear_policy": lambda it, timeout: Admin(it.client).clear_policy("/old", timeout=timeout),
 }
 WITHOUT_RESULT = (
     "Barrier.wait",
@@ -79,7 +80,7 @@ async def given() -> AsyncIterator[Given]:
         await totals.set("old", Total())
         await Queue(client, "/jobs").put(b"item")
         await client.create("/old")
-        await client.admin.set_policy("/old", "reads=linearizable")
+        await Admin(client).set_policy("/old", "reads=linearizable")
         yield Given(server, client, totals, total)
 
 

@@ -9,6 +9,7 @@ import anyio
 import pytest
 import trio.testing
 
+from coord.admin import Admin
 from coord_client import Client, Create, Delete, Set
 from coord_client._session import poison_requests
 from coord_client.recipes import Counter
@@ -53,7 +54,7 @@ async def revoke_twice(client: Client) -> None:
 async def end_lease(client: Client) -> None:
     async with client.lease(ttl=10) as lease:
         lease.detach()
-    await client.admin.revoke_lease(lease.id)
+    await Admin(client).revoke_lease(lease.id)
 
 
 WRITES: Final[dict[str, tuple[OpCode, Write]]] = {
@@ -74,7 +75,7 @@ WRITES: Final[dict[str, tuple[OpCode, Write]]] = {
     "grant": (OpCode.LEASE_GRANT, create_with_lease),
     "revoke": (OpCode.LEASE_REVOKE, revoke_twice),
     "end a lease": (OpCode.END_LEASE, end_lease),
-    "erase the history": (OpCode.ERASE_HISTORY, lambda client: client.admin.erase_history()),
+    "erase the history": (OpCode.ERASE_HISTORY, lambda client: Admin(client).erase_history()),
 }
 
 

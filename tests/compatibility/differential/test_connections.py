@@ -10,8 +10,8 @@ from typing import Final
 
 import pytest
 
+from coord.admin.four_letter_words import ask
 from coord.testing.local.ports import LOOPBACK, free_ports
-from coord_client._admin.four_letter_words import ask
 from tests.compatibility.differential import servers
 from tests.compatibility.differential.connection_cases import (
     DIFFERENT,

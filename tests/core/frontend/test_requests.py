@@ -7,6 +7,7 @@ from coord.core.frontend.inputs import Received
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import Persisted
 from coord.core.state.acl import OPEN
+from coord.core.status import RequestCounts, Role, ServerStatus, decode_status
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
     EXTENSIONS_VERSION,
@@ -46,7 +47,6 @@ from coord_protocol.requests import (
     SyncRequest,
     SyncResponse,
 )
-from coord_protocol.status import RequestCounts, Role, ServerStatus, decode_status
 from tests.core.world import Client, World
 
 SIZES = pytest.mark.parametrize("size", [1, 3])

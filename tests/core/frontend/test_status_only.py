@@ -3,11 +3,11 @@
 import pytest
 
 from coord.core.state.acl import OPEN
+from coord.core.status import ServerStatus, decode_status
 from coord_protocol.errors import Code
 from coord_protocol.extensions import STATUS_ONLY_VERSION, StatusRequest, StatusResponse
 from coord_protocol.policies import POLICY_PATH, policy_path
 from coord_protocol.requests import CreateRequest, GetDataRequest, OpCode
-from coord_protocol.status import ServerStatus, decode_status
 from tests.core.outages import alone, write
 from tests.core.world import Client, World
 

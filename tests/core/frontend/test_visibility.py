@@ -3,6 +3,7 @@
 from typing import Final
 
 from coord.core.state.acl import OPEN, digest_of
+from coord.core.status import ServerStatus, decode_status
 from coord_protocol.errors import Code
 from coord_protocol.extensions import LeaseInfo, LeaseInfoRequest, NameSessionRequest, StatusRequest, StatusResponse
 from coord_protocol.policies import POLICY_PATH
@@ -16,7 +17,6 @@ from coord_protocol.requests import (
     OpCode,
     SetACLRequest,
 )
-from coord_protocol.status import ServerStatus, decode_status
 from tests.core.every_request import bodies_of
 from tests.core.users import connected, create
 from tests.core.world import Client, World

@@ -15,6 +15,7 @@ from coord.core.replica.messages import FetchHistory, HistoryPart
 from coord.core.replica.replica import Replica
 from coord.core.state.history import change_history, last_acls
 from coord.core.state.history.files import compress, decompress, encode_head
+from coord.core.status import HistoryCopy
 from coord.server.storage.history_files import HistoryFiles
 from coord_protocol.errors import Code
 from coord_protocol.extensions import (
@@ -29,7 +30,6 @@ from coord_protocol.multi import encode_multi_request
 from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode
-from coord_protocol.status import HistoryCopy
 from tests.core.history.reading import (
     FIRST,
     SMALL_MEMORY,

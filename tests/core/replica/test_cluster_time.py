@@ -1,4 +1,4 @@
-"""A member's estimate of the cluster's time. `tests/client/history/test_clocks.py` tests whole clusters."""
+"""A member's estimate of the cluster's time. `tests/admin/history/test_clocks.py` tests whole clusters."""
 
 import pytest
 

@@ -5,7 +5,7 @@ import pytest
 from coord.core.raft.types import MemberId
 from coord.core.replica.inputs import PeerLost, PeerUp, TransferLeadership
 from coord.core.replica.replica import Replica
-from coord_protocol.status import EventKind
+from coord.core.status import EventKind
 from tests.core.world import World
 
 

@@ -12,11 +12,11 @@ from coord.core.state import commands
 from coord.core.state.feature_levels import LATEST_FEATURE_LEVEL, NewerFeatureLevel
 from coord.core.state.restore import restore_cluster
 from coord.core.state.snapshots import freeze
+from coord.core.status import FeatureLevelStatus
 from coord_protocol.errors import Code
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from coord_protocol.requests import CreateMode, CreateRequest, OpCode, ReconfigRequest
-from coord_protocol.status import FeatureLevelStatus
 from tests.core.membership import address_of, failure, has_settled, operator, parts
 from tests.core.world import Client, World
 

@@ -6,10 +6,10 @@ from coord.core.raft import MemberId
 from coord.core.replica.status import MAX_SUBTREES
 from coord.core.state import commands
 from coord.core.state.acl import OPEN
+from coord.core.status import SubtreeStatus
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH
 from coord_protocol.requests import CreateRequest, OpCode
-from coord_protocol.status import SubtreeStatus
 from tests.core.backends.chain.world import chain_world, order
 from tests.core.crdt_subtrees import crdt_world, cut_off, joined, reconnected, write
 from tests.core.world import World

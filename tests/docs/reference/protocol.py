@@ -7,10 +7,10 @@ from enum import Enum
 from types import ModuleType, NoneType, UnionType
 from typing import Any, Final, get_args, get_origin
 
+from coord.core import status as statuses
 from coord.core.frontend.operations import OPERATIONS, Kind
 from coord_protocol import extensions, jute, multi, numbering, queues, requests
 from coord_protocol import records as values
-from coord_protocol import status as statuses
 from coord_protocol.errors import Code, error_for
 from coord_protocol.requests import OpCode
 from tests.docs.reference.markdown import docstrings, link, paragraphs, prose, table

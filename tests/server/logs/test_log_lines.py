@@ -12,6 +12,7 @@ from queue import SimpleQueue
 
 import pytest
 
+from coord.admin.four_letter_words import ask
 from coord.cli.servers.serve import reporting_errors
 from coord.server.logs.log_lines import (
     BULK,
@@ -27,7 +28,6 @@ from coord.server.logs.log_lines import (
     OneLine,
 )
 from coord.testing.local.ports import free_ports
-from coord_client._admin.four_letter_words import ask
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.servers import serving
 

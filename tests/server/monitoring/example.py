@@ -6,6 +6,7 @@ from typing import Any
 from coord.core.frontend.visibility import Viewer
 from coord.core.state.tree import Tree
 from coord.core.state.watches import WatchCount
+from coord.core.status import MemberStatus, Part, Role
 from coord.server.configuration.settings import Settings
 from coord.server.monitor import _configuration
 from coord.server.monitoring.statistics import (
@@ -20,7 +21,6 @@ from coord.server.monitoring.statistics import (
     Statistics,
     Totals,
 )
-from coord_protocol.status import MemberStatus, Part, Role
 from tests import statuses
 
 SOME_TIME_MS = 1_795_385_474_000

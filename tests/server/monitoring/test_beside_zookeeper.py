@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 from kazoo.client import KazooClient
 
+from coord.admin.four_letter_words import ask
 from coord.testing.local.ports import free_ports
-from coord_client._admin.four_letter_words import ask
 from tests.servers import serving, zookeeper_command
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("zookeeper")]

@@ -9,7 +9,9 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.admin import Admin
 from coord.core.raft.types import MemberId
+from coord.core.status import CertificateStatus
 from coord.server.configuration.settings import Settings
 from coord.server.monitor import why_not_ready
 from coord.server.monitoring.metrics import METRICS, exposition
@@ -20,7 +22,6 @@ from coord_client import connect
 from coord_protocol.address import Address
 from coord_protocol.extensions import ChangeMembersRequest, JoiningMember
 from coord_protocol.requests import DeleteRequest, OpCode
-from coord_protocol.status import CertificateStatus
 from tests.core.crdt_subtrees import joined
 from tests.core.membership import operator
 from tests.core.world import World
@@ -73,7 +74,7 @@ async def lose_quorum() -> Seen:
             async with connect(addresses[leader]) as client:
                 await client.add_auth("digest", "super:test")
                 await client.create("/mine", ephemeral=True)
-                await client.admin.snapshot()
+                await Admin(client).snapshot()
                 seen.healthy = await scrape_until(port, "ephemerals_count 1")
                 ready = (await get(port, "/health/ready"))[0]
             stops[3 - leader].set()

@@ -7,12 +7,12 @@ from time import sleep
 
 import pytest
 
+from coord.admin.four_letter_words import ask as ask_server
+from coord.core.status import ChainStatus
 from coord.platform.descriptors import max_file_descriptors, open_file_descriptors
 from coord.server.monitoring.four_letter_words import FourLetterWords
 from coord.server.monitoring.statistics import MAX_LISTED, ZOOKEEPER_VERSION, AnswerCache, Mode, Statistics
 from coord.version import __version__
-from coord_client._admin.four_letter_words import ask as ask_server
-from coord_protocol.status import ChainStatus
 from tests.server.monitoring.example import (
     CLIENTS,
     FOLLOWER,

@@ -11,12 +11,14 @@ from pathlib import Path
 import pytest
 
 import coord
+from coord.admin import Admin
 from coord.platform.sockets import can_identify_peers
 from coord.server.network.operator_socket import may_operate, open_operator_socket
 from coord_client import connect, sync
 from coord_client._connecting import open_client
 from coord_client._session.host_provider import HostProvider, parse_hosts
 from coord_protocol.errors import NotOperator
+from tests.operating import operate
 
 UNPRIVILEGED_USER = 65534
 
@@ -52,7 +54,7 @@ def without_credentials(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 def test_process_of_another_user_is_refused(caplog: pytest.LogCaptureFixture) -> None:
     """Linux refuses the connection. If the process was given access to the socket, the server refuses it."""
     with coord.embedded() as server, sync.connect(server.address) as client:
-        socket = client.admin.status().operator_socket
+        socket = operate(client, Admin.status).operator_socket
         assert socket is not None
         os.chmod(socket.path, 0o666)
         descriptor = int(Path(socket.path).name)
@@ -68,7 +70,7 @@ def test_process_of_another_user_is_refused(caplog: pytest.LogCaptureFixture) ->
 @pytest.mark.usefixtures("without_credentials")
 def test_directory_keeps_another_user_out_if_peers_are_unknown() -> None:
     with coord.embedded() as server, sync.connect(server.address) as client:
-        socket = client.admin.status().operator_socket
+        socket = operate(client, Admin.status).operator_socket
         assert socket is not None
         os.chmod(socket.path, 0o666)
         done = subprocess.run([sys.executable, "-c", CONNECT, socket.path], capture_output=True, text=True, check=True)
@@ -79,12 +81,12 @@ def test_directory_keeps_another_user_out_if_peers_are_unknown() -> None:
 @pytest.mark.usefixtures("without_credentials")
 def test_private_directory_lasts_as_long_as_the_server() -> None:
     with coord.embedded() as server, sync.connect(server.address) as client:
-        socket = client.admin.status().operator_socket
+        socket = operate(client, Admin.status).operator_socket
         assert socket is not None
         directory = Path(socket.path).parent
 
         assert directory.stat().st_mode & 0o777 == 0o700
-        assert client.admin.snapshot().zxid
+        assert operate(client, Admin.snapshot).zxid
     assert not directory.exists()
 
 
@@ -98,7 +100,7 @@ def test_operator_socket_leaves_no_file(tmp_path: Path, monkeypatch: pytest.Monk
     """So no file is left when the server is killed, either."""
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     with coord.embedded() as server, sync.connect(server.address) as client:
-        client.admin.snapshot()
+        operate(client, Admin.snapshot)
         assert list(tmp_path.iterdir()) == []
 
 
@@ -111,11 +113,11 @@ async def test_operator_client_finds_the_local_server(tmp_path: Path, monkeypatc
         async with coord.embedded() as elsewhere:
             with pytest.raises(NotOperator):
                 async with connect(elsewhere.address) as client:
-                    await client.admin.snapshot()
+                    await Admin(client).snapshot()
             addresses = parse_hosts(f"{elsewhere.address},{here.address}")[0]
             in_order = HostProvider(addresses, shuffle=lambda addresses: None, jitter=lambda: 1.0)
             async with open_client(elsewhere.address, host_provider=in_order) as client:
-                assert (await client.admin.snapshot()).zxid
+                assert (await Admin(client).snapshot()).zxid
 
 
 def test_server_leaves_a_new_directory_with_the_name_of_its_deleted_directory() -> None:

@@ -6,10 +6,10 @@ from typing import Final
 
 import trio
 
+from coord.admin import Admin, Gap, Moment
+from coord.admin.history.results import MILLISECOND, time_of
 from coord.core.state.znode import Znode
 from coord.testing.sim.violation import Violation
-from coord_client import Gap, Moment
-from coord_client._history.results import MILLISECOND, time_of
 from coord_protocol.errors import HistoryCompacted, LocalProtocolError, NoAuth
 from coord_protocol.records import OPEN_ACL_UNSAFE, EventType
 from tests.sim.checks.committed import Change, Committed, Stamp
@@ -80,7 +80,7 @@ class PastReader:
 
     async def _list_recent(self, root: str, period: timedelta, known_ms: int) -> None:
         """List the changes of the last `period`. The cluster's time was at least `known_ms` before the query."""
-        history = await self._program.client.history.changes(root, since=period, recursive=True)
+        history = await Admin(self._program.client).history.changes(root, since=period, recursive=True)
         committed, closed = self._world.committed, self._closed_paths(root)
         found, stamps = {one.zxid for one in history.items}, committed.stamps()
         for change in self._changes_below(root):
@@ -105,7 +105,7 @@ class PastReader:
     async def _read(self, root: str, moment: Moment, zxid: int) -> object:
         """Read at `moment`, and expect the state at `zxid`. Return the error for a gap, or None."""
         try:
-            found = await self._program.client.history.read(root, at=moment, recursive=True)
+            found = await Admin(self._program.client).history.read(root, at=moment, recursive=True)
         except HistoryCompacted as error:
             return error
         expected: dict[str, Znode] = {}
@@ -126,7 +126,7 @@ class PastReader:
 
     async def _list(self, root: str, moment: Moment, zxid: int) -> Gap | None:
         """List the changes since `moment`, and expect the changes after `zxid`."""
-        history = await self._program.client.history.changes(root, since=moment, recursive=True)
+        history = await Admin(self._program.client).history.changes(root, since=moment, recursive=True)
         if history.gap is not None:
             zxid = history.gap.zxid
         closed = self._closed_paths(root)

@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 import trio
 
+from coord.admin.four_letter_words import DEFAULT_TIMEOUT
 from coord.testing.local.cluster import running
 from coord_client import connect
-from coord_client._admin.four_letter_words import DEFAULT_TIMEOUT
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 

@@ -13,13 +13,13 @@ import pytest
 from kazoo.client import KazooClient
 
 import coord
+from coord.admin.four_letter_words import ask
 from coord.server.configuration.settings import ConfigError
 from coord.server.network.listeners import CannotListen
 from coord.server.storage.errors import DirectoryInUse
 from coord.server.storage.memory import MemoryFiles
 from coord.testing.local.embedded import Embedding
 from coord_client import connect
-from coord_client._admin.four_letter_words import ask
 from coord_protocol.address import Address
 from coord_protocol.frames import frame
 from coord_protocol.requests import ConnectRequest

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from coord.cli.servers.doctor.findings import Finding, Verdict, bad, ok, warn
+from coord.core.status import CertificateStatus, ServerStatus
 from coord.server.configuration.settings import ConfigError, PeerTls, TlsSettings
 from coord.server.security.certificates import context_of, shake_hands, trusting
 from coord.server.security.validity import (
@@ -16,7 +17,6 @@ from coord.server.security.validity import (
     read_validity,
     remedy_for,
 )
-from coord_protocol.status import CertificateStatus, ServerStatus
 
 
 def check_certificates(settings: TlsSettings | PeerTls, table: str) -> Iterator[Finding]:

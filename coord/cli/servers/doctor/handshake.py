@@ -4,10 +4,10 @@ import socket
 import ssl
 from typing import Final
 
+from coord.admin.four_letter_words import open_socket
 from coord.cli.servers.doctor.findings import Finding, bad
 from coord.server.monitoring.statistics import NOT_SERVING
 from coord.server.peers.handshake import REFUSAL_MAGIC
-from coord_client._admin.four_letter_words import open_socket
 from coord_client.renewal import TlsContext
 from coord_protocol.address import Address
 

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from coord.cli.servers.doctor.findings import Finding, ok, warn
-from coord_protocol.status import ServerStatus, SettingWarning
+from coord.core.status import ServerStatus, SettingWarning
 
 
 def check_security(statuses: Sequence[ServerStatus]) -> Iterator[Finding]:

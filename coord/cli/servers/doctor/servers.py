@@ -9,6 +9,7 @@ from typing import Final
 
 import trio
 
+from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.diagnosis import describe_preferred, diagnose, lag_of, leader_status, max_silence_ms
 from coord.cli.common.exit_codes import AUTH_PLACES
@@ -29,12 +30,12 @@ from coord.cli.servers.doctor.handshake import diagnose_connection
 from coord.cli.servers.doctor.machine import evaluate_median_sync
 from coord.cli.servers.doctor.security import check_security
 from coord.cli.servers.doctor.timing import check_timing, links_of, syncs_of
+from coord.core.status import PINGS_KEPT, HistoryCopy, Part, Role, SecuritySetting, ServerStatus
 from coord.version import __version__
 from coord_client import Client
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, NoAuth
-from coord_protocol.status import PINGS_KEPT, HistoryCopy, Part, Role, SecuritySetting, ServerStatus
 
 SHORTEST_HISTORY_HOURS: Final = 24  # an operator must be able to look at last night
 PROBE_TIMEOUT: Final = 2.0  # seconds; timeout of each step in probing one server
@@ -143,7 +144,7 @@ async def _measure(cluster: ClusterOptions, probe: Probe) -> None:
             probe.round_trip = await _round_trip(client)
             if probe.status is not None:  # the new session has made even an idle server sync its log
                 with trio.fail_after(PROBE_TIMEOUT):
-                    if (status := await client.admin.status()).member == probe.status.member:
+                    if (status := await Admin(client).status()).member == probe.status.member:
                         probe.status = replace(probe.status, disk=status.disk)
     except (CoordError, trio.TooSlowError):
         probe.failure = bad(
@@ -159,12 +160,12 @@ async def _measure_clock_and_links(server: ClusterOptions, probe: Probe) -> None
     async with server.connect(status_only=True, connect_timeout=PROBE_TIMEOUT) as client:
         with trio.move_on_after(PROBE_TIMEOUT):
             before = time.time()
-            wall_ms = (await client.admin.status()).wall_ms
+            wall_ms = (await Admin(client).status()).wall_ms
             probe.skew = wall_ms / 1000 - (before + time.time()) / 2
             while any(known.is_linked and len(known.pings_ms) < PINGS_KEPT for known in probe.status.members.values()):
                 await trio.sleep(PING_PAUSE)
                 # Only the members are updated, so that the indexes of all servers are of about the same time.
-                probe.status = replace(probe.status, members=(await client.admin.status()).members)
+                probe.status = replace(probe.status, members=(await Admin(client).status()).members)
 
 
 async def _round_trip(client: Client) -> float:

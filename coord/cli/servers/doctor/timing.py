@@ -24,9 +24,9 @@ from typing import Final, NamedTuple
 
 from coord.cli.servers.doctor.findings import Finding, Verdict, ok, unknown, warn
 from coord.core.config import TimingSettings
+from coord.core.status import DurationStatistics, Part, ServerStatus, TimingStatus
 from coord.server.configuration.plausibility import BUSY_STALL
 from coord.server.peers.links import HANDSHAKE_SECONDS
-from coord_protocol.status import DurationStatistics, Part, ServerStatus, TimingStatus
 
 LONGEST_ROUND_TRIP: Final = HANDSHAKE_SECONDS / 5
 """Seconds from which a round trip leaves too little time to connect two members."""

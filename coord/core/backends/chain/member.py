@@ -20,7 +20,7 @@ from coord.core.state import commands
 from coord.core.state.chain import MAX_DURATION_MS, LeaseRequest
 from coord.core.state.machine import Outcome
 from coord.core.state.outcomes import READ_LEASE_REFUSED
-from coord_protocol.status import ChainStatus, ServerStatus
+from coord.core.status import ChainStatus, ServerStatus
 
 LEASE_DURATION: Final = 2
 """Election timeouts for which a member uses its lease. Chain writes wait about this long for a member that has died."""

@@ -34,8 +34,8 @@ from coord.core.replica.subsystem import Subsystem
 from coord.core.state import commands
 from coord.core.state.commands import CommandKind
 from coord.core.state.merging import HandOver
+from coord.core.status import ServerStatus
 from coord_protocol.paths import is_valid_path
-from coord_protocol.status import ServerStatus
 
 INTERVAL: Final = 0.2
 """Seconds between two messages to the same member. The parts of a long delta follow each other without a pause."""

@@ -1,4 +1,4 @@
-"""Clients' requests for proofs that the log was only appended to (`coord_protocol.proofs`).
+"""Clients' requests for proofs that the log was only appended to (`coord.core.proofs`).
 
 The disk's thread computes the proofs, because it has the hashes of the log. It gets one proof at a time, so a write to
 the log never waits for more than one proof, which takes about 0.1 ms.

@@ -32,7 +32,7 @@ from coord.core.replica.events import HigherPriorityFound
 from coord.core.replica.integrity.disk_space import DiskSpace
 from coord.core.replica.messages import PriorityReport
 from coord.core.replica.subsystem import Subsystem
-from coord_protocol.status import ServerStatus
+from coord.core.status import ServerStatus
 
 RETURN_WAIT: Final = 10
 """Time for which a voter must be able to lead before it gets the leadership: 5 s with the default settings."""

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final, NamedTuple
 
-from coord_client._history.results import PastChange, Tenure
-from coord_client.recipes._recognition import (
+from coord.admin.history.results import PastChange, Tenure
+from coord.admin.recognition import (
     CURATOR_QUEUE,
     Container,
     HoldingKind,

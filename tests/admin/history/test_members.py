@@ -8,6 +8,7 @@ import pytest
 import trio
 
 import coord
+from coord.admin import Admin
 from coord.core.raft.types import MemberId
 from coord.core.replica.archive import Archive
 from coord.core.replica.backfill import MAX_COPY_WAIT
@@ -42,7 +43,7 @@ async def test_watch_waits_for_the_copy() -> None:
 
 async def test_query_waits_for_the_copy() -> None:
     async with member_without_history() as (_, client, zxids):
-        history = await client.history.changes("/document", since=0, max_data_bytes=0)
+        history = await Admin(client).history.changes("/document", since=0, max_data_bytes=0)
 
         assert ([each.zxid for each in history.items], history.gap) == (zxids, None)
 

@@ -1,4 +1,4 @@
-"""Recognize recipes by their znodes. `Client.history`, `coord history` and `coord top` all use these rules.
+"""Recognize recipes by their znodes. `Admin.history`, `coord history` and `coord top` all use these rules.
 
 A server knows which znodes belong to which session or lease, but it does not know recipes. Recipes are conventions of
 the clients. In this table, N is a sequence number, and HEX stands for 32 hexadecimal digits:
@@ -25,18 +25,12 @@ from contextlib import suppress
 from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple
 
+from coord_client.recipes._common.marks import CLOCK_DATA, ELECTION_MARK, JOB_MARK, PARTITION_MARK, PERMIT_NAME
 from coord_client.recipes._common.queueing import QUEUE_SUFFIX
 from coord_client.recipes.party import PARTY_PATTERN
 from coord_protocol.paths import GAPLESS, SEQUENCE_DIGITS, sequence_of
 from coord_protocol.queues import CLAIM_PREFIX, DEAD, DELAY, ERROR, ITEMS
 from coord_protocol.records import EventType
-
-# The first hex digits of a contender's unique name. The name stays valid in all layouts, and keeps 90 random bits.
-ELECTION_MARK: Final = "e1ec7104"
-PARTITION_MARK: Final = "9a471710"
-JOB_MARK: Final = "0ce9e410"
-
-CLOCK_DATA: Final = b"once_per"
 
 # The children of Curator's semaphore that have its permits and its queue.
 CURATOR_PERMITS: Final = "leases"
@@ -49,7 +43,7 @@ _NUMBER: Final = rf"-?[0-9]{{{SEQUENCE_DIGITS}}}$"
 _WORD: Final = r"(?<![a-z])"  # start of a word: "block-" is no "lock-"
 _ITEM: Final = rf"[0-9]{{3}}-[0-9]{{{SEQUENCE_DIGITS}}}"
 
-is_permit = re.compile(r"[0-9a-f]{32}").fullmatch
+is_permit = PERMIT_NAME.fullmatch
 is_permit_count = re.compile(rb"[0-9]{1,9}").fullmatch
 _is_shared = re.compile(rf"(?:__rlock__|__READ__|{_WORD}read-){_NUMBER}").search
 _is_exclusive = re.compile(rf"(?:__lock__|__WRIT__|{_WORD}(?:lock[-_]?|write-|x-[0-9]+-)){_NUMBER}").search

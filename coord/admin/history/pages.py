@@ -9,12 +9,12 @@ from typing import Final, NamedTuple
 
 import anyio
 
-from coord_client._history.results import EPOCH, MILLISECOND, Gap, Moment, PastChange, PastZnode, time_of
+from coord.admin.history.results import EPOCH, MILLISECOND, Gap, Moment, PastChange, PastZnode, time_of
+from coord.admin.server_status import read_status
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.changes import EMPTY_PAGE_PAUSE
 from coord_client._session.chroot import Chroot
 from coord_client._session.request import ANSWER_OFFSET, Request
-from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import ExtensionUnavailable, LocalProtocolError

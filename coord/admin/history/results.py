@@ -3,7 +3,7 @@
 from datetime import UTC, datetime, timedelta
 from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
-from coord_client.recipes._recognition import HoldingKind
+from coord.admin.recognition import HoldingKind
 from coord_protocol.extensions import Actor, DeletionReason
 from coord_protocol.records import ACL, EventType, Stat
 

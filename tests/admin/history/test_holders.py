@@ -9,7 +9,8 @@ import pytest
 from anyio.abc import TaskGroup
 from kazoo.client import KazooClient
 
-from coord_client import Client, DeletionReason, HoldingKind, Tenure, connect
+from coord.admin import Admin, HoldingKind, Tenure
+from coord_client import Client, DeletionReason, connect
 from coord_client.recipes import Held, Item, Party, Queue, ReadWriteLock, Semaphore
 from coord_client.recipes.holding import Lockable
 from coord_protocol.paths import OVERFLOW_SEQUENCE
@@ -41,7 +42,7 @@ class Scene(NamedTuple):
             await anyio.sleep(1)
 
     async def holders(self, path: str = PATH, **options: Any) -> list[Tenure]:
-        return (await self.observer.history.holders(path, **options)).items
+        return (await Admin(self.observer).history.holders(path, **options)).items
 
 
 @asynccontextmanager
@@ -95,11 +96,11 @@ async def test_tenure_keeps_its_beginning_before_the_period_and_loses_it_before_
         assert await at.holders(until=during_a) == [first]
         assert await at.holders(since=during_b, until=second.since) == [second]
 
-        await at.observer.admin.erase_history()
-        history = await at.observer.history.holders(PATH)
+        await Admin(at.observer).erase_history()
+        history = await Admin(at.observer).history.holders(PATH)
         assert history.items == [third._replace(since=None)]
         assert history.gap is not None
-        assert (await at.observer.history.holders(PATH, since=at.server.zxid)).gap is None
+        assert (await Admin(at.observer).history.holders(PATH, since=at.server.zxid)).gap is None
 
 
 @on_both_backends
@@ -137,7 +138,7 @@ async def test_waiter_that_ends_with_the_holder_has_not_held() -> None:
         client = at.clients["a"]
         for name in b"holder", b"waiter":
             await client.create(f"{PATH}/lock-", name, ephemeral=True, sequence=True, make_parents=True)
-        await at.observer.admin.revoke_lease(client.session_id)
+        await Admin(at.observer).revoke_lease(client.session_id)
 
         [tenure] = await at.holders()
 
@@ -239,7 +240,7 @@ async def test_hidden_contender_is_reported() -> None:
         await client.create(PATH)
         await client.create(f"{PATH}/lock-", ephemeral=True, sequence=True, acl=UNREADABLE)
 
-        history = await client.history.holders(PATH, since=client.position())
+        history = await Admin(client).history.holders(PATH, since=client.position())
 
         assert (history.items, history.is_filtered) == ([], True)
 
@@ -261,7 +262,7 @@ async def test_holders_of_kazoo_have_their_identifiers(coord_address: str) -> No
 
     await anyio.to_thread.run_sync(use_kazoo)
     async with connect(f"{coord_address}/kazoo") as client:
-        tenures = (await client.history.holders("/", recursive=True)).items
+        tenures = (await Admin(client).history.holders("/", recursive=True)).items
 
     assert [(each.path, each.kind, each.name, each.reason) for each in tenures] == [
         ("/lock", "lock", "first", RELEASED),
@@ -286,12 +287,12 @@ async def test_holders_of_curator_follow_each_other(world: ClientWorld) -> None:
                 async with anyio.create_task_group() as tasks:
                     tasks.start_soon(second.acquire)
                     await standing(client, 2, PATH + queue)
-                    assert len((await client.history.holders(PATH, since=since)).items) == 1
+                    assert len((await Admin(client).history.holders(PATH, since=since)).items) == 1
                     await first.release()
                 await second.release()
                 await standing(client, 0, PATH + queue)
 
-            one, two = (await client.history.holders(PATH, since=since)).items
+            one, two = (await Admin(client).history.holders(PATH, since=since)).items
 
             assert [(each.path, each.kind, each.reason) for each in (one, two)] == [(PATH, kind, RELEASED)] * 2
             assert one.until is not None

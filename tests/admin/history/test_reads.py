@@ -7,6 +7,8 @@ from random import Random
 import anyio
 import pytest
 
+from coord.admin import Admin, PastZnode
+from coord.admin.history import scanning
 from coord_client import (
     ACL,
     OPEN_ACL_UNSAFE,
@@ -22,10 +24,8 @@ from coord_client import (
     NoAuth,
     NoNode,
     NotOperator,
-    PastZnode,
     Set,
 )
-from coord_client._history import scanning
 from coord_protocol.jute import Record
 from coord_protocol.paths import parent_of, split
 from coord_protocol.records import Permission
@@ -86,16 +86,16 @@ async def test_each_past_state_is_read_while_the_subtree_changes(seed: int, monk
         tasks.start_soon(keep_writing, writer)
 
         for zxid, state in states.items():
-            assert exact(await client.history.read("/app", at=zxid, recursive=True, with_acls=True)) == state
+            assert exact(await Admin(client).history.read("/app", at=zxid, recursive=True, with_acls=True)) == state
             if "/app/a" in state:
-                one = await client.history.read("/app/a", at=zxid, with_acls=True)
+                one = await Admin(client).history.read("/app/a", at=zxid, with_acls=True)
                 assert exact(one) == {"/app/a": state["/app/a"]}
                 names = sorted(split(path)[1] for path in state if parent_of(path) == "/app/a")
-                assert await client.history.children("/app/a", at=zxid) == names
+                assert await Admin(client).history.children("/app/a", at=zxid) == names
             else:
-                assert await client.history.read("/app/a", at=zxid) == {}
+                assert await Admin(client).history.read("/app/a", at=zxid) == {}
                 with pytest.raises(NoNode):
-                    await client.history.children("/app/a", at=zxid)
+                    await Admin(client).history.children("/app/a", at=zxid)
         tasks.cancel_scope.cancel()
 
 
@@ -115,7 +115,9 @@ async def test_writes_during_the_scan_are_undone_although_their_time_is_before_t
         server.on_request = move_a_job
 
         # The server's clock stands still, so all changes have the same time.
-        assert exact(await client.history.read("/app", at=timedelta(0), recursive=True, with_acls=True)) == before
+        assert (
+            exact(await Admin(client).history.read("/app", at=timedelta(0), recursive=True, with_acls=True)) == before
+        )
 
 
 async def test_null_data_and_the_root_are_read_without_the_znodes_of_the_servers() -> None:
@@ -123,12 +125,12 @@ async def test_null_data_and_the_root_are_read_without_the_znodes_of_the_servers
     async with client_of(server) as client:
         server.create("/null", None)
         server.create("/empty", b"")
-        await client.admin.set_policy("/empty", "reads=linearizable")
+        await Admin(client).set_policy("/empty", "reads=linearizable")
         zxid = server.zxid
-        await client.admin.clear_policy("/empty")
+        await Admin(client).clear_policy("/empty")
         await client.transaction(Set("/null", b"1"), Delete("/empty"))
 
-        found = await client.history.read("/", at=zxid, recursive=True)
+        found = await Admin(client).history.read("/", at=zxid, recursive=True)
 
     assert list(found) == ["/", "/empty", "/null"]
     assert (found["/null"].data, found["/empty"].data, found["/empty"].acl) == (None, b"", None)
@@ -144,7 +146,7 @@ async def test_changes_have_their_authors_and_are_selected_by_moments(world: Cli
         await client.delete("/config/limit")
         between = datetime.fromtimestamp((second.mtime + 1) / 1000, UTC)
 
-        history = await client.history.changes("/config/limit", since=timedelta(hours=1))
+        history = await Admin(client).history.changes("/config/limit", since=timedelta(hours=1))
 
         created, changed, deleted = history.items
         assert (history.gap, history.is_filtered) == (None, False)
@@ -155,13 +157,13 @@ async def test_changes_have_their_authors_and_are_selected_by_moments(world: Cli
         assert (deleted.new, deleted.reason, deleted.owner) == (None, DeletionReason.DELETED, None)
         assert {each.author and each.author.name for each in history.items} == {"deploy"}
         for moment in second.mzxid, changed.time, between, between.astimezone().replace(tzinfo=None):
-            assert (await client.history.changes("/config/limit", since=moment)).items == [deleted]
-            earlier = await client.history.changes("/config/limit", until=moment)
+            assert (await Admin(client).history.changes("/config/limit", since=moment)).items == [deleted]
+            earlier = await Admin(client).history.changes("/config/limit", until=moment)
             assert (earlier.items, earlier.zxid) == ([created, changed], changed.zxid)
-            assert (await client.history.read("/config/limit", at=moment))["/config/limit"].data == b"200"
-        [newest] = (await client.history.changes("/", recursive=True, limit=1, max_data_bytes=1)).items
+            assert (await Admin(client).history.read("/config/limit", at=moment))["/config/limit"].data == b"200"
+        [newest] = (await Admin(client).history.changes("/", recursive=True, limit=1, max_data_bytes=1)).items
         assert (newest.zxid, newest.old and newest.old.data) == (deleted.zxid, b"2")
-        assert (await client.history.changes("/", recursive=True, since=history.zxid)).items == []
+        assert (await Admin(client).history.changes("/", recursive=True, since=history.zxid)).items == []
 
 
 async def test_long_history_is_read_in_pages() -> None:
@@ -169,9 +171,9 @@ async def test_long_history_is_read_in_pages() -> None:
     async with client_of(server) as client:
         zxids = [(await client.put("/document", bytes(100_000))).mzxid for _ in range(12)]
 
-        assert [each.zxid for each in (await client.history.changes("/document")).items] == zxids
+        assert [each.zxid for each in (await Admin(client).history.changes("/document")).items] == zxids
         assert server.count(OpCode.READ_HISTORY) > 3
-        assert [each.zxid for each in (await client.history.changes("/document", limit=7)).items] == zxids[-7:]
+        assert [each.zxid for each in (await Admin(client).history.changes("/document", limit=7)).items] == zxids[-7:]
 
 
 async def test_moment_in_the_future_is_refused() -> None:
@@ -179,9 +181,9 @@ async def test_moment_in_the_future_is_refused() -> None:
     async with client_of(server) as client:
         for moment in server.zxid + 1000, timedelta(minutes=-1), datetime.now(UTC), -1, timedelta.max:
             with pytest.raises(LocalProtocolError):
-                await client.history.read("/", at=moment)
+                await Admin(client).history.read("/", at=moment)
             with pytest.raises(LocalProtocolError):
-                await client.history.holders("/", since=moment)
+                await Admin(client).history.holders("/", since=moment)
 
 
 async def test_gap_is_reported_and_gives_no_past_state() -> None:
@@ -189,16 +191,16 @@ async def test_gap_is_reported_and_gives_no_past_state() -> None:
     async with client_of(server) as client:
         secret = await client.put("/password", b"hunter2")
         await client.set("/password", b"")
-        await client.admin.erase_history()
+        await Admin(client).erase_history()
         erased = server.zxid
 
-        history = await client.history.changes("/password")
+        history = await Admin(client).history.changes("/password")
 
         assert history.items == []
         assert history.gap is not None
         assert history.gap.zxid == erased
-        assert (await client.history.changes("/password", since=erased)).gap is None
-        for read in client.history.read, client.history.children:
+        assert (await Admin(client).history.changes("/password", since=erased)).gap is None
+        for read in Admin(client).history.read, Admin(client).history.children:
             with pytest.raises(HistoryCompacted):
                 await read("/password", at=secret.mzxid)
 
@@ -206,7 +208,7 @@ async def test_gap_is_reported_and_gives_no_past_state() -> None:
 async def test_only_an_operator_erases_the_history() -> None:
     async with client_of(InlineServer()) as client:
         with pytest.raises(NotOperator):
-            await client.admin.erase_history()
+            await Admin(client).erase_history()
 
 
 async def test_hidden_change_is_reported_and_gives_no_past_subtree() -> None:
@@ -217,17 +219,17 @@ async def test_hidden_change_is_reported_and_gives_no_past_subtree() -> None:
         zxid = server.zxid
         await client.delete("/app/secret")
 
-        assert (await client.history.changes("/app", recursive=True)).is_filtered
-        assert (await client.history.read("/app", at=zxid))["/app"].data == b"open"
+        assert (await Admin(client).history.changes("/app", recursive=True)).is_filtered
+        assert (await Admin(client).history.read("/app", at=zxid))["/app"].data == b"open"
         with pytest.raises(NoAuth):
-            await client.history.read("/app", at=zxid, recursive=True)
+            await Admin(client).history.read("/app", at=zxid, recursive=True)
         with pytest.raises(NoAuth):
-            await client.history.children("/app", at=zxid)
+            await Admin(client).history.children("/app", at=zxid)
 
 
 async def test_zookeeper_has_no_history() -> None:
     async with client_of(InlineServer(extensions=False)) as client:
-        history = client.history
-        for call in history.changes("/"), history.holders("/"), history.read("/", at=1), client.admin.erase_history():
+        history = Admin(client).history
+        for call in history.changes("/"), history.holders("/"), history.read("/", at=1), Admin(client).erase_history():
             with pytest.raises(ExtensionUnavailable):
                 await call

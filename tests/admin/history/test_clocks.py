@@ -8,6 +8,8 @@ import pytest
 import trio
 
 import coord
+from coord.admin import Admin
+from coord.admin.history.results import time_of
 from coord.core.raft.types import MemberId
 from coord.core.replica import cluster_time
 from coord.core.replica.archive import CHECK_INTERVAL
@@ -15,7 +17,6 @@ from coord.core.replica.replica import Replica
 from coord.testing.sim.cluster import MAX_WALL_ERROR_MS, WALL_START_MS
 from coord.testing.sim.simulated import SimulatedWorld
 from coord_client import Client, HistoryCompacted
-from coord_client._history.results import time_of
 
 pytestmark = pytest.mark.ci
 
@@ -92,13 +93,13 @@ class Story:
 
     async def errors(self) -> list[int]:
         """Return for each write by how many seconds its recorded time is wrong. The history must have all writes."""
-        history = await self.client.history.changes("/value")
+        history = await Admin(self.client).history.changes("/value")
         assert ([change.zxid for change in history.items], history.gap) == (self.zxids, None)
         pairs = zip(history.items, self.true_times, strict=True)
         return [round((change.time - true).total_seconds()) for change, true in pairs]
 
     async def value_at(self, moment: int | datetime | timedelta) -> int:
-        return int((await self.client.history.read("/value", at=moment))["/value"].data or b"")
+        return int((await Admin(self.client).history.read("/value", at=moment))["/value"].data or b"")
 
 
 @asynccontextmanager
@@ -121,7 +122,7 @@ async def test_clocks_that_are_briefly_wrong_have_no_effect(servers: int, error:
         story.set_clocks(error)
         await story.write()
         await trio.sleep(BRIEFLY)
-        recent = await story.client.history.changes("/value", since=timedelta(hours=1))
+        recent = await Admin(story.client).history.changes("/value", since=timedelta(hours=1))
         story.set_clocks(0)
         await story.write()
 
@@ -164,7 +165,7 @@ async def test_follower_with_a_wrong_clock_answers_rightly_and_continues_the_tim
 @pytest.mark.parametrize("error", ERRORS)
 async def test_clock_that_stays_different_makes_a_step_with_a_gap_and_erases_nothing(error: int) -> None:
     async with story_of(1) as story:
-        history = story.client.history
+        history = Admin(story.client).history
         async with story.client.lock("/lock"):
             await story.write()
             await story.store()
@@ -215,7 +216,7 @@ async def test_clock_that_is_ahead_at_the_start_erases_nothing_and_is_corrected_
         await story.write()
 
         assert await story.errors() == [0, 10 * DAY, 0]
-        assert (await story.client.history.changes("/value", since=timedelta(hours=1))).gap
+        assert (await Admin(story.client).history.changes("/value", since=timedelta(hours=1))).gap
 
 
 async def test_wrong_time_that_the_next_leader_continues_erases_nothing() -> None:
@@ -260,4 +261,5 @@ async def test_cluster_that_was_down_for_days_has_the_right_time_and_forgets_old
         assert await story.errors() == [0, 10 * DAY]
         assert await story.value_at(timedelta(days=1)) == 0
         await trio.sleep(LONG)
-        assert [change.zxid for change in (await story.client.history.changes("/value")).items] == story.zxids[1:]
+        changes = await Admin(story.client).history.changes("/value")
+        assert [change.zxid for change in changes.items] == story.zxids[1:]

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from coord_client._admin.operators import as_operator
-from coord_client._admin.proofs import prove
+from coord.admin.history.pages import HistoryReader
+from coord.admin.history.queries import ClusterHistory
+from coord.admin.operators import as_operator
+from coord.admin.policies import DEFAULT_POLICY_TIMEOUT, clear_policy, set_policy
+from coord.admin.proofs import prove
+from coord.admin.server_status import read_status
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.policies import DEFAULT_POLICY_TIMEOUT, clear_policy, get_policy, set_policy
+from coord_client._operations.policies import get_policy
 from coord_client._session.request import ANSWER_OFFSET, Request
-from coord_client._session.server_status import read_status
 from coord_protocol.extensions import (
     ChangeMembersRequest,
     EndLeaseRequest,
@@ -26,8 +29,8 @@ from coord_protocol.records import ACL
 from coord_protocol.requests import ANY_VERSION, OpCode
 
 if TYPE_CHECKING:
-    from coord_protocol.proofs import LogHead
-    from coord_protocol.status import ServerStatus
+    from coord.core.proofs import LogHead
+    from coord.core.status import ServerStatus
 
 
 class Admin:
@@ -42,6 +45,8 @@ class Admin:
     def __init__(self, client: BaseClient) -> None:
         self._client = client
         self._session = client.session
+        self.history: ClusterHistory = ClusterHistory(HistoryReader(client))
+        """Past changes, holders and values of znodes: `await admin.history.holders("/locks/report")`."""
 
     async def status(self) -> ServerStatus:
         """Return the server's status: its own state and its cluster's state."""

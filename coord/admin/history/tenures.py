@@ -10,14 +10,14 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final
 
-from coord_client._history.holders import Lifetime, Place, places_of
-from coord_client._history.pages import Bound, Coverage, HistoryReader, Selection
-from coord_client._history.results import History, PastChange, Tenure, time_of
-from coord_client._history.scanning import all_paths, scan
+from coord.admin import recognition as names
+from coord.admin.history.holders import Lifetime, Place, places_of
+from coord.admin.history.pages import Bound, Coverage, HistoryReader, Selection
+from coord.admin.history.results import History, PastChange, Tenure, time_of
+from coord.admin.history.scanning import all_paths, scan
+from coord.admin.recognition import CURATOR_PERMITS, CURATOR_QUEUE, HoldingKind
 from coord_client._operations.pages import read_lease
 from coord_client._runtime.concurrency import for_each
-from coord_client.recipes import _recognition as names
-from coord_client.recipes._recognition import CURATOR_PERMITS, CURATOR_QUEUE, HoldingKind
 from coord_protocol.errors import NoAuth, NoLease
 from coord_protocol.extensions import Actor, DeletionReason, HistoryScope
 from coord_protocol.paths import join, parent_of, split

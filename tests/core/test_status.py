@@ -9,8 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord_protocol.errors import MarshallingError
-from coord_protocol.status import (
+from coord.core.status import (
     EventKind,
     FeatureLevelStatus,
     OperatorSocketAddress,
@@ -19,6 +18,7 @@ from coord_protocol.status import (
     decode_status,
     encode_json,
 )
+from coord_protocol.errors import MarshallingError
 from tests import statuses
 
 STATUS = replace(

@@ -9,9 +9,9 @@ A time stands for the last change that is not later.
 from collections.abc import Callable
 from contextlib import suppress
 
-from coord_client._history.pages import Bound, Coverage, HistoryReader, Selection
-from coord_client._history.results import Moment, PastChange, PastZnode
-from coord_client._history.scanning import OnStep, all_paths, is_left_out, scan
+from coord.admin.history.pages import Bound, Coverage, HistoryReader, Selection
+from coord.admin.history.results import Moment, PastChange, PastZnode
+from coord.admin.history.scanning import OnStep, all_paths, is_left_out, scan
 from coord_protocol.errors import HistoryCompacted, NoAuth, NoNode
 from coord_protocol.extensions import HistoryScope
 from coord_protocol.paths import parent_of, split

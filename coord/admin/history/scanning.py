@@ -4,7 +4,7 @@ transaction."""
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from coord_client._history.results import PastZnode
+from coord.admin.history.results import PastZnode
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.concurrency import for_each
 from coord_client._session.request import ANSWER_OFFSET, Request

@@ -3,8 +3,9 @@
 import pytest
 
 import coord
+from coord.admin import Admin
 from coord_client import Delete, HistoryCompacted, Set
-from tests.client.history.dropping import LENGTH, PATHS, shrink_backlog
+from tests.admin.history.dropping import LENGTH, PATHS, shrink_backlog
 
 
 @pytest.mark.ci
@@ -20,15 +21,15 @@ async def test_queries_report_a_dropped_value(monkeypatch: pytest.MonkeyPatch) -
         before = client.session.last_zxid
         await client.transaction(Set("/holder", b"y" * 1000), *map(Delete, PATHS))
 
-        write = (await client.history.changes("/holder")).items[-1]
+        write = (await Admin(client).history.changes("/holder")).items[-1]
 
         assert write.old is not None
         assert (write.old.is_data_dropped, write.old.data, write.old.stat.data_length) == (True, None, 1000)
-        assert (await client.history.read("/holder", at=small))["/holder"].data == b"small"
-        assert [each.name for each in (await client.history.holders("/holder")).items] == ["deployer"]
-        assert PATHS[0][1:] in await client.history.children("/", at=before)
+        assert (await Admin(client).history.read("/holder", at=small))["/holder"].data == b"small"
+        assert [each.name for each in (await Admin(client).history.holders("/holder")).items] == ["deployer"]
+        assert PATHS[0][1:] in await Admin(client).history.children("/", at=before)
         with pytest.raises(HistoryCompacted, match="large value of 1,000 bytes"):
-            await client.history.read("/holder", at=before)
+            await Admin(client).history.read("/holder", at=before)
         with pytest.raises(HistoryCompacted):
             async with client.watch("/holder", after=before) as changes:
                 await anext(changes)

@@ -1,4 +1,4 @@
-"""Proofs that the cluster's log was only appended to; see `coord_protocol.proofs` for the hashes.
+"""Proofs that the cluster's log was only appended to; see `coord.core.proofs` for the hashes.
 
     head = await client.admin.head()            # store it outside of the cluster
     …
@@ -9,11 +9,11 @@ The client trusts no server: it verifies the proofs itself.
 
 from __future__ import annotations
 
+from coord.core.proofs import HASH_BYTES, Batch, LogHead, is_extension, is_included
 from coord_client._operations.base_client import BaseClient
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.errors import ClusterReset, RemoteProtocolError
 from coord_protocol.extensions import LogProof, ProveRequest
-from coord_protocol.proofs import HASH_BYTES, Batch, LogHead, is_extension, is_included
 from coord_protocol.requests import OpCode
 
 

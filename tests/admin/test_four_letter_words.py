@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from coord_client._admin.four_letter_words import ask, monitor
+from coord.admin.four_letter_words import ask, monitor
 from coord_client.sync import connect
 from coord_protocol.address import Address
 from coord_protocol.errors import LocalProtocolError

@@ -10,12 +10,12 @@ from coord_protocol.extensions import StatusResponse
 from coord_protocol.requests import OpCode
 
 if TYPE_CHECKING:
-    from coord_protocol.status import ServerStatus
+    from coord.core.status import ServerStatus
 
 
 async def read_status(session: Session) -> ServerStatus:
     """Return the status of the session's server. Raises `ExtensionUnavailable` if the server is a ZooKeeper."""
-    from coord_protocol.status import decode_status  # noqa: PLC0415  (saves 10 ms at the start)
+    from coord.core.status import decode_status  # noqa: PLC0415  (saves 10 ms at the start)
 
     answer = await session.call_extension(Request(OpCode.STATUS, b"", is_repeatable=True))
     return decode_status(StatusResponse.decode(answer.frame, ANSWER_OFFSET).json)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from math import inf
 
-from coord_client._history.pages import ALL_DATA, HistoryReader, Selection
-from coord_client._history.results import History, Moment, PastChange, PastZnode, Tenure
-from coord_client._history.tenures import HolderQuery
-from coord_client._history.undoing import read_children, read_znodes
+from coord.admin.history.pages import ALL_DATA, HistoryReader, Selection
+from coord.admin.history.results import History, Moment, PastChange, PastZnode, Tenure
+from coord.admin.history.tenures import HolderQuery
+from coord.admin.history.undoing import read_children, read_znodes
 from coord_client._operations.base_client import BaseClient
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import LocalProtocolError

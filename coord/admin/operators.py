@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from anyio import TypedAttributeProvider
 from anyio.abc import SocketAttribute
 
+from coord.admin.server_status import read_status
 from coord_client._operations.base_client import BaseClient
 from coord_client._runtime.platform import connect_unix
 from coord_client._session.chroot import Chroot
@@ -27,7 +28,6 @@ from coord_client._session.client_tasks import client_tasks, wait_for_first_conn
 from coord_client._session.dialing import ByteStream
 from coord_client._session.host_provider import HostProvider
 from coord_client._session.options import SessionOptions
-from coord_client._session.server_status import read_status
 from coord_client._session.session import Session
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, NoAuth, QuotaExceeded
@@ -36,7 +36,7 @@ from coord_protocol.records import OPEN_ACL_UNSAFE
 if TYPE_CHECKING:
     from random import Random
 
-    from coord_protocol.status import OperatorSocketAddress
+    from coord.core.status import OperatorSocketAddress
 
 OTHER_SERVER_TIMEOUT: Final = 1.0  # seconds to connect to each other server; most are on other machines, and not needed
 

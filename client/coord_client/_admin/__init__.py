@@ -1,1 +1,0 @@
-"""Requests of operators and their tools: four-letter words, proofs, and the operator socket."""
