@@ -42,7 +42,6 @@ from coord_client._znode import Znode
 from coord_client.crdt import Crdts
 from coord_protocol.errors import (
     ApiError,
-    AppendConflict,
     AuthFailed,
     BadArguments,
     BadVersion,
@@ -66,7 +65,6 @@ from coord_protocol.errors import (
     LockError,
     LockLost,
     LockTimeout,
-    LogTruncated,
     MarshallingError,
     NewConfigNoQuorum,
     NoAuth,
@@ -124,7 +122,6 @@ __all__ = [
     "OPEN_ACL_UNSAFE",
     "READ_ACL_UNSAFE",
     "ApiError",
-    "AppendConflict",
     "AuthFailed",
     "BadArguments",
     "BadVersion",
@@ -162,7 +159,6 @@ __all__ = [
     "LockError",
     "LockLost",
     "LockTimeout",
-    "LogTruncated",
     "MarshallingError",
     "NewConfigNoQuorum",
     "NoAuth",

@@ -32,8 +32,6 @@
     │   └── LockLost                    the lock was lost, and the body was cancelled
     ├── LeaseLost                       the lease ended, and the body was cancelled
     ├── StaleToken                      a resource has seen the token of a newer holder
-    ├── AppendConflict                  a log does not end at the position that an append has expected
-    ├── LogTruncated                    the next entry of a log's reader was deleted
     ├── InvalidRecord                   a ValueError: a replicated record cannot be converted from or to JSON
     └── ProtocolError                   a bug on one side
         ├── LocalProtocolError          on this side: the call was invalid
@@ -424,9 +422,9 @@ class HistoryCompacted(ExtensionError):
 class ClusterReset(CoordError):
     """The cluster was restored or replaced, so writes that the client has seen may no longer exist.
 
-    That happens if a backup has replaced its data, if members lost data, or if its files were changed. Watches and
-    readers of logs then raise this error. So does a position or a `LogHead` from before the reset. For a write,
-    `definite` is False if the new cluster may contain that write.
+    That happens if a backup has replaced its data, if members lost data, or if its files were changed. Watches then
+    raise this error. So does a position or a `LogHead` from before the reset. For a write, `definite` is False if the
+    new cluster may contain that write.
     """
 
     definite = True
@@ -546,33 +544,6 @@ class LeaseLost(CoordError):
 
     The lease's znodes may have been deleted. Other clients may have created them again since.
     """
-
-
-class AppendConflict(CoordError):
-    """A conditional append was refused, because the log does not end at the expected position."""
-
-    definite = True
-
-    def __init__(self, path: str, expected: int, last: int) -> None:
-        super().__init__(f"{path}: the log ends at position {last}, not at {expected}; read its entries, and try again")
-        self.last = last
-        """Last position of the log shortly after the refusal."""
-
-
-class LogTruncated(CoordError):
-    """The entry that a reader of a log needs next was deleted by a truncation."""
-
-    definite = True
-
-    def __init__(self, path: str, position: int, first: int) -> None:
-        super().__init__(
-            f"{path}: the entry at position {position} was deleted, because the log was truncated before {first};"
-            " read the current state, and follow from its position"
-        )
-        self.position = position
-        """Position that the reader needs."""
-        self.first = first
-        """First position that the log keeps."""
 
 
 class InvalidRecord(CoordError, ValueError):

@@ -23,7 +23,7 @@ read-only znode EXTENSIONS_PATH.
     1025 crdt              CrdtRequest              CrdtResponse
     1026 freshness         FreshnessRequest         Freshness
     1027 childrenPage      ChildrenPageRequest      ChildrenPage
-    1028 raiseCounters     RaiseCountersRequest     no body; only in a multi
+    1028 raiseSequence     RaiseSequenceRequest     no body; only in a multi
     1029 readHistory       ReadHistoryRequest       HistoryPage
     1030 eraseHistory      EraseHistoryRequest      no body
     1031 childrenRange     ChildrenRangeRequest     ChildrenRange
@@ -290,19 +290,17 @@ class ReadChangesRequest(Record):
     watch: boolean
 
 
-class RaiseCountersRequest(Record):
-    """Raise the version of a znode, and its count of created children, which numbers its sequential children.
+class RaiseSequenceRequest(Record):
+    """Raise a znode's count of created children, which numbers its sequential children.
 
-    This is an operation of a multi, with the opcode 1028. A value of -1 leaves that counter as it is. Watches see a
-    write of the same data. If that data is longer than 4 KiB, the history records the operation like a new ACL instead,
-    which is no event for watches that resume.
+    This is an operation of a multi, with the opcode 1028. Watches see a write of the same data. If that data is longer
+    than 4 KiB, the history records the operation like a new ACL instead, which is no event for watches that resume.
 
-    The error is BadVersion if a counter would decrease, or if the version has overflowed. The client needs the
-    permission ADMIN, unless the same multi has created the znode. Only the superuser may raise the root's counters.
+    The error is BadVersion if the count would decrease. The client needs the permission ADMIN, unless the same multi
+    has created the znode. Only the superuser may raise the root's count.
     """
 
     path: pathname
-    version: int32
     creates: int64
 
 

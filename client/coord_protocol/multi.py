@@ -21,7 +21,7 @@ from coord_protocol.extensions import (
     AddResponse,
     CheckChildrenRequest,
     EnsurePathRequest,
-    RaiseCountersRequest,
+    RaiseSequenceRequest,
 )
 from coord_protocol.jute import Record
 from coord_protocol.queues import CreateDelayedRequest, SettleRequest
@@ -57,7 +57,7 @@ _WRITES: Final[dict[int, tuple[OpCode, type[Record]]]] = {
         (OpCode.DELETE, DeleteRequest),
         (OpCode.SET_DATA, SetDataRequest),
         (OpCode.CHECK, CheckVersionRequest),
-        (OpCode.RAISE_COUNTERS, RaiseCountersRequest),
+        (OpCode.RAISE_SEQUENCE, RaiseSequenceRequest),
         (OpCode.ENSURE_PATH, EnsurePathRequest),
         (OpCode.ADD, AddRequest),
         (OpCode.SETTLE, SettleRequest),
@@ -76,7 +76,7 @@ _RESULTS: Final[dict[int, type[Record] | None]] = {
     OpCode.DELETE: None,
     OpCode.SET_DATA: SetDataResponse,
     OpCode.CHECK: None,
-    OpCode.RAISE_COUNTERS: None,
+    OpCode.RAISE_SEQUENCE: None,
     OpCode.ENSURE_PATH: None,
     OpCode.ADD: AddResponse,
     OpCode.SETTLE: None,

@@ -31,10 +31,6 @@ OVERFLOW_SEQUENCE: Final = 2**31 - 1
 """Sequence number at which ZooKeeper's counter overflows. From then on, ZooKeeper repeats this number or assigns
 negative numbers. coord assigns neither, so these numbers always show an overflow in ZooKeeper, also after an import."""
 
-GAPLESS: Final = ".gapless"
-"""End of the name of a znode whose sequential children are numbered without a gap, also after a restore of the cluster.
-For all other znodes, a restore skips the numbers that the old cluster may have used."""
-
 
 def is_valid_path(path: str) -> bool:
     """Return whether coord accepts `path`. ZooKeeper has no limits for length and depth.

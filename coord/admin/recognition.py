@@ -12,7 +12,6 @@ the clients. In this table, N is a sequence number, and HEX stands for 32 hexade
     queue       items/item-<priority>-N, dead/…; kazoo: entry-<priority>-N
     partitions  workers/, lists/ and owners/<partition>/ with `PARTITION_MARK`; assignment
     job         lock/ with `JOB_MARK`; clock
-    log         segment-<number>/entries.gapless/entry-N
 
 A znode counts as a part of a recipe only for a generated name or for generated data. A common name such as "clock" or
 "items" is never enough. kazoo's `Election` and Curator's `LeaderSelector` create the same znodes as their locks, so
@@ -28,7 +27,7 @@ from typing import Final, NamedTuple
 from coord_client.recipes._common.marks import CLOCK_DATA, ELECTION_MARK, JOB_MARK, PARTITION_MARK, PERMIT_NAME
 from coord_client.recipes._common.queueing import QUEUE_SUFFIX
 from coord_client.recipes.party import PARTY_PATTERN
-from coord_protocol.paths import GAPLESS, SEQUENCE_DIGITS, sequence_of
+from coord_protocol.paths import SEQUENCE_DIGITS, sequence_of
 from coord_protocol.queues import CLAIM_PREFIX, DEAD, DELAY, ERROR, ITEMS
 from coord_protocol.records import EventType
 
@@ -36,8 +35,8 @@ from coord_protocol.records import EventType
 CURATOR_PERMITS: Final = "leases"
 CURATOR_QUEUE: Final = "locks"
 
-INNER_NAMES: Final = (ITEMS, DEAD, "assignment", "clock", "segment-0")
-"""Each queue, set of partitions, job and log has one of these children."""
+INNER_NAMES: Final = (ITEMS, DEAD, "assignment", "clock")
+"""Each queue, set of partitions and job has one of these children."""
 
 _NUMBER: Final = rf"-?[0-9]{{{SEQUENCE_DIGITS}}}$"
 _WORD: Final = r"(?<![a-z])"  # start of a word: "block-" is no "lock-"
@@ -62,7 +61,6 @@ _job_contender = re.compile(rf"(.*)/lock/{JOB_MARK}[^/]+").fullmatch
 _curator_permit = re.compile(rf"(.*)/{CURATOR_PERMITS}/[^/]*{_WORD}lease-{_NUMBER}").fullmatch
 _claim = re.compile(rf"(.*)/(?:{ITEMS}|{DEAD})/(item-{_ITEM})/{CLAIM_PREFIX}[0-9]+").fullmatch
 _item = re.compile(rf"(.*)/(?:({ITEMS}|{DEAD})/item|entry)-{_ITEM}(?(2)(?:/({DELAY}|{ERROR}))?)").fullmatch
-_log_part = re.compile(rf"(.*)/segment-[0-9]+/entries{re.escape(GAPLESS)}(/entry-{_NUMBER})?").fullmatch
 
 
 class HoldingKind(StrEnum):
@@ -107,7 +105,6 @@ class Container(StrEnum):
 
     QUEUE = "queue"
     PARTITIONS = "partitions"
-    LOG = "log"
     REPLICATED = "replicated"
 
 
@@ -205,8 +202,6 @@ def step_of(znode: str, type_: EventType, data: bytes) -> Step | None:
         else:
             label = "added" if is_creation else "removed"
         return Step(_recipe(path, Container.QUEUE), label)
-    if not is_write and (found := _log_part(znode)):
-        return Step(_recipe(found[1], Container.LOG), ("appended" if is_creation else "removed") if found[2] else "")
     if name == "assignment" and data.startswith(b'{"' + PARTITION_MARK.encode()):
         return Step(_recipe(parent, Container.PARTITIONS))
     if name == "clock" and data == CLOCK_DATA:

@@ -17,7 +17,7 @@ from coord.core.frontend.request import BODY
 from coord.core.state.acl import Identity, is_admissible, without_passwords
 from coord.core.state.leases import EndedLease
 from coord_protocol.errors import Code, MarshallingError
-from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, LeaseGrantResponse, RaiseCountersRequest
+from coord_protocol.extensions import ChangeMembersRequest, CrdtRequest, LeaseGrantResponse, RaiseSequenceRequest
 from coord_protocol.frames import LENGTH, REPLY_HEADER
 from coord_protocol.jute import Record
 from coord_protocol.multi import iterate_multi_request, iterate_multi_response
@@ -192,8 +192,8 @@ def _arguments(request: Record) -> Fields:
         fields["target"] = request.member
     if isinstance(request, SettleRequest):
         fields["how"] = _SETTLEMENTS.get(request.how, "invalid")
-    if isinstance(request, RaiseCountersRequest):
-        fields |= {"version": request.version, "creates": request.creates}
+    if isinstance(request, RaiseSequenceRequest):
+        fields["creates"] = request.creates
     if isinstance(request, ChangeMembersRequest):  # recorded as text, like the members of a reconfig
         joining = (f"{one.member}={one.address}{':observer' if one.is_learner else ''}" for one in request.joining)
         fields |= {"joining": _truncated(",".join(joining)), "leaving": _truncated(",".join(map(str, request.leaving)))}

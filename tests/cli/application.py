@@ -17,7 +17,6 @@ from coord_client.recipes import (
     Draft,
     Held,
     Item,
-    Log,
     Partitioner,
     Queue,
     Semaphore,
@@ -42,7 +41,7 @@ class Worker:
 
     async def run(self) -> None:
         client, numbers = self.client, count()
-        queue, log = Queue(client, "/shop/mails", max_attempts=2), Log(client, "/shop/audit")
+        queue = Queue(client, "/shop/mails", max_attempts=2)
 
         async def produce() -> None:
             number = next(numbers)
@@ -68,7 +67,7 @@ class Worker:
             queue.running(self._send),
             trio.open_nursery() as nursery,
         ):
-            for step in produce, lock, report, pay, lambda: log.append(b"paid"):
+            for step in produce, lock, report, pay:
                 nursery.start_soon(self._repeat, step)
             await self._repeat(lambda: Counter(client, "/shop/visits").add(1))
 

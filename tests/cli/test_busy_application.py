@@ -10,7 +10,7 @@ import trio
 
 from coord.admin import Admin
 from coord_client import Client, connect
-from coord_client.recipes import Counter, Log, Queue
+from coord_client.recipes import Counter, Queue
 from tests.cli.application import PARTITIONS, Worker
 from tests.cli.commands import Ended, Shell
 from tests.docs.reader import examples_in, shell_environment
@@ -18,7 +18,7 @@ from tests.waiting import WAIT_TIMEOUT, until
 
 pytestmark = [pytest.mark.e2e, pytest.mark.ci]
 
-INNER = re.compile(r"/items|/dead|/owners|/workers|/lists|/assignment|/clock|/segment-|__lock__|claim-|waiter")
+INNER = re.compile(r"/items|/dead|/owners|/workers|/lists|/assignment|/clock|__lock__|claim-|waiter")
 
 
 @asynccontextmanager
@@ -78,7 +78,7 @@ async def test_guide_undoes_a_deletion_under_running_workers(coord_address: str,
         await mails.put_all(backlog, delay=3600)  # so many items take several transactions to delete
         await visits.add(10_000)
         await client.put("/shop/accounts/carl", b"7")
-        entries, dead = await Log(client, "/shop/audit").last(), await mails.dead_letters.size()
+        dead = await mails.dead_letters.size()
         removed = await trio.to_thread.run_sync(Shell(coord_address).coord, "rm", "-r", "--yes", "/shop")
         assert removed.code == 0 or "other clients keep creating" in removed.stderr
         consumed = [len(each.mails) for each in workers]
@@ -89,7 +89,6 @@ async def test_guide_undoes_a_deletion_under_running_workers(coord_address: str,
 
         assert (await client.get("/shop/config/timeout")).data == b"30"
         assert await visits.value() > 10_000
-        assert await Log(client, "/shop/audit-before").last() >= entries
         assert await mails.dead_letters.size() >= dead
         # An `rm` that gives up may leave an old dead letter, after it has deleted the error of that letter.
         letters = await Admin(client).history.read("/shop/mails/dead", at=client.position(), recursive=True)

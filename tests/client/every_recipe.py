@@ -48,12 +48,6 @@ async def partitioned(recipes: Any, client: Client, path: str) -> AsyncIterator[
 
 
 @asynccontextmanager
-async def appended(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
-    await recipes.Log(client, path).append(b"1")
-    yield
-
-
-@asynccontextmanager
 async def mapped(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
     async with client.replicated(path, Total) as totals:
         await totals.set("one", Total(1))
@@ -75,7 +69,6 @@ USES: Final[dict[str, Use]] = {
     "Counter": counted,
     "Election": lambda recipes, client, path: recipes.Election(client, path),
     "Lock": lambda recipes, client, path: recipes.Lock(client, path),
-    "Log": appended,
     "Partitioner": partitioned,
     "Party": lambda recipes, client, path: recipes.Party(client, path).join(),
     "Queue": taken,
@@ -87,7 +80,7 @@ USES: Final[dict[str, Use]] = {
         recipes.Service("mail")
     ),
 }
-NEED_COORD: Final = {"Counter", "Log", "Queue", "Replicated", "ReplicatedValue"}
+NEED_COORD: Final = {"Counter", "Queue", "Replicated", "ReplicatedValue"}
 """The uses that raise `ExtensionUnavailable` on ZooKeeper."""
 
 READERS: Final = {"ConfigCache", "TreeCache"}
@@ -102,8 +95,6 @@ VALUES: Final = {
     "Item",
     "Leadership",
     "Lockable",
-    "LogEntry",
-    "LogReader",
     "Member",
     "Partition",
     "Registration",

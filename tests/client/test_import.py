@@ -43,7 +43,7 @@ def test_each_module_without_an_underscore_lists_its_public_names() -> None:
     """Otherwise its helpers and its imports would look public, in `help()` and in editors."""
     names = [each.name for each in pkgutil.walk_packages(coord_client.__path__, "coord_client.")]
     public = [import_module(name) for name in names if "._" not in name]
-    with_code = [module for module in public if not module.__name__.endswith((".log", ".queue", ".replicated"))]
+    with_code = [module for module in public if not module.__name__.endswith((".queue", ".replicated"))]
 
     assert [module.__name__ for module in with_code if not hasattr(module, "__all__")] == []
     assert all(hasattr(module, name) for module in (coord_client, *with_code) for name in module.__all__)

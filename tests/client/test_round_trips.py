@@ -22,7 +22,6 @@ from coord_client._connecting import open_client
 from coord_client.recipes import (
     Barrier,
     Counter,
-    Log,
     Party,
     Queue,
     ReadWriteLock,
@@ -308,16 +307,6 @@ async def test_membership_and_leases(world: SimulatedWorld) -> None:
     await enter_and_leave(Party(client, "/mail").join(), "Group: join", "Group: leave")
     await enter_and_leave(registration, "Discovery: register", "Discovery: end a registration")
     await enter_and_leave(client.lease(10), "Lease: grant", "Lease: revoke")
-
-
-async def test_log(world: SimulatedWorld) -> None:
-    client = await connect(world)
-    await Log(client, "/log").append(b"")
-    log = Log(client, "/log")
-
-    for _ in range(2):  # the first append of an object also reads the end of the log
-        with as_promised("Log: `append`"):
-            await log.append(b"")
 
 
 async def test_each_kind_of_update(world: SimulatedWorld) -> None:

@@ -13,7 +13,7 @@ from coord_protocol.extensions import (
     CrdtRequest,
     JoiningMember,
     NameSessionRequest,
-    RaiseCountersRequest,
+    RaiseSequenceRequest,
 )
 from coord_protocol.multi import encode_multi_request
 from coord_protocol.policies import POLICY_PATH
@@ -169,11 +169,11 @@ def test_raised_counters_are_recorded_with_their_values() -> None:
     create = OpCode.CREATE, CreateRequest("/a", b"", OPEN, 0)
 
     joined(world, 1).ask(
-        OpCode.MULTI, encode_multi_request([create, (OpCode.RAISE_COUNTERS, RaiseCountersRequest("/a", 7, 9))])
+        OpCode.MULTI, encode_multi_request([create, (OpCode.RAISE_SEQUENCE, RaiseSequenceRequest("/a", 9))])
     )
 
     (record,) = take_records(world)
-    assert record["operations"][1] == {"operation": "raise_counters", "path": "/a", "version": 7, "creates": 9}
+    assert record["operations"][1] == {"operation": "raise_sequence", "path": "/a", "creates": 9}
 
 
 def test_passwords_in_malformed_identities_are_not_recorded() -> None:

@@ -19,7 +19,6 @@ EXPECTED = {  # output that shows that all commands of a program have worked
     # A suspended leader corrupts an account without its fencing token, but not with it.
     "fenced_sqlite.py": "without.*first wrote 110.*holds 110, of 120.*with .*first was refused.*holds 120, of 120",
     "live_config.py": "good evening.*refused.*oops.*good evening",
-    "log_state_machine.py": "ann gets A7.*A7 belongs to ann",
     "replicated_bank.py": "ann has .*refused: bob has.*ann has ",
     "service_discovery.py": "a serves.*hello from a",
     "threads_lock.py": "w1-3 turn=.*w1-3 turn=",

@@ -229,20 +229,6 @@ async def config_cache(client: Client, path: str) -> AsyncIterator[Store]:
 
 
 @asynccontextmanager
-async def log(client: Client, path: str) -> AsyncIterator[Store]:
-    entries = recipes.Log(client, path)
-    reader = entries.follow()
-    seen: list[int] = []
-
-    async def read() -> list[int]:
-        while len(seen) != await entries.last():  # a reader that is ahead of the log must raise an error
-            seen.extend((await anext(reader)).data)
-        return seen
-
-    yield Store(lambda digit: entries.append(bytes([digit])), read)
-
-
-@asynccontextmanager
 async def replicated(client: Client, path: str) -> AsyncIterator[Store]:
     async def add(digit: int) -> None:
         await places.update(lambda draft: draft.update({str(digit): len(draft)}))
@@ -420,7 +406,6 @@ STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
     "Counter": partial(storing, counter),
     "Election": partial(holding, recipes.Election),
     "Lock": partial(holding, recipes.Lock),
-    "Log": partial(storing, log),
     "Partitioner": partitioner,
     "Party": party,
     "Queue": queueing,

@@ -22,7 +22,7 @@ from coord_protocol.extensions import (
     LeaseRevokeRequest,
     NameSessionRequest,
     ProveRequest,
-    RaiseCountersRequest,
+    RaiseSequenceRequest,
     ReadChangesRequest,
     ReadChildrenRequest,
     ReadHistoryRequest,
@@ -119,7 +119,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
     OpCode.CHILDREN_PAGE: ChildrenPageRequest,
     OpCode.READ_CHILDREN: ReadChildrenRequest,
     OpCode.CHILDREN_RANGE: ChildrenRangeRequest,
-    OpCode.RAISE_COUNTERS: RaiseCountersRequest,
+    OpCode.RAISE_SEQUENCE: RaiseSequenceRequest,
     OpCode.READ_CHANGES: ReadChangesRequest,
     OpCode.READ_HISTORY: ReadHistoryRequest,
     OpCode.ERASE_HISTORY: EraseHistoryRequest,
@@ -133,7 +133,7 @@ REQUESTS: Final[dict[OpCode, type[Record]]] = {
 }
 
 ONLY_IN_MULTI: Final = (
-    *(OpCode.CHECK, OpCode.RAISE_COUNTERS, OpCode.ENSURE_PATH),
+    *(OpCode.CHECK, OpCode.RAISE_SEQUENCE, OpCode.ENSURE_PATH),
     *(OpCode.ADD, OpCode.SETTLE, OpCode.CREATE_DELAYED, OpCode.CHECK_CHILDREN),
 )
 """Operations that are not requests of their own."""

@@ -81,7 +81,6 @@ async def _write_recipes(client: Client, root: str) -> None:
             raise KeyError("bug")
     await queue.put(b"urgent", priority=1)
     await recipes.Counter(client, f"{root}/counter").add(5)
-    await recipes.Log(client, f"{root}/log").append(b"entry")
     async with client.replicated(f"{root}/accounts", Account) as accounts:
         await accounts.update(lambda draft: draft.update(ann=Account(100)))
     async with client.once_per(f"{root}/job", DECADES) as run:
@@ -107,9 +106,6 @@ async def _check_recipes(client: Client, root: str) -> None:
     counter = recipes.Counter(client, f"{root}/counter")
     await counter.add(1)
     assert await counter.value() == 6
-    log = recipes.Log(client, f"{root}/log")
-    assert await log.append(b"next") == 2
-    assert (await anext(log.follow())).data == b"entry"
     async with client.replicated(f"{root}/accounts", Account) as accounts:
         await accounts.update(lambda draft: draft.update(bob=Account(draft["ann"].balance + 1)))
         assert dict(accounts) == {"ann": Account(100), "bob": Account(101)}

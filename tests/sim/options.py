@@ -10,7 +10,7 @@ from tests.sim.run import DEFAULT_DURATION, PROGRAMS, WORKLOADS
 
 
 def parse_workloads(text: str) -> tuple[str, ...]:
-    """Parse names of workloads or programs, such as `log,replicated`."""
+    """Parse names of workloads or programs, such as `lock,replicated`."""
     names, known = tuple(text.split(",")), sorted([*WORKLOADS, *PROGRAMS])
     if unknown := [name for name in names if name not in known]:
         raise ValueError(f"there is no workload {unknown[0]!r}; choose from {', '.join(known)}")
@@ -29,7 +29,7 @@ time_option = click.option(
 workloads_option = click.option(
     "--workloads",
     type=Parsed("LIST", parse_workloads),
-    help="Run these workloads instead of random ones, such as log,replicated. Everything else is drawn as usual.",
+    help="Run these workloads instead of random ones, such as lock,replicated. Everything else is drawn as usual.",
 )
 
 

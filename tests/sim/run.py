@@ -60,7 +60,6 @@ from tests.sim.generator.swarm import (
     with_workloads,
 )
 from tests.sim.programs import following, locks, once
-from tests.sim.programs.log import carry_log_over, log
 from tests.sim.programs.program import Difference, Program
 from tests.sim.programs.replicated import replicated
 from tests.sim.programs.resuming import changes
@@ -93,7 +92,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
     for one in (
         *(locks.lock, locks.read_write_lock, locks.semaphore, locks.election, locks.lease, locks.threads),
         locks.partitioner,
-        *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, log, replicated, changes),
+        *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, replicated, changes),
         *(following.tree_cache, following.settings, following.party, following.services),
         following.barrier,
     )
@@ -318,7 +317,6 @@ class Simulation:
         )
         carry_over(self.world, self.restored.world, beginning.machine.znodes)
         carry_registers_over(self.restored.world, beginning.machine.znodes)
-        carry_log_over(self.world, self.restored.world)
 
     def _begin(self, number: int, name: str, workload: Workload | None = None) -> None:
         """Start a client with one of `PROGRAMS`, or with this workload."""

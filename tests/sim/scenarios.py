@@ -185,13 +185,6 @@ CACHE_MISSES_CHANGES = scenario(
 )
 
 _SHORT_HISTORY = {"core.state.history.change_history.MEMORY_BYTES": 5000, "core.config.MAX_HISTORY_BYTES": 2000}
-"""With a long history, the reader of a log gets even the truncated entries from its watch."""
-
-_SMALL_LOG = {"recipes.log._layout.SEGMENT_ENTRIES": 4}
-
-LOG = recipe("log").but(duration=3.0, think=0.05, limits=_SMALL_LOG)
-LOG_RECONNECTS = recipe("log", *breaks(3, times(0.5, 0.1, 25))).but(duration=3.0, think=0.03, **LONG_SESSIONS)
-RESTORED_LOGS = scenario("log log", 1.5, members=1, is_lost=True)
 
 REPLICAS = recipe("replicated").but(duration=3.0, think=0.03)
 REPLICAS_IN_SMALL_PAGES = REPLICAS.but(

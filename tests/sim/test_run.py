@@ -73,9 +73,9 @@ def test_chosen_workloads_get_the_cluster_and_the_faults_of_the_seed() -> None:
     for seed in range(40):
         usual, usual_faults = draw(seed, 8.0, Random(seed))
 
-        profile, faults = with_workloads(usual, usual_faults, ["log", "lock"])
+        profile, faults = with_workloads(usual, usual_faults, ["mail", "lock"])
 
-        assert profile.workloads == ("log", "lock", "log", "lock", *["chain_spread"] * usual.has_chain)
+        assert profile.workloads == ("mail", "lock", "mail", "lock", *["chain_spread"] * usual.has_chain)
         assert replace(profile, workloads=usual.workloads, think=usual.think, limits=usual.limits) == usual
         assert profile.limits.items() >= usual.limits.items()
         assert [(type(one), one.at) for one in faults] == [(type(one), one.at) for one in usual_faults]
@@ -192,7 +192,7 @@ def test_command_for_all_cores_runs_a_number_of_seeds_with_chosen_workloads() ->
 
     assert result.exit_code == 0
     assert re.search(r"\d append, .*^2 passed, 0 failed$", result.output, re.M | re.S)
-    assert seeds.try_seed(7, 0.1, ["log"]).command == "python -m tests.sim --seed 7 --workloads log --time 0.1"
+    assert seeds.try_seed(7, 0.1, ["lock"]).command == "python -m tests.sim --seed 7 --workloads lock --time 0.1"
 
 
 def test_command_prints_how_to_reproduce_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -216,7 +216,7 @@ def test_command_prints_how_to_reproduce_a_failure(monkeypatch: pytest.MonkeyPat
     [
         (("--seeds", "0"), "0 is not in the range x>=1"),
         (("--seed", "1", "--faults", "1,x"), "'1,x' is not a list of positions"),
-        (("--workloads", "log,nonsense"), "there is no workload 'nonsense'"),
+        (("--workloads", "lock,nonsense"), "there is no workload 'nonsense'"),
         (("--seeds", "2", "--verbose"), "--verbose is for one seed"),
         (("--seeds", "2", "--faults", "1"), "--faults is for one seed"),
     ],

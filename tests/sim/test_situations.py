@@ -75,10 +75,6 @@ def test_chain_breaks_no_rule(situation: str) -> None:
 
 
 REPLICATION_SITUATIONS = {
-    "append across connections": scenarios.LOG_RECONNECTS,
-    "append with an unknown outcome": scenarios.LOG,
-    "reader behind the start": scenarios.LOG,
-    "cluster made of what was left": scenarios.RESTORED_LOGS,
     "change set across sessions": scenarios.CHANGES_DURING_EXPIRIES,
     "watch position too old": scenarios.CHANGES_IN_SHORT_HISTORY,
     "past too old": scenarios.CHANGES_IN_SHORT_HISTORY,

@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from coord_client.recipes.election import Election, Leadership
     from coord_client.recipes.holding import Held, Lockable
     from coord_client.recipes.lock import Lock
-    from coord_client.recipes.log._log import Log
-    from coord_client.recipes.log._reader import LogEntry, LogReader
     from coord_client.recipes.partitioner import Partition, Partitioner
     from coord_client.recipes.party import Member, Party
     from coord_client.recipes.queue._item import Item
@@ -48,9 +46,6 @@ __all__ = [
     "Leadership",
     "Lock",
     "Lockable",
-    "Log",
-    "LogEntry",
-    "LogReader",
     "Member",
     "Partition",
     "Partitioner",
@@ -87,9 +82,6 @@ _MODULES: Final = {
     "Leadership": "election",
     "Lock": "lock",
     "Lockable": "holding",
-    "Log": "log._log",
-    "LogEntry": "log._reader",
-    "LogReader": "log._reader",
     "Member": "party",
     "Partition": "partitioner",
     "Partitioner": "partitioner",

@@ -16,7 +16,6 @@ from coord_client.recipes import (
     ConfigState,
     Contender,
     Draft,
-    LogEntry,
     Member,
     RejectedData,
     Service,
@@ -51,9 +50,6 @@ __all__ = [
     "Leadership",
     "Lock",
     "Lockable",
-    "Log",
-    "LogEntry",
-    "LogReader",
     "Member",
     "Partition",
     "Partitioner",
@@ -425,59 +421,6 @@ class Lockable(Generic[T]):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> bool | None: ...
-
-class Log:
-    """A sequence of entries that all clients see in the same order; see `coord_client.recipes.log`.
-
-    `client` is an open client, and `path` is the log's znode. Any number of tasks may use one object. Keep the object
-    for further appends: its first append takes four more reads."""
-
-    path: str
-
-    def __init__(self, client: _BaseClient, path: str) -> None: ...
-    def append(
-        self, data: bytes, *, after: int | None = None, fence: Check | None = None, timeout: float | None = None
-    ) -> int:
-        """Append `data` exactly once, and return its position. The first append creates the log and its parents.
-
-        `after`: append only if this is the log's last position (0 for an empty log). Raises `AppendConflict` otherwise.
-        `fence`: append only while a lock is held; pass `held.fence()`. Raises `LockLost` otherwise.
-
-        The call continues through lost connections. If its outcome is unknown, it raises `SessionExpired` or
-        `ConnectTimeout`, or `OperationTimeout` after `timeout` seconds. The entry is then appended once or not at all.
-        Raises `RequestTooLarge` if the entry does not fit into a request, whose limit is 1 MiB by default.
-        Raises `ClusterReset` if the cluster is restored or replaced during the call."""
-
-    def follow(self, position: int = 1) -> LogReader:
-        """Iterate over the entries from `position` on, and wait for new ones: `for entry in log.follow(): …`.
-
-        The log need not exist yet. The iteration raises `LogTruncated` if its next entry was deleted."""
-
-    def first(self) -> int:
-        """Return the position of the oldest entry that is kept; `last() + 1` if the log has no entries."""
-
-    def last(self) -> int:
-        """Return the position of the newest entry, counting every append that has returned in any process.
-
-        The result is 0 before the first append. A truncation does not change it."""
-
-    def truncate(self, before: int, *, fence: Check | None = None) -> None:
-        """Delete the entries before a position. The other entries keep their positions. `fence`: see `Held.fence`.
-
-        Raises `LocalProtocolError` if `before` is higher than `last() + 1`. If the call fails or is cancelled, it may
-        have deleted some of the oldest entries, and can be repeated."""
-
-class LogReader(Stream[LogEntry]):
-    """An endless iterator over the entries of a log, for one task. `Log.follow` returns it.
-
-    The iteration continues through lost connections and expired sessions. It raises `LogTruncated` if the next entry
-    was deleted, and `ClusterReset` if the cluster was restored or replaced. A cancelled step loses no entry."""
-
-    @property
-    def position(self) -> int:
-        """Position of the entry that the iteration returns next."""
-
-    def __next__(self) -> LogEntry: ...
 
 class Partition(Held, Generic[Id]):
     """A partition that this worker owns. Its token is higher than the token of each earlier owner of the partition."""

@@ -6,7 +6,6 @@ from typing import NamedTuple
 from coord.cli.common.acl_option import format_acl
 from coord.cli.common.diffs import diff_lines
 from coord.cli.common.exit_codes import ExitCode, Failure
-from coord.cli.subtrees.counters import Counters
 from coord.cli.subtrees.document import Content, tree_order
 from coord.cli.subtrees.reading import StoredZnode
 from coord_client import ACL
@@ -25,8 +24,8 @@ class Difference(NamedTuple):
     new: Content | None
     """None if the znode is deleted."""
 
-    counters: Counters | None = None
-    """None if no counter is raised."""
+    creates: int | None = None
+    """Value to which the znode's count of created children is raised; None if the count stays."""
 
     is_crdt: bool = False
 
@@ -55,7 +54,7 @@ class Difference(NamedTuple):
         """Whether anything but the ACL differs, outside of CRDT subtrees."""
         if self.is_crdt:
             return False
-        return self.old is None or self.new is None or self.old.data != self.new.data or self.counters is not None
+        return self.old is None or self.new is None or self.old.data != self.new.data or self.creates is not None
 
 
 def _grants(acl: Sequence[ACL]) -> set[tuple[str, str, str]]:
@@ -63,12 +62,12 @@ def _grants(acl: Sequence[ACL]) -> set[tuple[str, str, str]]:
 
 
 def find_changes(
-    stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content], counters: Mapping[str, Counters]
+    stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content], sequences: Mapping[str, int]
 ) -> list[Difference]:
     """Return the creations and changes, parents first. Raises `Failure` if a wanted znode is ephemeral."""
     changes = []
     for path in sorted(wanted, key=tree_order):
-        change = Difference(path, stored.get(path), wanted[path], counters.get(path))
+        change = Difference(path, stored.get(path), wanted[path], sequences.get(path))
         if change.old is not None and change.old.stat.ephemeral_owner:
             message = f"{path}: is ephemeral in the cluster; end its session, or remove it from the file"
             raise Failure(message, ExitCode.NO)
@@ -100,7 +99,7 @@ def lines_of(change: Difference, *, with_details: bool) -> Iterator[str]:
     if change.new_acl:
         before = "" if old is None else " ".join(map(format_acl, old.acl or ())) + " -> "
         yield f"  acl: {before}{' '.join(map(format_acl, change.new_acl))}"
-    if new and change.counters:
-        yield f"  version: {new.version}" if change.counters.creates < 0 else f"  next_sequence: {new.next_sequence}"
+    if new and change.creates is not None:
+        yield f"  next_sequence: {new.next_sequence}"
     old_data, new_data = (each.data if each and each.data else b"" for each in (old, new))
     yield from (f"  {line}" for line in diff_lines(old_data, new_data))

@@ -14,11 +14,11 @@ from coord.cli.common.moments import TypedMoment, at_option, did_not_exist, reso
 from coord.cli.common.progress import Tally, progress_bar
 from coord.cli.common.znode_paths import path_argument, znode_path
 from coord.cli.subtrees.changes import Difference, find_changes, find_deletions, lines_of
-from coord.cli.subtrees.counters import exported_contents, find_counters
 from coord.cli.subtrees.crdts import with_crdt_writes
 from coord.cli.subtrees.document import Content, Document, format_document, parse_document
 from coord.cli.subtrees.live import MAX_ATTEMPTS, LivePlan, append_items, plan_live
 from coord.cli.subtrees.reading import StoredZnode, read_moment, read_subtree
+from coord.cli.subtrees.sequences import exported_contents, find_sequences
 from coord.cli.subtrees.writing import check_changes, check_creation, write_changes
 from coord_client import OPEN_ACL_UNSAFE, Client
 from coord_protocol.errors import BadArguments, NoNode
@@ -41,7 +41,7 @@ def export(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, acls: 
     The output has one line for each znode, with its data, and with its ACL unless that is world:anyone:cdrwa. Ephemeral
     znodes and /zookeeper are left out. Containers and znodes with a TTL appear as ordinary znodes.
 
-    The output is the state of one moment, with the counters that queues and logs need. On ZooKeeper, the export fails
+    The output is the state of one moment, with the sequence numbers that queues need. On ZooKeeper, the export fails
     if the subtree keeps changing.
 
     With --at, the output is the state of a past moment. To return to that state, preview the changes, and import them:
@@ -107,10 +107,10 @@ def import_(
 
     To copy CRDT znodes, set their policy on the target first. They are written one by one, after the transaction.
 
-    Queues and logs continue with their order. If that is impossible, the import exits with 1 and changes nothing.
+    Queues continue with their order. If that is impossible, the import exits with 1 and changes nothing.
 
     With --live, the file's values replace those that programs write meanwhile. The file's items are appended to their
-    queues, so each run adds them again. Logs are skipped.
+    queues, so each run adds them again.
 
     Exits with 2 if FILE is invalid, and with 1 if another client changes one of the znodes meanwhile.
     """
@@ -140,15 +140,13 @@ def import_(
         except Failure as error:
             state = "the other znodes are written, and some items may be appended; another run appends all items again"
             raise Failure(f"{error.message}\n{state}", error.exit_code) from None
-    actions = [*(("append", item[0][0]) for item in plan.items), *(("skip", log) for log in plan.skipped_logs)]
+    actions = [("append", item[0][0]) for item in plan.items]
     if as_json:
         actions[:0] = [(change.action, change.path) for change in changes]
         click.echo(json.dumps([{"action": action, "path": each} for action, each in actions]))
     else:
         print_lines(line for change in changes for line in lines_of(change, with_details=dry_run))
         print_lines(map(" ".join, actions))
-    if plan.skipped_logs:
-        click.echo("note: --live skips logs; export each log alone, and import it without --live", err=True)
     if unwanted and not (prune or live):
         click.echo(f"note: {unwanted:,} znodes are not in the file; --prune deletes them", err=True)
 
@@ -166,11 +164,11 @@ def _compare(
     with progress_bar("comparing", reading.read):
         stored, types, is_coord = cluster.run(read, is_list=True)
     plan = plan_live(stored, wanted) if live else LivePlan(wanted)
-    counters = find_counters(stored, plan.wanted, prunes=prune, can_raise=is_coord)
+    sequences = find_sequences(stored, plan.wanted, prunes=prune, can_raise=is_coord)
     deletions = find_deletions(stored, wanted)
     if live:  # a check of the version would always fail for a busy counter
         stored = {each: old._replace(stat=old.stat._replace(version=ANY_VERSION)) for each, old in stored.items()}
-    changes = find_changes(stored, plan.wanted, counters) + (deletions if prune else [])
+    changes = find_changes(stored, plan.wanted, sequences) + (deletions if prune else [])
     changes = list(with_crdt_writes(changes, wanted, types))
 
     async def check(client: Client) -> None:

@@ -12,7 +12,8 @@
     }
 
 The paths of the znodes are relative to `path`. The file has one line for each znode, in a fixed order. It has no times,
-and only the counters that recipes need (`counters`). So two exports differ only in the lines of the znodes that differ.
+and only the sequence numbers that queues need (`sequences`). So two exports differ only in the lines of the znodes that
+differ.
 
 The export of a whole chroot also has `"is_chroot": true`, because its path "/" is not the root of the cluster.
 """
@@ -46,9 +47,6 @@ class Content(NamedTuple):
     next_sequence: int | None = None
     """Number of children ever created, which numbers the next sequential child; None if it does not matter."""
 
-    version: int | None = None
-    """Version of the data; None if it does not matter."""
-
 
 class Document(NamedTuple):
     """A subtree."""
@@ -75,7 +73,6 @@ class _ZnodeFields(msgspec.Struct, forbid_unknown_fields=True):
     encoding: Literal["utf-8", "base64"] = "utf-8"
     acl: list[str | _AclFields] | None = None
     next_sequence: Annotated[int, msgspec.Meta(ge=0, le=MAX_SEQUENCE)] | None = None
-    version: Annotated[int, msgspec.Meta(ge=0, lt=2**31)] | None = None
 
 
 class _DocumentFields(msgspec.Struct, forbid_unknown_fields=True):
@@ -105,8 +102,9 @@ def _fields_of(content: Content) -> dict[str, Any]:
         del fields["encoding"]
     if content.acl is not None:
         fields["acl"] = list(map(_format_entry, content.acl))
-    counters = {"next_sequence": content.next_sequence, "version": content.version}
-    return fields | {name: value for name, value in counters.items() if value is not None}
+    if content.next_sequence is not None:
+        fields["next_sequence"] = content.next_sequence
+    return fields
 
 
 def _format_entry(entry: ACL) -> str | dict[str, Any]:
@@ -154,7 +152,7 @@ def _content_of(fields: _ZnodeFields) -> Content:
     if fields.data is not None:
         data = base64.b64decode(fields.data, validate=True) if fields.encoding == "base64" else fields.data.encode()
     acl = None if fields.acl is None else tuple(map(_parse_entry, fields.acl))
-    return Content(data, acl, fields.next_sequence, fields.version)
+    return Content(data, acl, fields.next_sequence)
 
 
 def _without_repeated_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:

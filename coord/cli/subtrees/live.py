@@ -1,7 +1,7 @@
 """Adapts an import to a subtree in which programs keep running, and have created parts of it again.
 
-The sequence numbers of a new queue begin again, so the file's items are appended with new numbers. Logs are skipped,
-because an append during the import could damage them. Recipes keep their own state, such as an assignment.
+The sequence numbers of a new queue begin again, so the file's items are appended with new numbers. Recipes keep
+their own state, such as an assignment.
 """
 
 from collections.abc import Mapping, Sequence
@@ -30,14 +30,12 @@ class LivePlan(NamedTuple):
     """Znodes that are imported as usual."""
 
     items: Sequence[Item] = ()
-    skipped_logs: Sequence[str] = ()
 
 
 def plan_live(stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content]) -> LivePlan:
     """Divide the file's znodes, given the znodes that exist."""
     usual: dict[str, Content] = {}
     items: list[Item] = []
-    logs: set[str] = set()
     for path in sorted(wanted, key=tree_order):
         content = wanted[path]
         step = step_of(path, EventType.CREATED, content.data or b"")
@@ -46,12 +44,9 @@ def plan_live(stored: Mapping[str, StoredZnode], wanted: Mapping[str, Content]) 
         elif step and step.recipe.kind is Container.QUEUE and (parent := parent_of(path)) in usual:
             items.append([(path, content)])
             usual[parent] = usual[parent]._replace(next_sequence=None)
-        elif step and step.recipe.kind is Container.LOG:
-            logs.add(step.recipe.path)
         else:
             usual[path] = content._replace(data=stored[path].data) if step and path in stored else content
-    kept = {path: content for path, content in usual.items() if not any(is_within(path, log) for log in logs)}
-    return LivePlan(kept, items, sorted(logs))
+    return LivePlan(usual, items)
 
 
 async def append_items(client: Client, items: Sequence[Item]) -> None:

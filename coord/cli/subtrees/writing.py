@@ -1,6 +1,6 @@
 """Write the changes of an import.
 
-The requests are built here, because the client's API has neither null data nor `raiseCounters`.
+The requests are built here, because the client's API has neither null data nor `raiseSequence`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -16,7 +16,7 @@ from coord_client import ACL, Client
 from coord_client._operations.transaction import Check
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.errors import InvalidAcl, NoAuth, NoNode, RequestTooLarge, error_for
-from coord_protocol.extensions import RaiseCountersRequest
+from coord_protocol.extensions import RaiseSequenceRequest
 from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure
 from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetDataRequest
 
@@ -152,13 +152,13 @@ def creation(client: Client, path: str, content: Content) -> _Write:
 
 def _writes(client: Client, change: Difference) -> Iterator[_Write]:
     """Yield the writes of a change. They fail if the znode has changed meanwhile."""
-    path, old, new, counters = change.path, change.old, change.new, change.counters
+    path, old, new, creates = change.path, change.old, change.new, change.creates
     full, version = client.session.chroot.to_server(path), old.stat.version if old else 0
     if new is None:
         yield _Write(path, [(OpCode.DELETE, DeleteRequest(full, version))])
         return
     setting: list[Operation] = [(OpCode.SET_DATA, SetDataRequest(full, new.data, version))]
-    raising: list[Operation] = [(OpCode.RAISE_COUNTERS, RaiseCountersRequest(full, *counters))] if counters else []
+    raising: list[Operation] = [(OpCode.RAISE_SEQUENCE, RaiseSequenceRequest(full, creates))] if creates else []
     storing = creation(client, path, new).operations if old is None else setting if old.data != new.data else []
     if (whole := _Write(path, storing + raising)).size <= client.session.max_request_bytes:
         yield whole

@@ -21,7 +21,6 @@ from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Entry, Timeli
 from coord_client import Client, EventType
 from coord_client._operations.pages import ChildPages
 from coord_client._runtime.concurrency import for_each
-from coord_client.recipes.log._layout import Layout, last_in
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join
 from coord_protocol.queues import DEAD, ITEMS
@@ -160,7 +159,6 @@ async def read_summary(client: Client, recipe: Recipe, held: int, now_ms: int) -
         if kind is HoldingKind.JOB:
             record, age = _decoded(data, dict[str, object]), duration(max(now_ms - stat.mtime, 0) / 1000)
             return "" if record is None else f"run by {record.get('worker')} {age} ago"
-        return f"at position {count(await _last_position(client, path))}"
     return ""
 
 
@@ -174,14 +172,6 @@ def _decoded(data: bytes, shape: type[T]) -> T | None:
 
 def _number(number: int, noun: str) -> str:
     return f"{count(number)} {noun}{'' if number == 1 else 's'}"
-
-
-async def _last_position(client: Client, log: str) -> int:
-    """Return the position of a log's newest entry. `Log.last` would need a quorum round."""
-    segment = position = 0
-    while stat := await client.exists(Layout(log).segment(segment)):
-        position, segment = last_in(segment, stat), segment + 1
-    return position
 
 
 async def read_versions(client: Client, known: Versions) -> Versions:

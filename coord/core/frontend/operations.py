@@ -228,7 +228,7 @@ _ROWS: Final = (
     _administration(OpCode.READ_SNAPSHOT, extensions.ReadSnapshotRequest),
     # Parts of a multi or of a reply, and transactions that ZooKeeper creates itself.
     Operation(OpCode.CHECK, Kind.UNSERVED),
-    Operation(OpCode.RAISE_COUNTERS, Kind.UNSERVED),
+    Operation(OpCode.RAISE_SEQUENCE, Kind.UNSERVED),
     Operation(OpCode.ENSURE_PATH, Kind.UNSERVED),
     Operation(OpCode.ADD, Kind.UNSERVED),
     Operation(OpCode.SETTLE, Kind.UNSERVED),

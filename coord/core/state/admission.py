@@ -221,9 +221,9 @@ def _encode_again(kind: int, data: bytes, body: int, end: int, number: int, path
         case CommandKind.SET_ACL:
             path, acl = commands.decode_set_acl(data, body, end, path_length)
             return commands.set_acl(0, 0, path, acl, 0)
-        case CommandKind.RAISE_COUNTERS:
-            path, creates = commands.decode_raise_counters(data, body, end, path_length)
-            return commands.raise_counters(0, 0, path, number, creates)
+        case CommandKind.RAISE_SEQUENCE:
+            path, creates = commands.decode_raise_sequence(data, body, end, path_length)
+            return commands.raise_sequence(0, 0, path, creates)
         case CommandKind.CLOSE_SESSION:
             return commands.close_session(0, 0)
         case CommandKind.ERASE_HISTORY:

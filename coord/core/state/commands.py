@@ -20,7 +20,7 @@ The frequent commands have packed bodies:
     DELETE, CHECK     path
     SET_DATA          path · data
     SET_ACL           path · acl
-    RAISE_COUNTERS    path · creates i64; `number` is the new version
+    RAISE_SEQUENCE    path · creates i64
     ENSURE_PATH       as CREATE
     CREATE_DELAYED    as CREATE with a TTL, which is the delay
     MULTI             commands of the `KINDS_IN_MULTI`; their session fields are ignored
@@ -78,7 +78,7 @@ class CommandKind(IntEnum):
     LEASE_REVOKE = 11
     END_LEASE = 12
     CHANGE_MEMBERS = 13
-    RAISE_COUNTERS = 14
+    RAISE_SEQUENCE = 14
     ERASE_HISTORY = 15
     NUMBERED = 16
     RECALL = 17
@@ -136,7 +136,7 @@ LIKE_CREATE: Final = frozenset({CommandKind.CREATE, CommandKind.ENSURE_PATH, Com
 
 ONLY_IN_MULTI: Final = frozenset(
     {
-        *(CommandKind.CHECK, CommandKind.CHECK_CHILDREN, CommandKind.RAISE_COUNTERS, CommandKind.ENSURE_PATH),
+        *(CommandKind.CHECK, CommandKind.CHECK_CHILDREN, CommandKind.RAISE_SEQUENCE, CommandKind.ENSURE_PATH),
         *(CommandKind.ADD, CommandKind.SETTLE, CommandKind.CREATE_DELAYED),
     }
 )
@@ -434,9 +434,9 @@ def check_children(session: int, epoch: int, path: str, body: bodies.CheckChildr
     return _with_body(CommandKind.CHECK_CHILDREN, body, session, epoch, path)
 
 
-def raise_counters(session: int, epoch: int, path: str, version: int, creates: int) -> bytes:
-    """Return a command that raises the counters of a znode. Allowed only as part of a multi."""
-    return _on_path(CommandKind.RAISE_COUNTERS, session, epoch, version, path, _NUMBER.pack(creates))
+def raise_sequence(session: int, epoch: int, path: str, creates: int) -> bytes:
+    """Return a command that raises a znode's count of created children. Allowed only as part of a multi."""
+    return _on_path(CommandKind.RAISE_SEQUENCE, session, epoch, 0, path, _NUMBER.pack(creates))
 
 
 def set_data(session: int, epoch: int, path: str, data: bytes | None, version: int) -> bytes:
@@ -681,7 +681,7 @@ def decode_set_acl(data: bytes, body: int, end: int, path_length: int) -> tuple[
     return data[body:middle].decode(), decode_acl(data[middle:end]) if middle < end else OPEN
 
 
-def decode_raise_counters(data: bytes, body: int, end: int, path_length: int) -> tuple[str, int]:
+def decode_raise_sequence(data: bytes, body: int, end: int, path_length: int) -> tuple[str, int]:
     """Return the path and the new count of created children."""
     return decode_path(data, body, path_length), _NUMBER.unpack(data[body + path_length : end])[0]
 

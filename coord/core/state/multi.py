@@ -16,7 +16,7 @@ from coord.core.state.commands import (
     CommandKind,
     decode_create,
     decode_path,
-    decode_raise_counters,
+    decode_raise_sequence,
     decode_set_data,
 )
 from coord.core.state.outcomes import STEP, STEP_BYTES, MultiDone, MultiFailed, Outcome, Steps
@@ -74,11 +74,11 @@ def _check_children(
     return transaction.check_children(decode_path(data, body, path_length), expected.pzxid, expected.mzxids)
 
 
-def _raise_counters(
+def _raise_sequence(
     transaction: Transaction, data: bytes, body: int, end: int, version: int, path_length: int
 ) -> Outcome:
-    path, creates = decode_raise_counters(data, body, end, path_length)
-    return transaction.raise_counters(path, version, creates)
+    path, creates = decode_raise_sequence(data, body, end, path_length)
+    return transaction.raise_sequence(path, creates)
 
 
 def _ensure_path(transaction: Transaction, data: bytes, body: int, end: int, number: int, path_length: int) -> Outcome:
@@ -139,7 +139,7 @@ _OPERATIONS: Final[dict[int, Callable[[Transaction, bytes, int, int, int, int], 
     CommandKind.SET_DATA: _set_data,
     CommandKind.CHECK: _check,
     CommandKind.CHECK_CHILDREN: _check_children,
-    CommandKind.RAISE_COUNTERS: _raise_counters,
+    CommandKind.RAISE_SEQUENCE: _raise_sequence,
     CommandKind.ENSURE_PATH: _ensure_path,
     CommandKind.ADD: _add,
     CommandKind.SETTLE: _settle,

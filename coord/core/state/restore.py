@@ -3,9 +3,8 @@
 The old cluster may have continued after its state was saved, and it is unknown how far. So the new cluster continues
 with much higher numbers. All numbers that clients may compare (zxids, and so lease ids, session ids and fencing tokens;
 sequence numbers and cversions of znodes) are higher than any that a client has seen before. Znodes that were created
-after the state was saved are an exception. They do not exist in the new cluster; if they are created again, they number
-their children from 0, as after a delete. Znodes whose names end with `GAPLESS` are the other exception: their sequence
-numbers are the positions of a replicated log, which must continue where the saved log ends.
+after the state was saved are the exception. They do not exist in the new cluster; if they are created again, they
+number their children from 0, as after a delete.
 
 The new cluster has a new id and secret, so it refuses members and passwords of the old one.
 
@@ -32,7 +31,7 @@ from coord.core.state.machine import Machine, Origin, Outcome
 from coord.core.state.members import ClusterIdentity, Members
 from coord.core.state.origins import CLUSTER_SENDER
 from coord.core.state.znode import MAX_INT32, NEAR_OVERFLOW
-from coord_protocol.paths import GAPLESS, MAX_SEQUENCE
+from coord_protocol.paths import MAX_SEQUENCE
 
 INDEX_JUMP = 1 << 40
 """Minimum number of skipped log indexes: 127 days with 100,000 entries per second."""
@@ -144,7 +143,7 @@ def _raise_sequences(machine: Machine) -> list[str]:
     """Raise the sequence numbers of the znodes. Return the paths of the znodes that are then near an overflow."""
     znodes, near_overflow = machine.znodes, []
     for path, znode in znodes.items():
-        creates = znode.creates if path.endswith(GAPLESS) else raised_sequence(znode.creates)
+        creates = raised_sequence(znode.creates)
         znodes[path] = replace(znode, creates=creates, body=None)
         if creates > NEAR_OVERFLOW:
             near_overflow.append(path)

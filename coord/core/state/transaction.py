@@ -134,15 +134,15 @@ class Transaction:
             self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return outcome
 
-    def raise_counters(self, path: str, version: int, creates: int) -> Code | None:
+    def raise_sequence(self, path: str, creates: int) -> Code | None:
         tree, zxid = self.tree, self.zxid
         old = tree.znodes.get(path)
-        outcome = znode_operations.raise_counters(tree, self.session, path, version, creates, zxid)
+        outcome = znode_operations.raise_sequence(tree, self.session, path, creates, zxid)
         if not isinstance(outcome, Znode):
             return outcome
         self._undo.append((tree.replace_counters, (path, old)))
-        assert old is not None, "a znode existed before its counters were raised"
-        self._record(self._recorder.counters_raised(path, zxid, outcome, old, self.session))
+        assert old is not None, "a znode existed before its sequence was raised"
+        self._record(self._recorder.sequence_raised(path, zxid, outcome, old, self.session))
         if self._watches.connections:
             self._events.append((self._watches.fire_data_changed, (path, zxid, outcome.acl)))
         return None

@@ -250,8 +250,8 @@ def set_acl(tree: Tree, leases: Leases, session: Session, path: str, acl: Acl, v
     return znode
 
 
-def raise_counters(tree: Tree, session: Session, path: str, version: int, creates: int, zxid: int) -> Znode | Code:
-    """Apply raiseCounters, inside a multi: see `RaiseCountersRequest`."""
+def raise_sequence(tree: Tree, session: Session, path: str, creates: int, zxid: int) -> Znode | Code:
+    """Apply raiseSequence, inside a multi: see `RaiseSequenceRequest`."""
     tree.note_access(path)
     old = tree.znodes.get(path)
     if old is None:
@@ -262,11 +262,9 @@ def raise_counters(tree: Tree, session: Session, path: str, version: int, create
         return Code.NO_AUTH
     if creates > MAX_SEQUENCE or is_system_path(path) or (tree.policies is not None and tree.policies.is_crdt(path)):
         return Code.BAD_ARGUMENTS
-    # A negative version has overflowed. Raising it would return to a version that an old fence accepts.
-    if (version != -1 and not 0 <= old.version <= version) or (creates != -1 and creates < old.creates):
+    if creates < old.creates:
         return Code.BAD_VERSION
-    version = old.version if version == -1 else version
-    znode = replace(old, version=version, creates=max(creates, old.creates), mzxid=zxid, body=None)
+    znode = replace(old, creates=creates, mzxid=zxid, body=None)
     tree.replace_counters(path, znode)
     return znode
 

@@ -15,10 +15,10 @@ import coord
 from coord.admin import Admin
 from coord.admin.history import scanning
 from coord.core.state.acl import MAX_ID_LENGTH, digest_of
-from coord_client import ACL, LockLost, Set, recipes
+from coord_client import ACL, LockLost, Set
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import Log, Queue
-from coord_protocol.errors import DataInconsistency, NoAuth
+from coord_client.sync.recipes import Queue
+from coord_protocol.errors import NoAuth
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.policies import DataType
 from coord_protocol.records import MAX_ACL_ENTRIES
@@ -129,44 +129,30 @@ def test_held_and_delayed_items_are_free_in_a_copy_and_can_be_removed(shell: She
     assert taken == [(b"held", 1, None), (b"delayed", 1, None), (b"later", 1, None), (b"dead", 1, "ValueError: broken")]
 
 
-@on_coord
-@pytest.mark.parametrize("length", [1, 2, 3])
-def test_load_into_another_log_is_refused(shell: Shell, client: Client, length: int) -> None:
-    for path in ["/old"] * 2 + ["/new"] * length:
-        Log(client, path).append(path.encode())
-    before = shell.ask("export", "/new").text
-
-    assert copy(shell, "--prune").code == 1
-    assert shell.ask("export", "/new").text == before
-
-
-def test_interrupted_load_of_a_log_continues(coord_address: str) -> None:
+def test_interrupted_load_of_a_queue_continues(coord_address: str) -> None:
     shell = Shell(coord_address)
     with connect(coord_address) as client:
-        for _ in range(4):
-            Log(client, "/old").append(b"x" * 300_000)
-        Log(client, "/old").truncate(2)
+        paths = [client.create("/old/", b"x" * 300_000, sequence=True, make_parents=True) for _ in range(4)]
+        client.delete(paths[0])
         client.create("/new")
         shell.ask("quota", "set", "/new", "--max-bytes", "400000")
         assert copy(shell).code != 0
         shell.ask("quota", "clear", "/new")
-        with pytest.raises(DataInconsistency):
-            Log(client, "/new").append(b"", timeout=30)
 
         assert copy(shell).code == 0
 
         assert copy(shell, "--json").document == []
-        assert Log(client, "/new").append(b"") == 5
+        assert client.create("/new/", sequence=True) == "/new/0000000004"
 
 
 @on_coord
-def test_export_shows_one_moment_of_a_busy_log(shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    Log(client, "/old").append(b"1")
+def test_export_shows_one_moment_of_a_busy_queue(shell: Shell, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    client.create("/old/", sequence=True, make_parents=True)
     get, before = scanning._get, shell.ask("export", "/old").document
 
     async def write_and_get(reader: Any, path: str) -> Any:
-        log = recipes.Log(reader, "/old")
-        await log.truncate(await log.append(b"more"))
+        await reader.create("/old/", sequence=True)
+        await reader.delete(f"/old/{min(await reader.get_children('/old'))}")
         return await get(reader, path)
 
     with monkeypatch.context() as patch:

@@ -167,7 +167,7 @@ def entry(data: bytes = b"", children: int = 0, summary: str = "") -> Entry:
 
 
 ENTRIES: Final = {
-    "bank": entry(children=3, summary="log: at position 812"),
+    "bank": entry(children=3, summary="queue: 3 items, 0 dead"),
     "catalogue": entry(children=3),
     "config": entry(b"pool: 20\nhost: db2"),
     "jobs": entry(children=2, summary="queue: 1,200 items, 3 dead"),

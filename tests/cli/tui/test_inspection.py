@@ -11,7 +11,7 @@ from coord.cli.tui import inspection
 from coord.cli.tui.inspection import read_entries, read_names, read_summary, read_timeline, read_versions
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Timeline, Versions
 from coord_client import ACL, Client, Create, DeletionReason, connect
-from coord_client.recipes import Log, Queue
+from coord_client.recipes import Queue
 from coord_protocol.records import Permission
 from examples.replicated_bank import Account
 
@@ -71,11 +71,10 @@ async def test_timeline_has_a_holder_from_before_the_history(client: Client) -> 
     assert timeline.gap[1] == NO_HISTORY
 
 
-async def test_directory_has_values_queues_and_logs(client: Client) -> None:
+async def test_directory_has_values_and_queues(client: Client) -> None:
     await client.create("/config", b"on")
     await client.create("/closed", b"secret", acl=[ACL(Permission.WRITE, "world", "anyone")])
-    await Log(client, "/orders").append(b"2 apples")
-    for name in "items/apple", "segment-0", "clock", "assignment":
+    for name in "items/apple", "clock", "assignment":
         await client.create(f"/own/{name}", make_parents=True)
     for _ in range(3):
         await client.create("/mails/entry-100-", b"a job of kazoo", sequence=True, make_parents=True)
@@ -97,7 +96,6 @@ async def test_directory_has_values_queues_and_logs(client: Client) -> None:
         "queue: 2 items, 1 dead",
         "queue: 1 item, 1 dead",
     ]
-    assert first.entries["orders"].summary == "log: at position 1"
 
 
 @pytest.mark.ci

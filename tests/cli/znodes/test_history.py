@@ -12,7 +12,7 @@ from kazoo.client import KazooClient
 from coord.testing.local.embedded import embedded
 from coord_client import ACL, Create, Delete
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import Counter, Log, Queue
+from coord_client.sync.recipes import Counter, Queue
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from tests.admin.history.dropping import LENGTH, PATHS, shrink_backlog
 from tests.cli.commands import Shell
@@ -114,7 +114,7 @@ def test_routine_hides_neither_a_changed_value_nor_a_loss(shell: Shell, client: 
     for number in range(15):
         with client.lock("/app/lock"), client.lock(f"/app/orders/{number}"):
             Counter(client, "/app/visits").add(1)
-            Log(client, "/app/log").append(b"entry")
+            Queue(client, "/app/mails").put(b"job")
             client.put(f"/app/records/{number}", b"{}", make_parents=True)
 
     cut, whole = (shell.ask("history", "/", "-r", "--since", since, "--json", "-n", n).document for n in ("8", "99"))
@@ -126,7 +126,7 @@ def test_routine_hides_neither_a_changed_value_nor_a_loss(shell: Shell, client: 
     assert [each["new"]["data"] for each in whole["changes"] if each["path"] == "/app/visits"] == ["0", "1000", "1015"]
     assert {each["path"]: each["counts"] for each in whole["routine"]} == {
         "/app/lock": {"holders": 16, "lost": 1},
-        "/app/log": {"appended": 15},
+        "/app/mails": {"added": 15},
         "/app/visits": {"changes": 17},
     }
     assert shell.ask("history", "/app/lock", "--json", "-n", "1").document["holders"][0]["name"] == "victim"
@@ -134,10 +134,9 @@ def test_routine_hides_neither_a_changed_value_nor_a_loss(shell: Shell, client: 
 
 def test_own_znodes_that_look_like_inner_znodes_are_listed(shell: Shell, client: Client) -> None:
     Queue(client, "/app").put(b"job")
-    Log(client, "/app").append(b"entry")
     item, since = "/app/items/item-100-0000000000", now(client)
     own = ["/app/clock", "/app/assignment", "/app/owners", "/app/lock-0000000001", "/app/items/apple", f"{item}/price"]
-    own += ["/app/segment-1", "/app/error", f"/app/{'a' * 32}"]
+    own += ["/app/error", f"/app/{'a' * 32}"]
     for path in own:
         client.create(path)
     client.create(f"/app/{'b' * 32}", b"a session of a user", ephemeral=True)
@@ -329,14 +328,12 @@ def test_consumers_of_an_item_are_listed_as_its_holders(shell: Shell, client: Cl
             ]
 
 
-def test_deleted_log_and_emptied_queue_continue_at_their_positions(shell: Shell, client: Client) -> None:
-    log, queue = Log(client, "/app/log"), Queue(client, "/app/queue")
-    positions = [log.append(b"entry %d" % number) for number in range(3)]
+def test_deleted_queue_that_was_empty_continues_with_its_numbers(shell: Shell, client: Client) -> None:
+    queue = Queue(client, "/app/queue")
     queue.put(b"taken")
     with queue.take():
         pass
     good, before = shell.ask("export", "/app").stdout, now(client)
-    log.append(b"bad")
     queue.put(b"bad")
     assert shell.ask("export", "/app", "--at", before).stdout == good
     shell.ask("rm", "-r", "--yes", "/app")
@@ -345,7 +342,8 @@ def test_deleted_log_and_emptied_queue_continue_at_their_positions(shell: Shell,
 
     assert past == good
     assert shell.ask("import", "-", stdin=past).code == 0
-    assert Log(client, "/app/log").append(b"next") == positions[-1] + 1
+    queue.put(b"next")
+    assert client.get_children("/app/queue/items") == ["item-100-0000000001"]
 
 
 def test_deleted_subtree_returns_with_acls_and_counters_and_without_locks(shell: Shell, client: Client) -> None:

@@ -11,7 +11,6 @@ from coord_client import Check, Client, LockLost, NoNode, OperationTimeout
 from coord_client.recipes import (
     Barrier,
     Counter,
-    Log,
     Party,
     Queue,
     Service,
@@ -173,8 +172,6 @@ async def test_each_write_of_a_recipe_accepts_a_fence() -> None:
                 partial(enter, partial(registry.register, Service("mail"))),
                 partial(Counter(client, "/counter").add, 1),
                 partial(Counter(client, "/expiring", ttl=60).add, 1),
-                partial(Log(client, "/log").append, b"x"),
-                partial(Log(client, "/log").truncate, 2),
                 partial(Queue(client, "/queue").put, b"x"),
                 partial(Queue(client, "/queue").put, b"x", delay=60),
                 Barrier(client, "/barriers/a").create,

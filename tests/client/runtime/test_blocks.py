@@ -10,7 +10,7 @@ import pytest
 
 from coord_client import ClientClosed, LockLost, WaitTimeout
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
-from coord_client.recipes import Counter, Log, Queue
+from coord_client.recipes import Counter, Queue
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
 from tests.client.grants import GRANTS, LOST
@@ -55,7 +55,6 @@ async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
             lambda: totals.delete("a"),
             lambda: total.update(add(1)),
             lambda: total.set(Total(2)),
-            lambda: Log(client, "/log").append(b""),
             lambda: Counter(client, "/counter").add(1),
             lambda: client.crdt.counter("/crdt").add(1),
             Queue(client, "/queue").take().__aenter__,

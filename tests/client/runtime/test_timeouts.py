@@ -15,7 +15,7 @@ from coord.admin import Admin
 from coord_client import Client, ConnectionLost, LocalProtocolError, OperationTimeout, Stream, WaitTimeout
 from coord_client._connecting import open_client
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
-from coord_client.recipes import Barrier, Log, Queue, Replicated, ReplicatedValue
+from coord_client.recipes import Barrier, Queue, Replicated, ReplicatedValue
 from coord_protocol.errors import NoAuth
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import OpCode
@@ -48,7 +48,6 @@ class Given(NamedTuple):
 CALLS: dict[str, Callable[[Given, float], Awaitable[object]]] = {
     "Barrier.wait": lambda it, timeout: Barrier(it.client, "/open").wait(timeout),
     "Queue.take": lambda it, timeout: enter(Queue(it.client, "/jobs").take(timeout=timeout), it.server),
-    "Log.append": lambda it, timeout: Log(it.client, "/log").append(b"", timeout=timeout),
     "Replicated.update": lambda it, timeout: it.totals.update(add(1), timeout=timeout),
     "Replicated.set": lambda it, timeout: it.totals.set("new", Total(1), timeout=timeout),
     "Replicated.delete": lambda it, timeout: it.totals.delete("old", timeout=timeout),
@@ -177,7 +176,7 @@ async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
 async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None:
     recipes = world.recipes
     async with world.connect() as client, AsyncExitStack() as stack:
-        enter, log = stack.enter_async_context, recipes.Log(client, "/log")
+        enter = stack.enter_async_context
         party, registry = recipes.Party(client, "/party"), recipes.ServiceRegistry(client, "/services")
         with_state = [
             await enter(client.election("/election").watch_leader()),
@@ -190,7 +189,7 @@ async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None
             totals = await enter(client.replicated("/totals", Total))
             changes = await enter(totals.changes())
             assert await changes.next(10) == set()
-            streams += [await enter(client.watch("/a", after="now")), log.follow(), changes]
+            streams += [await enter(client.watch("/a", after="now")), changes]
 
         for stream in streams:
             with pytest.raises(TimeoutError):
@@ -199,7 +198,6 @@ async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None
         await enter(registry.register(recipes.Service("mail")))
         await client.create("/a")
         if world.is_coord:
-            await log.append(b"entry")
             await totals.set("a", Total())
 
         async with client.election("/election"):

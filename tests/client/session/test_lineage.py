@@ -14,7 +14,7 @@ from coord_client import Client, ClusterReset, SessionExpired
 from coord_client._connecting import open_client
 from coord_client._runtime.retry import retry_forever
 from coord_client._session.dialing import ByteStream, dial_tcp
-from coord_client.recipes import ConfigCache, Counter, Log, TreeCache
+from coord_client.recipes import ConfigCache, Counter, TreeCache
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError
 from coord_protocol.requests import OpCode
@@ -73,7 +73,6 @@ async def scene(change: str) -> AsyncIterator[tuple[Site, Client]]:
         async with client_of(server) as writer:
             await writer.create("/app/key", b"saved", make_parents=True)
             if change != "zookeeper":
-                await Log(writer, "/log").append(b"saved")
                 async with writer.replicated_value("/total", Total) as total:
                     await total.update(add(1))
             if server is (site.new if change == "new cluster" else site.old):
@@ -125,25 +124,6 @@ async def test_stored_positions_and_tokens_are_refused(change: str, autojump_clo
             with pytest.raises(ClusterReset):
                 async with restarted.watch("/app", after=number):
                     pass
-
-
-@at_coord
-async def test_log_ends_its_readers_and_unfinished_appends_and_then_continues(
-    change: str, autojump_clock: MockClock
-) -> None:
-    async with scene(change) as (site, client):
-        log = Log(client, "/log")
-        await log.append(b"lost")
-        behind, waiting = log.follow(), log.follow(9)
-        await anext(behind)
-
-        errors = await site.interrupt(OpCode.MULTI, partial(anext, waiting), partial(log.append, b"unfinished"))
-
-        assert all(isinstance(error, ClusterReset) for error in errors)
-        assert [error.definite for error in errors] == [True, False]
-        with pytest.raises(ClusterReset):
-            await anext(behind)
-        assert await log.append(b"new", after=1) == 2
 
 
 @at_coord
@@ -233,8 +213,7 @@ async def test_unfinished_load_keeps_nothing_of_the_lost_records(
 @everywhere
 async def test_expiry_alone_keeps_the_lineage(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
-        log, lineage, token = Log(client, "/log"), client.session.lineage, client.position()
-        reader = log.follow(2)
+        lineage, token = client.session.lineage, client.position()
 
         site.old.expire(client.session_id)
         await anyio.sleep(NOTICED_AFTER)
@@ -242,8 +221,9 @@ async def test_expiry_alone_keeps_the_lineage(change: str, autojump_clock: MockC
         await client.sync(at_least=token)
         assert not lineage.is_lost
         if change != "zookeeper":
-            await log.append(b"next")
-            assert await anext(reader) == (2, b"next")
+            await client.set("/app/key", b"next")
+            async with client.watch("/app/key", after=token) as changes:
+                assert (await anext(changes)).events[0].data == b"next"
 
 
 @pytest.mark.parametrize("is_zookeeper", [False, True])

@@ -24,7 +24,7 @@ FOR_ALL: Final = {
     OpCode.FRESHNESS,
     OpCode.CHILDREN_PAGE,
     OpCode.CHILDREN_RANGE,
-    OpCode.RAISE_COUNTERS,
+    OpCode.RAISE_SEQUENCE,
     OpCode.READ_CHANGES,
     OpCode.READ_HISTORY,
     OpCode.RECALL,

@@ -170,7 +170,7 @@ def test_kinds_keep_their_numbers() -> None:
         "LEASE_REVOKE": 11,
         "END_LEASE": 12,
         "CHANGE_MEMBERS": 13,
-        "RAISE_COUNTERS": 14,
+        "RAISE_SEQUENCE": 14,
         "ERASE_HISTORY": 15,
         "NUMBERED": 16,
         "RECALL": 17,

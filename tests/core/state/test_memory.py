@@ -140,7 +140,7 @@ LIMITED_ELSEWHERE = {
 (`test_remembered.py`), or the children of items (`test_queues.py`)."""
 
 STORE_NOTHING = {
-    *(CommandKind.DELETE, CommandKind.CHECK, CommandKind.RAISE_COUNTERS, CommandKind.CLOSE_SESSION),
+    *(CommandKind.DELETE, CommandKind.CHECK, CommandKind.RAISE_SEQUENCE, CommandKind.CLOSE_SESSION),
     *(CommandKind.LEASE_KEEP_ALIVE, CommandKind.LEASE_REVOKE, CommandKind.END_LEASE, CommandKind.ERASE_HISTORY),
     *(CommandKind.RECALL, CommandKind.CHECK_CHILDREN),
 }

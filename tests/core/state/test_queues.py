@@ -273,7 +273,7 @@ def test_only_the_holder_settles_a_claim(world: MachineWorld, client: Client) ->
         ([creating(DEAD, mode=EPHEMERAL)], Code.NO_CHILDREN_FOR_EPHEMERALS),
         ([creating(DEAD, acl=[(31 - CREATE, "world", "anyone")])], Code.NO_AUTH),
         ([ensuring(f"{DEAD}/item-100-0000000001")], Code.NODE_EXISTS),
-        ([creating(DEAD), commands.raise_counters(0, 0, DEAD, -1, MAX_SEQUENCE)], Code.BAD_ARGUMENTS),
+        ([creating(DEAD), commands.raise_sequence(0, 0, DEAD, MAX_SEQUENCE)], Code.BAD_ARGUMENTS),
         ([creating(DEAD), creating(policy_path(DEAD), b"kind=crdt type=set")], Code.BAD_ARGUMENTS),
         ([creating(f"{PREFIX}0000000000/other")], Code.NOT_EMPTY),
         ([ensuring(f"{PREFIX}0000000000/error/child")], Code.NOT_EMPTY),
@@ -433,7 +433,7 @@ def random_operation(random: Random, world: MachineWorld) -> bytes:
             creating(prefix, mode=SEQUENTIAL),
             delaying(prefix, delay_ms),
             commands.create(0, 0, child, b"\xff", ANYONE, mode, ttl_ms=delay_ms),
-            commands.raise_counters(0, 0, path, -1, 50),
+            commands.raise_sequence(0, 0, path, 50),
         ]
     )
 

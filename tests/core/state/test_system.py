@@ -98,7 +98,7 @@ def test_each_command_of_a_client_that_names_a_znode_is_tried() -> None:
         *WITHOUT_PATH,
         CommandKind.CHECK,
         CommandKind.CHECK_CHILDREN,
-        CommandKind.RAISE_COUNTERS,
+        CommandKind.RAISE_SEQUENCE,
     }
 
 

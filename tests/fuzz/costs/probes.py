@@ -280,8 +280,8 @@ _MULTI: Final = encode_multi_request(
     [
         (OpCode.CHECK, requests.CheckVersionRequest(PARENT, -1)),
         (OpCode.CHECK_CHILDREN, extensions.CheckChildrenRequest(PARENT, -1, ["missing"], [0])),
-        (OpCode.RAISE_COUNTERS, extensions.RaiseCountersRequest(PARENT, -1, -1)),
         (OpCode.CREATE, CreateRequest(NEW, b"", OPEN, 0)),
+        (OpCode.RAISE_SEQUENCE, extensions.RaiseSequenceRequest(NEW, 7)),
         (OpCode.SET_DATA, SetDataRequest(NEW, b"data", -1)),
         _DELETE,
     ]

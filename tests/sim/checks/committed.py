@@ -4,7 +4,6 @@ A separate state machine applies the committed entry batches, and each write to 
 changes depend neither on the servers' watches nor on the history that the servers keep for them.
 """
 
-import re
 from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from operator import attrgetter
@@ -18,7 +17,6 @@ from coord.core.state.outcomes import MultiFailed, Outcome
 from coord.core.state.watches import Watches
 from coord.core.state.znode import Znode
 from coord.testing.sim.violation import Violation
-from coord_client.recipes.log import _layout
 from coord_protocol.errors import Code
 from coord_protocol.records import EventType
 from tests.sim.faults.kinds import NEXT_FEATURE_LEVEL
@@ -78,7 +76,6 @@ class Committed:
         self._stamps = [Stamp(0, 0)]
         self._step = 0
         """Index in `_stamps` of the latest step of the cluster's time."""
-        self._logs: dict[str, CommittedLog] = {}
         self.beginning: int = self._machine.applied_index
         """Zxid of the cluster's initial state."""
         self.initial: Mapping[str, Znode] = dict(self._znodes)
@@ -119,82 +116,6 @@ class Committed:
             self._changes += [Change(zxid, *change) for change in self._znodes.recorded]
         self._znodes.recorded.clear()
 
-    def log(self, path: str) -> "CommittedLog":
-        """Return the present state of the replicated log at `path`. Raises `Violation` if the log is invalid."""
-        log = self._logs.get(path) or self._logs.setdefault(path, CommittedLog(path))
-        log.update(self.changes())
-        return log
-
-    def carry_log_over(self, path: str, old: "Committed") -> None:
-        """Give the log of a restored cluster its entries. Only the old cluster knows the truncated entries."""
-        log = self.log(path)
-        log.first = int(self._znodes[path].data or 1) if path in self._znodes else 1
-        kept = {position: znode.data or b"" for name, znode in self._znodes.items() if (position := log.position(name))}
-        log.entries = old.log(path).entries[: log.first - 1] + [data for _, data in sorted(kept.items())]
-        log.acknowledged = len(log.entries)
-
 
 def _ignore(zxid: int, outcome: Outcome) -> None:
     """Do nothing: the head of an entry batch has no commands."""
-
-
-class Condition(NamedTuple):
-    """The conditions of an append."""
-
-    after: int | None
-    lock: str | None
-    """Path of the znode that the fence checks."""
-
-
-class CommittedLog:
-    """A replicated log (`coord_client.recipes.log`), as the committed changes have made it."""
-
-    def __init__(self, path: str) -> None:
-        self.entries: list[bytes] = []
-        """All entries, including the truncated entries. The index is the position minus 1."""
-        self.first = 1
-        """Position of the oldest entry that is not deleted."""
-        self.acknowledged = 0
-        """Highest position that any program has seen. The programs set it."""
-        self.conditions: dict[bytes, Condition] = {}
-        """Conditions by the data of the entry. The programs set them."""
-        self._path = path
-        self._entry = re.compile(rf"{path}/segment-(\d+)/entries.gapless/entry-(\d+)")
-        self._deleted: set[str] = set()
-        self._seen = 0
-        """Number of changes that `update` has seen."""
-
-    def position(self, path: str) -> int | None:
-        """Return the position of the entry at `path`; None for a void entry, and for any other znode."""
-        found = self._entry.fullmatch(path)
-        if found is None or int(found[2]) >= _layout.SEGMENT_ENTRIES:
-            return None
-        return int(found[1]) * _layout.SEGMENT_ENTRIES + int(found[2]) + 1
-
-    def update(self, changes: Sequence[Change]) -> None:
-        for _, kind, path, znode in changes[self._seen :]:
-            self._seen += 1
-            position = self.position(path)
-            if kind is EventType.DELETED:
-                self._deleted.add(path)
-                if position is not None:
-                    self._on_deleted(position)
-            elif kind is EventType.CREATED and position is not None:
-                self._on_appended(position, znode.data or b"")
-
-    def _on_appended(self, position: int, data: bytes) -> None:
-        if position != len(self.entries) + 1:
-            raise Violation("a log has no gaps", f"{self._path}: position {position} follows {len(self.entries)}")
-        after, lock = self.conditions.get(data, (None, None))
-        if after not in (None, position - 1):
-            raise Violation("an append keeps its condition", f"{data!r} is at {position}, and was to follow {after}")
-        if lock in self._deleted:
-            raise Violation(
-                "only the holder appends with a fence", f"{data!r} is at {position}, after {lock} has ended"
-            )
-        self.entries.append(data)
-
-    def _on_deleted(self, position: int) -> None:
-        if position != self.first:
-            raise Violation("a log has no gaps", f"{self._path}: position {position} is deleted before {self.first}")
-        self.first += 1

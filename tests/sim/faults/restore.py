@@ -25,7 +25,6 @@ from coord.core.state.restore import RestoredCluster
 from coord.testing.sim.cluster import peer_address_of
 from coord.testing.sim.servers.disk import DiskImage, PowerLost, VirtualFiles
 from coord.testing.sim.violation import Violation
-from coord_protocol.paths import GAPLESS
 from tests.sim.checks.invariants import Invariants
 from tests.sim.cluster import CheckedCluster
 from tests.sim.faults.kinds import Fault, Kill
@@ -140,7 +139,7 @@ class Restore:
             )
         for path, creates in before.items():
             znode = machine.znodes.get(path)
-            if znode is not None and znode.creates <= creates and not path.endswith(GAPLESS):
+            if znode is not None and znode.creates <= creates:
                 raise Violation(
                     "numbers continue above all earlier ones", f"{path} counts from {znode.creates}, after {creates}"
                 )

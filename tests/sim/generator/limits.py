@@ -33,14 +33,11 @@ REQUEST_BYTES: Final = "core.config.MAX_FRAME_BYTES"
 
 
 OF_RECIPES: Final = {
-    "recipes.log._layout.SEGMENT_ENTRIES": 3,
-    "recipes.log._log.DELETED_ENTRIES": 2,
-    "recipes.log._reader.READ_AHEAD": 1,
     "recipes.replicated._batch.FULL_BYTES": 500,
     "recipes.replicated._writer_queue.MAX_NOTICE_BYTES": 40,
     "recipes.replicated._writer_queue.MAX_NOTICES": 1,
 }
-"""Smallest values of the limits of the log and of replicated records."""
+"""Smallest values of the limits of replicated records."""
 
 OF_SESSION: Final = {"_session.writes.MAX_PENDING_WRITES": 2, "_session.writes.SMALL_OUTCOMES_BYTES": 1}
 """Smallest values of the limits of the client's numbered writes."""

@@ -148,7 +148,7 @@ faults. Only `MIXED_UPGRADED` has upgrades."""
 CHAIN_FAULTS = (*("cut followers", "roll back") * 2, "isolate", "freeze", "slow disk", "fill disk")
 """Kinds of faults that break a link of the chain, or make a lease holder lag."""
 
-REPLICATING = ("log", "replicated", "changes")
+REPLICATING = ("replicated", "changes")
 """Programs that check their results against the committed log. They also continue in a restored cluster."""
 
 RECIPES = (

@@ -23,7 +23,7 @@ from coord_protocol.extensions import (
     CheckChildrenRequest,
     EnsurePathRequest,
     NameSessionRequest,
-    RaiseCountersRequest,
+    RaiseSequenceRequest,
 )
 from coord_protocol.jute import Record
 from coord_protocol.multi import iterate_multi_request
@@ -224,8 +224,8 @@ def _operation_of(caller: Caller, request: Record) -> tuple[str, bytes, int]:
         case AddRequest():
             addition = bodies.Add(request.amount, request.default, request.is_float)
             command = commands.add(*_NO_SESSION, request.path, addition)
-        case RaiseCountersRequest():
-            command = commands.raise_counters(*_NO_SESSION, request.path, request.version, request.creates)
+        case RaiseSequenceRequest():
+            command = commands.raise_sequence(*_NO_SESSION, request.path, request.creates)
         case _:
             raise MarshallingError(detail=f"{type(request).__name__} is not allowed in a multi")
     return request.path, command, count

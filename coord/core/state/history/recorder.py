@@ -65,8 +65,8 @@ class Recorder:
         """Describe a new ACL. Without the data, a short command cannot cause a long record."""
         return replace(self.written(path, zxid, old, None, author), type=EventType.NONE, data=None)
 
-    def counters_raised(self, path: str, zxid: int, znode: Znode, old: Znode, author: Session) -> RecordedChange:
-        """Describe a raiseCounters as a write of the same data. Long data is left out, as for a new ACL."""
+    def sequence_raised(self, path: str, zxid: int, znode: Znode, old: Znode, author: Session) -> RecordedChange:
+        """Describe a raiseSequence as a write of the same data. Long data is left out, as for a new ACL."""
         if len(old.data or b"") > MAX_REPEATED_DATA_BYTES:
             return self.acl_replaced(path, zxid, old, author)
         return self.written(path, zxid, znode, old, author)
