@@ -23,8 +23,7 @@ from functools import partial
 
 import anyio
 
-from coord_client import Client, Create, Set, connect, stop_on_signals
-from coord_client.recipes import Item, Leadership, Queue
+from coord_client import Client, Create, Item, Leadership, Set, connect, stop_on_signals
 
 JOBS, RESULTS, REPORT, LEADER = "/pool/jobs", "/pool/results", "/pool/report", "/pool/leader"
 
@@ -41,7 +40,7 @@ async def report_progress(client: Client, leadership: Leadership) -> None:
     """Write the report each second. This function ends before another worker can lead."""
     print(client.name, "leads with token", leadership.token, flush=True)
     while not leadership.should_stop():
-        done, left = await client.count_descendants(RESULTS), await Queue(client, JOBS).size()
+        done, left = await client.count_descendants(RESULTS), await client.queue(JOBS).size()
         await client.transaction(leadership.fence(), Set(REPORT, f"{done} done, {left} left".encode()))
         await leadership.sleep(1)
 
@@ -51,7 +50,7 @@ async def main(servers: str, name: str, new_jobs: int, session_timeout: float) -
         print(name, "has started", flush=True)
         await client.ensure_path(RESULTS)
         await client.ensure_path(REPORT)
-        jobs = Queue(client, JOBS)
+        jobs = client.queue(JOBS)
         await jobs.put_all(f"image-{number}.jpg".encode() for number in range(new_jobs))
 
         # Both calls continue by themselves after a lost connection or an expired session.

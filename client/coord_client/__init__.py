@@ -40,6 +40,14 @@ from coord_client._session.watches import Watch, WatchEvent, WatchStream
 from coord_client._signals import stop_on_signals
 from coord_client._znode import Znode
 from coord_client.crdt import Crdts
+from coord_client.recipes._common.queueing import Contender
+from coord_client.recipes.counter import Added, Counter
+from coord_client.recipes.election import Election, Leadership
+from coord_client.recipes.holding import Held
+from coord_client.recipes.lock import Lock
+from coord_client.recipes.partitioner import Partition, Partitioner
+from coord_client.recipes.queue._item import Item
+from coord_client.recipes.queue._queue import Queue
 from coord_protocol.errors import (
     ApiError,
     AuthFailed,
@@ -121,6 +129,7 @@ __all__ = [
     "CREATOR_ALL_WORLD_READ_ACL",
     "OPEN_ACL_UNSAFE",
     "READ_ACL_UNSAFE",
+    "Added",
     "ApiError",
     "AuthFailed",
     "BadArguments",
@@ -134,28 +143,35 @@ __all__ = [
     "ClusterReset",
     "ConnectTimeout",
     "ConnectionLost",
+    "Contender",
     "CoordError",
+    "Counter",
     "Crdts",
     "Create",
     "DataInconsistency",
     "DataType",
     "Delete",
     "DeletionReason",
+    "Election",
     "EphemeralOnLocalSession",
     "EventType",
     "ExtensionError",
     "ExtensionUnavailable",
     "FrameTooLarge",
+    "Held",
     "HistoryCompacted",
     "InvalidAcl",
     "InvalidCallback",
     "InvalidRecord",
+    "Item",
+    "Leadership",
     "Lease",
     "LeaseInfo",
     "LeaseKey",
     "LeaseLost",
     "Leases",
     "LocalProtocolError",
+    "Lock",
     "LockError",
     "LockLost",
     "LockTimeout",
@@ -174,10 +190,13 @@ __all__ = [
     "NotReadOnly",
     "Op",
     "OperationTimeout",
+    "Partition",
+    "Partitioner",
     "Permission",
     "PermitsDiffer",
     "ProofUnavailable",
     "ProtocolError",
+    "Queue",
     "QuotaExceeded",
     "ReconfigDisabled",
     "ReconfigInProgress",

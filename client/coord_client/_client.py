@@ -13,6 +13,7 @@ them.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -21,10 +22,14 @@ from coord_client._operations.leases import DEFAULT_TTL, Lease, LeaseKeeper, Lea
 from coord_client._session.session import Session
 from coord_client.crdt import Crdts
 from coord_client.recipes._common.queueing import Layout
+from coord_client.recipes.codec import BYTES, Codec
+from coord_client.recipes.counter import Counter
 from coord_client.recipes.election import Election
 from coord_client.recipes.holding import Held
-from coord_client.recipes.lock import Lock
+from coord_client.recipes.lock import Lock, LockLayout
 from coord_client.recipes.once import once_per
+from coord_client.recipes.partitioner import Id, Partitioner
+from coord_client.recipes.queue._queue import DEFAULT_MAX_ATTEMPTS, Queue
 from coord_protocol.records import ACL
 
 if TYPE_CHECKING:
@@ -67,17 +72,48 @@ class Client(BaseClient):
         self,
         path: str,
         *,
+        shared: bool = False,
+        permits: int = 1,
         name: str | None = None,
         timeout: float | None = None,
         margin: float = 0.0,
-        layout: Layout = "kazoo",
+        layout: LockLayout = "kazoo",
         extra_patterns: tuple[str, ...] = (),
     ) -> Lock:
         """Return a lock: `async with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
 
-        `Lock` explains `path`, `name`, `timeout`, `margin`, `layout` and `extra_patterns`.
+        - `path`: the lock's znode. It is created if it does not exist.
+        - `shared`: hold the lock as a reader, together with other readers. By default, the holder excludes all others.
+        - `permits`: number of holders at a time, as in a semaphore. It must be the same for all clients.
+        - `name`: shown to other clients; by default the client's name.
+        - `timeout`: seconds to wait before `LockTimeout` is raised; 0: take the lock only if it is free; None: no
+          limit.
+        - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
+          The client reserves at least 5 % of the session timeout, or one second if that is less.
+        - `layout`: the names of the znodes. It must be the same for all clients; see below.
+        - `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
+          `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders.
+
+        The layout decides which locks of other libraries can use the same path:
+
+        - "kazoo": kazoo's `Lock`, `ReadLock` and `WriteLock`. With more than one permit: kazoo's `Semaphore`.
+        - "kazoo-semaphore": kazoo's `Semaphore`, also with one permit.
+        - "curator": Curator's `InterProcessMutex`.
+        - "curator-read-write": Curator's `InterProcessReadWriteLock`.
+
+        Raises `ValueError` for arguments that contradict each other, such as `shared` with several permits.
         """
-        return Lock(self, path, name=name, timeout=timeout, margin=margin, layout=layout, extra_patterns=extra_patterns)
+        return Lock(
+            client=self,
+            path=path,
+            shared=shared,
+            permits=permits,
+            name=name,
+            timeout=timeout,
+            margin=margin,
+            layout=layout,
+            extra_patterns=extra_patterns,
+        )
 
     def election(
         self,
@@ -90,9 +126,10 @@ class Client(BaseClient):
     ) -> Election:
         """Return an election: `async with client.election(path) as …`; see `coord_client.recipes.election`.
 
-        `Election` explains `path`, `name`, `timeout`, `margin` and `layout`.
+        `path` is the election's znode. `lock` explains `name`, `timeout` and `margin`. With the `layout` "kazoo",
+        kazoo's `Election` can take part. With "curator", Curator's `LeaderSelector` can take part.
         """
-        return Election(self, path, name=name, timeout=timeout, margin=margin, layout=layout)
+        return Election(client=self, path=path, name=name, timeout=timeout, margin=margin, layout=layout)
 
     def once_per(
         self, path: str, interval: float, *, wait: bool = False, timeout: float | None = None
@@ -106,6 +143,55 @@ class Client(BaseClient):
         just claiming it.
         """
         return once_per(self, path, interval, wait=wait, timeout=timeout)
+
+    @overload
+    def queue(self, path: str, *, max_attempts: int | None = ..., retry_delay: float = ...) -> Queue[bytes]: ...
+    @overload
+    def queue(
+        self, path: str, *, codec: Codec[V], max_attempts: int | None = ..., retry_delay: float = ...
+    ) -> Queue[V]: ...
+    def queue(
+        self,
+        path: str,
+        *,
+        codec: Codec[Any] = BYTES,
+        max_attempts: int | None = DEFAULT_MAX_ATTEMPTS,
+        retry_delay: float = 1.0,
+    ) -> Queue[Any]:
+        """Return a queue of jobs: `await client.queue(path).put(b"job")`; see `coord_client.recipes.queue`.
+
+        `path` is the queue's znode. `codec` converts the values of the items to bytes.
+
+        Two arguments apply to the items that this object takes:
+
+        - `max_attempts`: number of attempts after which an item moves to `Queue.dead_letters`; None: no limit.
+        - `retry_delay`: seconds between the second and the third attempt. The second attempt has no delay. Later delays
+          are 3, 7, 15, … times as long, up to a minute. The pauses of a failing consumer grow alike, up to 30 times.
+        """
+        return Queue(client=self, path=path, codec=codec, max_attempts=max_attempts, retry_delay=retry_delay)
+
+    def partitions(
+        self, path: str, ids: Iterable[Id], *, name: str | None = None, margin: float = 0.0
+    ) -> Partitioner[Id]:
+        """Return a worker that shares partitions: `await client.partitions(path, range(64)).run(work)`; see
+        `coord_client.recipes.partitioner`.
+
+        All workers pass the same `path`, where the recipe keeps its znodes. `ids` are the partitions that this worker
+        can own: numbers, or names that are valid for znodes. `lock` explains `name` and `margin`.
+        """
+        return Partitioner(client=self, path=path, ids=ids, name=name, margin=margin)
+
+    @overload
+    def counter(self, path: str, *, default: int = ..., ttl: float | None = ...) -> Counter[int]: ...
+    @overload
+    def counter(self, path: str, *, default: float, ttl: float | None = ...) -> Counter[float]: ...
+    def counter(self, path: str, *, default: float = 0, ttl: float | None = None) -> Counter[Any]:
+        """Return a counter: `await client.counter(path).add(1)`; see `coord_client.recipes.counter`.
+
+        `path` is the counter's znode. `default` is the initial value, and its type is the type of the number. `ttl`:
+        seconds without an addition after which the servers delete the znode; None: never.
+        """
+        return Counter(client=self, path=path, default=default, ttl=ttl)
 
     @overload
     def replicated(

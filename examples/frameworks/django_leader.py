@@ -16,8 +16,7 @@ from django.core.wsgi import get_wsgi_application
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
 
-from coord_client.sync import connect
-from coord_client.sync.recipes import Item, Leadership, Queue
+from coord_client.sync import Item, Leadership, connect
 
 
 def send_reminders(leadership: Leadership) -> None:
@@ -40,7 +39,7 @@ background = ExitStack()
 
 def post_worker_init(worker: object) -> None:
     client = background.enter_context(connect(wait=False))
-    background.enter_context(Queue(client, "/web/mails").running(send_mail))
+    background.enter_context(client.queue("/web/mails").running(send_mail))
     background.enter_context(client.election("/web/reminders").running(send_reminders))
 
 

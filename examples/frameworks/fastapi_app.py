@@ -16,9 +16,8 @@ from typing import Annotated
 from fastapi import Depends, FastAPI, Request
 from fastapi.responses import JSONResponse
 
-from coord_client import LockLost, LockTimeout, connect, sync
-from coord_client.recipes import Held
-from coord_client.sync.recipes import Held as SyncHeld
+from coord_client import Held, LockLost, LockTimeout, connect, sync
+from coord_client.sync import Held as SyncHeld
 
 SERVERS = os.environ.get("COORD_SERVERS", "127.0.0.1:2181")
 

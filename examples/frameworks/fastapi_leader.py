@@ -12,8 +12,7 @@ from contextlib import asynccontextmanager
 
 from fastapi import FastAPI
 
-from coord_client import connect
-from coord_client.recipes import Item, Leadership, Queue
+from coord_client import Item, Leadership, connect
 
 
 async def send_reminders(leadership: Leadership) -> None:
@@ -33,7 +32,7 @@ async def send_mail(item: Item[bytes]) -> None:
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     async with (
         connect(wait=False) as client,
-        Queue(client, "/web/mails").running(send_mail),
+        client.queue("/web/mails").running(send_mail),
         client.election("/web/reminders").running(send_reminders),  # ends first, so the next leader does not wait
     ):
         yield

@@ -11,7 +11,6 @@ import os
 from wsgiref.types import StartResponse, WSGIEnvironment
 
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import Counter
 
 
 @functools.cache
@@ -28,6 +27,6 @@ coordination().ensure_path("/site")  # the start fails if no server can be reach
 
 
 def app(environment: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
-    visits = Counter(coordination(), "/site/visits").add(1).value
+    visits = coordination().counter("/site/visits").add(1).value
     start_response("200 OK", [("Content-Type", "text/plain")])
     return [f"visit {visits}, served by {coordination().name}\n".encode()]

@@ -11,8 +11,7 @@ import pytest
 import pytest_asyncio
 
 from coord import EmbeddedServer
-from coord_client import Client, Create, connect
-from coord_client.recipes import Held
+from coord_client import Client, Create, Held, connect
 
 
 @pytest_asyncio.fixture

@@ -14,8 +14,7 @@ from wsgiref.types import StartResponse, WSGIEnvironment
 
 from uwsgidecorators import postfork
 
-from coord_client.sync import connect
-from coord_client.sync.recipes import Item, Leadership, Queue
+from coord_client.sync import Item, Leadership, connect
 
 
 def send_reminders(leadership: Leadership) -> None:
@@ -36,7 +35,7 @@ background = ExitStack()  # it stays open: the exit of the worker is a planned s
 
 def start_worker() -> None:
     client = connect(wait=False)
-    background.enter_context(Queue(client, "/web/mails").running(send_mail))
+    background.enter_context(client.queue("/web/mails").running(send_mail))
     background.enter_context(client.election("/web/reminders").running(send_reminders))
 
 

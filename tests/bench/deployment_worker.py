@@ -16,8 +16,7 @@ import anyio
 import trio
 
 import coord_client
-from coord_client import Set, recipes, sync
-from coord_client.sync import recipes as sync_recipes
+from coord_client import Item, Leadership, Partition, Set, sync
 from tests.bench.deployment_records import JOB, LEADER, PARTITION, Event, Record
 
 RUNTIMES: Final = ("trio", "asyncio", "threads")
@@ -46,17 +45,17 @@ def recording(subject: str) -> Iterator[None]:
 
 
 async def work_in_tasks(servers: str) -> None:
-    async def do_job(job: recipes.Item[bytes]) -> None:
+    async def do_job(job: Item[bytes]) -> None:
         with recording(f"{JOB} {job.value.decode()}"):
             await anyio.sleep(WORK)
 
-    async def lead(leadership: recipes.Leadership) -> None:
+    async def lead(leadership: Leadership) -> None:
         with recording(LEADER):
             while not leadership.should_stop():
                 await leadership.sleep(WORK)
                 await client.transaction(leadership.fence(), Set(REPORT, b""))
 
-    async def consume(partition: recipes.Partition[int]) -> None:
+    async def consume(partition: Partition[int]) -> None:
         subject, path = f"{PARTITION} {partition.id}", f"{OFFSETS}/{partition.id}"
         with recording(subject):
             while not partition.should_stop():
@@ -71,23 +70,23 @@ async def work_in_tasks(servers: str) -> None:
         coord_client.connect(servers) as client,
         coord_client.stop_on_signals(client),
         client.election(ELECTION).running(lead),
-        recipes.Partitioner(client, GROUP, range(PARTITIONS)).running(consume),
+        client.partitions(GROUP, range(PARTITIONS)).running(consume),
     ):
-        await recipes.Queue(client, JOBS).run(do_job)
+        await client.queue(JOBS).run(do_job)
 
 
 def work_in_threads(servers: str) -> None:
-    def do_job(job: sync_recipes.Item[bytes]) -> None:
+    def do_job(job: sync.Item[bytes]) -> None:
         with recording(f"{JOB} {job.value.decode()}"):
             time.sleep(WORK)
 
-    def lead(leadership: sync_recipes.Leadership) -> None:
+    def lead(leadership: sync.Leadership) -> None:
         with recording(LEADER):
             while not leadership.should_stop():
                 leadership.sleep(WORK)
                 client.transaction(leadership.fence(), Set(REPORT, b""))
 
-    def consume(partition: sync_recipes.Partition[int]) -> None:
+    def consume(partition: sync.Partition[int]) -> None:
         subject, path = f"{PARTITION} {partition.id}", f"{OFFSETS}/{partition.id}"
         with recording(subject):
             while not partition.should_stop():
@@ -102,9 +101,9 @@ def work_in_threads(servers: str) -> None:
         sync.connect(servers) as client,
         sync.stop_on_signals(client),
         client.election(ELECTION).running(lead),
-        sync_recipes.Partitioner(client, GROUP, range(PARTITIONS)).running(consume),
+        client.partitions(GROUP, range(PARTITIONS)).running(consume),
     ):
-        sync_recipes.Queue(client, JOBS).run(do_job)
+        client.queue(JOBS).run(do_job)
 
 
 if __name__ == "__main__":

@@ -21,7 +21,6 @@ import click
 
 from coord.cli.bench.load import LoadError
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import Queue
 from tests.bench.compare import machine, publish, tell
 from tests.bench.deployment_records import JOB, LEADER, PARTITION, Record, gaps, read, violations
 from tests.bench.deployment_worker import JOBS, OFFSETS, PARTITIONS, REPORT, RUNTIMES, WORK
@@ -102,7 +101,7 @@ def deploy(
                         workers.start(number)
                     failures += restart_servers(ensemble)
                 until = time.monotonic()
-            wait_for(lambda: not Queue(client, JOBS).size(), "the queue is empty")
+            wait_for(lambda: not client.queue(JOBS).size(), "the queue is empty")
             workers.stop(numbers, signal.SIGTERM)
         records = workers.records()
     failures += [*workers.failures, *violations(records, len(jobs))]
@@ -135,7 +134,7 @@ def producing(client: Client) -> Iterator[list[bytes]]:
     client.create(REPORT)
     for partition in range(PARTITIONS):
         client.create(f"{OFFSETS}/{partition}", b"0", make_parents=True)
-    queue, should_stop = Queue(client, JOBS), threading.Event()
+    queue, should_stop = client.queue(JOBS), threading.Event()
     jobs: list[bytes] = []
 
     def produce() -> None:

@@ -23,8 +23,7 @@ from typing import Any, Final
 
 import anyio
 
-from coord_client import Client, connect
-from coord_client.recipes import Partition, Partitioner, Queue
+from coord_client import Client, Partition, connect
 from tests.bench.callers import SESSION_TIMEOUT, VALUE, Stopwatch, open_kazoo
 from tests.waiting import wait_until
 
@@ -73,7 +72,7 @@ async def lock(servers: str, seconds: float) -> float:
 
 async def queue(servers: str, seconds: float) -> float:
     async def consume(client: Client) -> None:
-        items = Queue(client, PATH)
+        items = client.queue(PATH)
         while stopwatch.count(time.perf_counter_ns()):
             async with items.take():
                 pass
@@ -81,7 +80,7 @@ async def queue(servers: str, seconds: float) -> float:
 
     async with clients_of(servers, SESSIONS) as clients, anyio.create_task_group() as tasks:
         for _ in range(ITEMS // 1000):
-            await Queue(clients[0], PATH).put_all([VALUE] * 1000)
+            await clients[0].queue(PATH).put_all([VALUE] * 1000)
         stopwatch = Stopwatch(seconds)
         for client in clients:
             tasks.start_soon(consume, client)
@@ -103,7 +102,7 @@ async def partitions(servers: str, _seconds: float) -> float:
 
     async def join(workers: range) -> None:
         for worker in workers:
-            tasks.start_soon(Partitioner(clients[worker % SESSIONS], PATH, range(PARTITIONS)).run, partial(own, worker))
+            tasks.start_soon(clients[worker % SESSIONS].partitions(PATH, range(PARTITIONS)).run, partial(own, worker))
         before = None
         while len(owners) < PARTITIONS or len({*owners.values()}) < workers.stop or before != owners:
             before = dict(owners)

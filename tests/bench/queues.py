@@ -15,7 +15,6 @@ import click
 
 from coord.cli.bench.load import LoadError
 from coord_client import WaitTimeout, connect
-from coord_client.recipes import Queue
 from tests.bench import postgresql
 from tests.bench.callers import SESSION_TIMEOUT
 from tests.bench.compare import Results, machine, publish, tell
@@ -67,13 +66,13 @@ class CoordJobs:
 
     async def fill(self, count: int) -> None:
         async with connect(self._address(0), session_timeout=SESSION_TIMEOUT) as client:
-            jobs = Queue(client, PATH)
+            jobs = client.queue(PATH)
             while await jobs.size() < count:
                 await jobs.put_all([b"job"] * JOBS_PER_PUT)
 
     async def consume(self, consumer: int) -> AsyncGenerator[object, None]:
         async with connect(self._address(consumer), session_timeout=SESSION_TIMEOUT) as client:
-            jobs = Queue(client, PATH)
+            jobs = client.queue(PATH)
             with suppress(WaitTimeout):
                 while True:
                     async with jobs.take(timeout=EMPTY_TIMEOUT) as job:

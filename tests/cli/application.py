@@ -11,18 +11,8 @@ from itertools import count
 
 import trio
 
-from coord_client import Client, connect
-from coord_client.recipes import (
-    Counter,
-    Draft,
-    Held,
-    Item,
-    Partitioner,
-    Queue,
-    Semaphore,
-    Service,
-    ServiceRegistry,
-)
+from coord_client import Client, Held, Item, connect
+from coord_client.recipes import Draft, Service, ServiceRegistry
 from coord_protocol.errors import CoordError
 
 PARTITIONS = 6
@@ -41,14 +31,14 @@ class Worker:
 
     async def run(self) -> None:
         client, numbers = self.client, count()
-        queue = Queue(client, "/shop/mails", max_attempts=2)
+        queue = client.queue("/shop/mails", max_attempts=2)
 
         async def produce() -> None:
             number = next(numbers)
             await queue.put(b"bad" if number % 20 == 3 else f"{client.name} {number}".encode())
 
         async def lock() -> None:
-            async with client.lock("/shop/locks/stock") as held, Semaphore(client, "/shop/uploads", 2):
+            async with client.lock("/shop/locks/stock") as held, client.lock("/shop/uploads", permits=2):
                 self.tokens.append((held.path, held.token))
                 await trio.sleep(self.pause)
 
@@ -63,13 +53,13 @@ class Worker:
             client.replicated("/shop/accounts", int) as accounts,
             ServiceRegistry(client, "/shop/services").register(Service("api", f"{client.name}.shop", 8080)),
             client.election("/shop/leader").running(self._hold),
-            Partitioner(client, "/shop/orders", range(PARTITIONS)).running(self._hold),
+            client.partitions("/shop/orders", range(PARTITIONS)).running(self._hold),
             queue.running(self._send),
             trio.open_nursery() as nursery,
         ):
             for step in produce, lock, report, pay:
                 nursery.start_soon(self._repeat, step)
-            await self._repeat(lambda: Counter(client, "/shop/visits").add(1))
+            await self._repeat(lambda: client.counter("/shop/visits").add(1))
 
     async def _hold(self, held: Held) -> None:
         self.tokens.append((held.path, held.token))

@@ -10,7 +10,6 @@ import trio
 
 from coord.admin import Admin
 from coord_client import Client, connect
-from coord_client.recipes import Counter, Queue
 from tests.cli.application import PARTITIONS, Worker
 from tests.cli.commands import Ended, Shell
 from tests.docs.reader import examples_in, shell_environment
@@ -35,7 +34,7 @@ async def application(servers: str) -> AsyncIterator[tuple[Client, list[Worker]]
         for worker in workers:
             nursery.start_soon(worker.run)
         with trio.fail_after(WAIT_TIMEOUT):
-            while not await Queue(client, "/shop/mails").dead_letters.size():
+            while not await client.queue("/shop/mails").dead_letters.size():
                 await trio.sleep(0.1)
         await until(lambda: all(any("/owners/" in path for path, _ in each.tokens) for each in workers))
         yield client, workers
@@ -73,7 +72,7 @@ async def test_tools_show_each_recipe_as_one_object(coord_address: str) -> None:
 async def test_guide_undoes_a_deletion_under_running_workers(coord_address: str, tmp_path: Path) -> None:
     (script,) = [each.text for each in examples_in("coord/docs/guides/history.md") if "--live" in each.text]
     async with application(coord_address) as (client, workers):
-        mails, visits = Queue(client, "/shop/mails"), Counter(client, "/shop/visits")
+        mails, visits = client.queue("/shop/mails"), client.counter("/shop/visits")
         backlog = [b"backlog %d" % number for number in range(600)]
         await mails.put_all(backlog, delay=3600)  # so many items take several transactions to delete
         await visits.add(10_000)

@@ -15,7 +15,7 @@ Use = Callable[[Any, Client, str], AbstractAsyncContextManager[object]]
 
 @asynccontextmanager
 async def counted(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
-    await recipes.Counter(client, path).add(1)
+    await client.counter(path).add(1)
     yield
 
 
@@ -27,7 +27,7 @@ async def barred(recipes: Any, client: Client, path: str) -> AsyncIterator[None]
 
 @asynccontextmanager
 async def taken(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
-    queue = recipes.Queue(client, path)
+    queue = client.queue(path)
     await queue.put(b"1")
     async with queue.take():
         yield
@@ -40,8 +40,8 @@ async def partitioned(recipes: Any, client: Client, path: str) -> AsyncIterator[
     async def own(partition: object) -> None:
         owned.append(partition)
 
-    work = own if recipes is coord_client.recipes else owned.append  # threads need a plain function
-    async with recipes.Partitioner(client, path, [1]).running(work):
+    work: Any = own if recipes is coord_client.recipes else owned.append  # threads need a plain function
+    async with client.partitions(path, [1]).running(work):
         while not owned:
             await anyio.sleep(0.01)
         yield
@@ -67,15 +67,15 @@ async def updated(recipes: Any, client: Client, path: str) -> AsyncIterator[None
 USES: Final[dict[str, Use]] = {
     "Barrier": barred,
     "Counter": counted,
-    "Election": lambda recipes, client, path: recipes.Election(client, path),
-    "Lock": lambda recipes, client, path: recipes.Lock(client, path),
+    "Election": lambda recipes, client, path: client.election(path),
+    "Lock": lambda recipes, client, path: client.lock(path),
     "Partitioner": partitioned,
     "Party": lambda recipes, client, path: recipes.Party(client, path).join(),
     "Queue": taken,
-    "ReadWriteLock": lambda recipes, client, path: recipes.ReadWriteLock(client, path).write(),
+    "Reader": lambda recipes, client, path: client.lock(path, shared=True),
     "Replicated": mapped,
     "ReplicatedValue": updated,
-    "Semaphore": lambda recipes, client, path: recipes.Semaphore(client, path, 1),
+    "Semaphore": lambda recipes, client, path: client.lock(path, layout="kazoo-semaphore"),
     "ServiceRegistry": lambda recipes, client, path: recipes.ServiceRegistry(client, path).register(
         recipes.Service("mail")
     ),

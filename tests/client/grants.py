@@ -5,15 +5,14 @@ from contextlib import AbstractAsyncContextManager
 from typing import Any
 
 from coord_client import Client, LeaseLost, LockLost
-from coord_client.recipes import Queue, ReadWriteLock, Semaphore
 
 GRANTS: list[Callable[[Client], AbstractAsyncContextManager[Any]]] = [
     lambda client: client.lock("/lock"),
     lambda client: client.election("/election"),
-    lambda client: ReadWriteLock(client, "/files").read(),
-    lambda client: Semaphore(client, "/permits", 2),
+    lambda client: client.lock("/files", shared=True),
+    lambda client: client.lock("/permits", permits=2),
     lambda client: client.once_per("/job", 60),
-    lambda client: Queue(client, "/queue").take(),
+    lambda client: client.queue("/queue").take(),
     lambda client: client.lease(ttl=10),
 ]
 LOST = (LockLost, LeaseLost)

@@ -22,8 +22,8 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "data must be bytes, not str: use data.encode()": lambda client: client.put("/a", "text"),
     "data must be bytes, not dict: use json.dumps(data).encode()": lambda client: client.put("/a", {}),
     "data must be bytes, not list: use json.dumps(data).encode()": lambda client: client.create("/a", []),
-    f"value must be bytes, not dict: {WITH_CODEC % 'JSON'}": lambda client: recipes.Queue(client, "/a").put({}),
-    f"value must be bytes, not str: {WITH_CODEC % 'STR'}": lambda client: recipes.Queue(client, "/a").put_all([""]),
+    f"value must be bytes, not dict: {WITH_CODEC % 'JSON'}": lambda client: client.queue("/a").put({}),
+    f"value must be bytes, not str: {WITH_CODEC % 'STR'}": lambda client: client.queue("/a").put_all([""]),
     "data must be bytes, not int": lambda client: client.transaction(Create("/a", 7)),
     "path must be str, not PosixPath": lambda client: client.get(Path("/a")),
     "path must be str, not bytes": lambda client: client.create(b"/a", sequence=True),
@@ -43,14 +43,14 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     ),
     "limit must be int, not str": lambda client: Admin(client).history.changes("/a", limit="5"),
     "size must be int, not str": lambda client: client.watch("/a", size="5").__aenter__(),
-    "permits must be int, not float": lambda client: recipes.Semaphore(client, "/a", 2.0),
+    "permits must be int, not float": lambda client: client.lock("/a", permits=2.0),
     "depth must be int, not str": lambda client: recipes.TreeCache(client, "/a", depth="2"),
     "converter must be Converter, not dict": lambda client: client.replicated("/a", converter={}).__aenter__(),
     "path must be str, not int": lambda client: client.replicated(7).__aenter__(),
     "path must be str, not NoneType": lambda client: client.replicated_value(None, int).__aenter__(),
-    "priority must be int, not str": lambda client: recipes.Queue(client, "/a").put(b"", "2"),
-    "default must be int or float, not str": lambda client: recipes.Counter(client, "/a", default="0"),
-    "ttl must be a number of seconds, not bytes": lambda client: recipes.Counter(client, "/a", ttl=b"5"),
+    "priority must be int, not str": lambda client: client.queue("/a").put(b"", "2"),
+    "default must be int or float, not str": lambda client: client.counter("/a", default="0"),
+    "ttl must be a number of seconds, not bytes": lambda client: client.counter("/a", ttl=b"5"),
 }
 
 
@@ -94,11 +94,11 @@ async def test_buffer_with_wide_items_is_sent_whole() -> None:
 
 async def test_recipes_name_a_wrong_timeout() -> None:
     async with client_of(InlineServer()) as client:
-        calls: list[Callable[[], Any]] = [
-            lambda: recipes.Barrier(client, "/a").wait("5"),
-            lambda: recipes.Semaphore(client, "/a", 2, timeout="5"),
-            lambda: recipes.Queue(client, "/a").take(timeout="5").__aenter__(),
+        calls: list[Callable[[Any], Any]] = [
+            lambda client: client.lock("/a").acquire(timeout="5"),
+            lambda client: client.lock("/a", permits=2, timeout="5"),
+            lambda client: client.queue("/a").take(timeout="5").__aenter__(),
         ]
         for call in calls:
             with pytest.raises(TypeError, match="timeout must be a number of seconds"):
-                await call()
+                await call(client)

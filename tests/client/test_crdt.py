@@ -23,7 +23,7 @@ from coord_client import (
     WaitTimeout,
     connect,
 )
-from coord_client.recipes import Counter, TreeCache
+from coord_client.recipes import TreeCache
 from coord_client.sync import connect as connect_in_thread
 from coord_protocol.errors import BadArguments, NoAuth, NoNode, NotReadOnly, OperationTimeout
 from coord_protocol.policies import DataType, policy_path
@@ -143,7 +143,7 @@ async def test_invalid_writes_are_explained(client: Client) -> None:
         await client.crdt.counter("/counter/a/b").add()
     for path in ("/counter", "/counter/a"):
         with pytest.raises(ExtensionError, match=rf"^{path}: .* use `client\.crdt\.counter`"):
-            await Counter(client, path).add(1)
+            await client.counter(path).add(1)
     assert await client.get_children("/counter") == []
 
 

@@ -11,7 +11,6 @@ import pytest
 import coord_client
 from coord import EmbeddedServer
 from coord_client import Create, WaitTimeout, sync
-from coord_client.recipes import Queue
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("ci group")]
 
@@ -42,7 +41,7 @@ def test_client_for_threads_keeps_its_lock_during_and_after_a_freeze(coord_serve
 def test_timers_of_client_and_server_work_with_the_advised_options(backend: str, coord_server: EmbeddedServer) -> None:
     async def main() -> None:
         async with coord_client.connect(coord_server.address) as client:
-            jobs = Queue(client, "/jobs")
+            jobs = client.queue("/jobs")
             with pytest.raises(WaitTimeout):
                 async with jobs.take(timeout=0.1):
                     pass

@@ -42,11 +42,10 @@ def test_every_exported_recipe_can_be_imported(name: str) -> None:
 def test_each_module_without_an_underscore_lists_its_public_names() -> None:
     """Otherwise its helpers and its imports would look public, in `help()` and in editors."""
     names = [each.name for each in pkgutil.walk_packages(coord_client.__path__, "coord_client.")]
-    public = [import_module(name) for name in names if "._" not in name]
-    with_code = [module for module in public if not module.__name__.endswith((".queue", ".replicated"))]
+    public = [import_module(name) for name in names if "._" not in name and ".recipes" not in name]
 
-    assert [module.__name__ for module in with_code if not hasattr(module, "__all__")] == []
-    assert all(hasattr(module, name) for module in (coord_client, *with_code) for name in module.__all__)
+    assert [module.__name__ for module in public if not hasattr(module, "__all__")] == []
+    assert all(hasattr(module, name) for module in (coord_client, *public) for name in module.__all__)
 
 
 def test_import_of_unknown_recipe_fails() -> None:

@@ -11,14 +11,7 @@ import pytest
 
 from coord_client import BadArguments, Create, LocalProtocolError, NoNode, connect, sync
 from coord_client._session.host_provider import parse_hosts
-from coord_client.recipes import (
-    ConfigCache,
-    Party,
-    Queue,
-    Service,
-    ServiceRegistry,
-    TreeCache,
-)
+from coord_client.recipes import ConfigCache, Party, Service, ServiceRegistry, TreeCache
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of, open_sync_client
 from tests.client.records import KEY, REPLICAS, Total, add
@@ -107,7 +100,7 @@ SCOPES: dict[str, Callable[[Any], Any]] = {
     "join": lambda client: Party(client, "/a").join(),
     "watch_members": lambda client: Party(client, "/a").watch_members(),
     "register": lambda client: ServiceRegistry(client, "/a").register(Service("mail")),
-    "take": lambda client: Queue(client, "/a").take(),
+    "take": lambda client: client.queue("/a").take(),
     "changes": lambda client: TreeCache(client, "/a").changes(),
 }
 
@@ -248,7 +241,7 @@ async def test_cancelled_watch_does_not_wait_forever() -> None:
 
 async def test_release_in_another_thread_is_refused_and_changes_nothing() -> None:
     async with client_of(InlineServer()) as client:
-        lock, queue = client.lock("/lock"), Queue(client, "/queue")
+        lock, queue = client.lock("/lock"), client.queue("/queue")
         held = await lock.acquire()
         await queue.put(b"")
         async with queue.take() as item:
@@ -258,7 +251,7 @@ async def test_release_in_another_thread_is_refused_and_changes_nothing() -> Non
 
         await lock.release()
 
-        assert (await lock.holder(), await queue.size()) == (None, 0)
+        assert (await lock.holders(), await queue.size()) == ([], 0)
 
 
 async def test_empty_profile_is_refused() -> None:

@@ -21,7 +21,7 @@ import trio
 import coord
 import coord_client
 import coord_client.sync
-from coord_client import Create, LockLost, recipes
+from coord_client import Create, LockLost
 from coord_client.sync import ScopeEnded
 from coord_client.sync import recipes as sync_recipes
 from tests.waiting import until, wait_until
@@ -45,14 +45,14 @@ class Ending(Enum):
     END_OF_GRACE = auto()
 
 
-KINDS: dict[str, Callable[[Any, Any, list[int]], Any]] = {
-    "lock": lambda api, client, _: api.Lock(client, "/grant"),
-    "permit": lambda api, client, _: api.Semaphore(client, "/grant", 1),
-    "leadership": lambda api, client, _: api.Election(client, "/grant"),
-    "partition": lambda api, client, partitions: api.Partitioner(client, "/grant", partitions),
-    "job": lambda api, client, _: api.Queue(client, "/grant"),
+KINDS: dict[str, Callable[[Any, list[int]], Any]] = {
+    "lock": lambda client, _: client.lock("/grant"),
+    "permit": lambda client, _: client.lock("/grant", layout="kazoo-semaphore"),
+    "leadership": lambda client, _: client.election("/grant"),
+    "partition": lambda client, partitions: client.partitions("/grant", partitions),
+    "job": lambda client, _: client.queue("/grant"),
 }
-"""Functions that return a recipe, from the module of recipes, a client and a list of partitions."""
+"""Functions that return a recipe, from a client and a list of partitions."""
 
 SAVED = ["begins", "saves", "next finds saved"]
 REFUSED = ["begins", "is refused", "next finds nothing"]
@@ -95,8 +95,8 @@ class Case:
     def options(self) -> dict[str, Any]:
         return {"name": "worker", "grace_period": SHORT_GRACE if self.ending is Ending.END_OF_GRACE else 25}
 
-    def recipe(self, api: Any, client: Any) -> Any:
-        return KINDS[self.kind](api, client, [0, 1] if self.ending is Ending.REBALANCE else [1])
+    def recipe(self, client: Any) -> Any:
+        return KINDS[self.kind](client, [0, 1] if self.ending is Ending.REBALANCE else [1])
 
     def is_first(self, grant: Any) -> bool:
         """Return whether this call is under test. Report a later call."""
@@ -115,7 +115,7 @@ class Case:
             self.events.append(f"next finds {found}")
 
     def start_rival(self) -> None:
-        rival = KINDS[self.kind](sync_recipes, self.rival, [1]).running(self.report_next)
+        rival = KINDS[self.kind](self.rival, [1]).running(self.report_next)
         Context().run(rival.__enter__)  # outside of the worker's block; the rival's client ends the scope
         self.scopes.append(rival)
         if self.kind == "leadership":
@@ -170,7 +170,7 @@ async def run_worker(case: Case) -> None:
         case.start_rival()
 
     async with coord_client.connect(case.hosts, **case.options) as client:
-        recipe = case.recipe(recipes, client)
+        recipe = case.recipe(client)
         if case.ending is Ending.CANCELLATION and not trio.lowlevel.in_trio_run():
             task = asyncio.create_task(recipe.run(work))
             await begin()
@@ -226,7 +226,7 @@ def run_worker_in_threads(case: Case) -> None:
         case.events.append("saves")
 
     with coord_client.sync.connect(case.hosts, **case.options) as client:
-        recipe = case.recipe(sync_recipes, client)
+        recipe = case.recipe(client)
         if case.ending is Ending.CANCELLATION:
             with pytest.raises(KeyboardInterrupt):
                 recipe.run(work)
@@ -279,7 +279,7 @@ def test_grant_is_valid_until_its_function_has_ended_unless_it_is_lost(
     hosts = f"{server}/{os.urandom(8).hex()}"
     with coord_client.sync.connect(hosts, name="rival") as rival:
         rival.ensure_path("/")
-        jobs = sync_recipes.Queue(rival, "/grant")
+        jobs = rival.queue("/grant")
         if kind == "job":
             jobs.put(b"invoice")
         case, expected = Case(hosts, kind, ending, asks, rival), EXPECTED[ending][kind == "job"]

@@ -165,8 +165,7 @@ async def test_lock_passes_through_its_queue(world: ClientWorld) -> None:
     async def hold(client: Client, name: str) -> None:
         async with client.lock("/lock", name=name, timeout=10) as held:
             order.append(name)
-            contender = await client.lock("/lock").holder()
-            assert contender is not None
+            [contender] = await client.lock("/lock").holders()
             assert (contender.name, contender.token) == (name, held.token)
             await client.transaction(held.fence(), Set("/", name.encode()))
 

@@ -19,16 +19,7 @@ import coord
 from coord import SimulatedWorld
 from coord_client import Client
 from coord_client._connecting import open_client
-from coord_client.recipes import (
-    Barrier,
-    Counter,
-    Party,
-    Queue,
-    ReadWriteLock,
-    Semaphore,
-    Service,
-    ServiceRegistry,
-)
+from coord_client.recipes import Barrier, Party, Service, ServiceRegistry
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.address import Address
 from coord_protocol.records import ACL, Permission
@@ -106,7 +97,7 @@ async def test_contenders_that_all_find_no_parents_need_no_second_attempt(world:
 
     async with trio.open_nursery() as nursery:
         for client in (first, second):
-            nursery.start_soon(ReadWriteLock(client, "/app/locks/report").read().acquire)
+            nursery.start_soon(client.lock("/app/locks/report", shared=True).acquire)
 
     assert (trio.current_time() - started) // ROUND_TRIP == 1
 
@@ -124,7 +115,7 @@ async def test_hand_off_takes_only_the_write_of_the_release(world: SimulatedWorl
     pairs: dict[str, tuple[Lockable[Any], Lockable[Any]]] = {
         "lock": (first.lock("/lock"), second.lock("/lock")),
         "election": (first.election("/lock"), second.election("/lock")),
-        "writer to reader": (ReadWriteLock(first, "/lock").write(), ReadWriteLock(second, "/lock").read()),
+        "writer to reader": (first.lock("/lock"), second.lock("/lock", shared=True)),
     }
     holder, waiter = pairs[kind]
     await holder.acquire()
@@ -193,19 +184,19 @@ async def test_common_calls_take_few_round_trips_between_client_and_server(
         assert round((trio.current_time() - started) / ROUND_TRIP) == round_trips
 
     async with open_client(f"a{chroot}", dial=dial, session_timeout=40) as client:
-        queue = Queue(client, "/queues/a")
+        queue = client.queue("/queues/a")
         scopes: list[tuple[Callable[[], AbstractAsyncContextManager[object]], int]] = [
             (lambda: client.lock("/locks/a/b"), 1),
             (lambda: client.election("/elections/a"), 1),
-            (lambda: ReadWriteLock(client, "/files/a").read(), 1),
-            (lambda: Semaphore(client, "/permits/a", 2), 2),
+            (lambda: client.lock("/files/a", shared=True), 1),
+            (lambda: client.lock("/permits/a", permits=2), 2),
             (queue.take, 1),
         ]
         for _ in range(2):
             with taking(1):
                 await queue.put(b"")
             with taking(1):
-                await Counter(client, "/counters/a").add(1)
+                await client.counter("/counters/a").add(1)
             for scope, round_trips in scopes:
                 async with AsyncExitStack() as stack:
                     with taking(round_trips):
@@ -243,12 +234,12 @@ async def test_semaphore(world: SimulatedWorld) -> None:
     client = await connect(world)
     await client.create("/permits", b"1")
     await client.create("/permits-__lock__")
-    semaphore = Semaphore(client, "/permits", 1)
+    semaphore = client.lock("/permits", layout="kazoo-semaphore")
 
     await enter_and_leave(semaphore, "Semaphore: acquire", "Semaphore: release")
     await semaphore.acquire()
     async with trio.open_nursery() as nursery:
-        has_entered = await start_waiting(nursery, Semaphore(client, "/permits", 1))
+        has_entered = await start_waiting(nursery, client.lock("/permits", layout="kazoo-semaphore"))
         with as_promised("Semaphore: from the release to the next holder"):
             nursery.start_soon(semaphore.release)
             await has_entered.wait()
@@ -281,13 +272,13 @@ async def test_counter(world: SimulatedWorld) -> None:
     client = await connect(world)
 
     with as_promised("Counter: `add`"):
-        await Counter(client, "/counter").add(1)
+        await client.counter("/counter").add(1)
     with as_promised("Counter: `add` with `ttl`"):
-        await Counter(client, "/counter", ttl=60).add(1)
+        await client.counter("/counter", ttl=60).add(1)
 
 
 async def test_queue(world: SimulatedWorld) -> None:
-    queue = Queue(await connect(world), "/queue")
+    queue = (await connect(world)).queue("/queue")
 
     with as_promised("Queue: `put`"):
         await queue.put(b"")
@@ -311,7 +302,7 @@ async def test_membership_and_leases(world: SimulatedWorld) -> None:
 
 async def test_each_kind_of_update(world: SimulatedWorld) -> None:
     client = await connect(world)
-    jobs = Queue(client, "/jobs")
+    jobs = client.queue("/jobs")
 
     async with client.replicated("/a/totals", Total) as totals, client.lock("/lock") as held:
         for update in (

@@ -29,16 +29,15 @@ on_asyncio = in_every_way(extensions=True, ways=["asyncio"])
 
 
 async def all_scopes(world: ClientWorld, client: Client) -> list[Any]:
-    recipes = world.recipes
-    await recipes.Queue(client, "/queue").put(b"job")
+    await client.queue("/queue").put(b"job")
     return [
         *await other_scopes(world, client),
         client.lock("/lock", timeout=0),
-        recipes.ReadWriteLock(client, "/files", timeout=0).write(),
-        recipes.Semaphore(client, "/permits", 1, timeout=WAIT_TIMEOUT),
+        client.lock("/files", shared=True, timeout=0),
+        client.lock("/permits", layout="kazoo-semaphore", timeout=WAIT_TIMEOUT),
         client.election("/election", timeout=0),
         client.lease(ttl=10),
-        recipes.Queue(client, "/queue").take(timeout=WAIT_TIMEOUT),
+        client.queue("/queue").take(timeout=WAIT_TIMEOUT),
     ]
 
 
@@ -113,7 +112,7 @@ async def test_any_task_can_leave_scopes_in_any_order(world: ClientWorld) -> Non
                     for scope in scopes:
                         await leave(scope.__aexit__, None, None, None)
 
-                assert await client.lock("/lock").holder() is None
+                assert await client.lock("/lock").holders() == []
 
 
 @on_both_loops
@@ -268,7 +267,7 @@ def test_lost_lock_interrupts_its_body_through_any_wrapper(client: sync.Client) 
 
     @dependency(client)
     def decorated() -> None:
-        lose_and_wait(client, client.lock("/lock").holder())
+        lose_and_wait(client, client.lock("/lock").holders()[0])
 
     with pytest.raises(LockLost), dependency(client) as held:
         lose_and_wait(client, held)

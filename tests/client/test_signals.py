@@ -18,9 +18,8 @@ import pytest
 import trio
 
 import coord_client
-from coord_client import LocalProtocolError, recipes
-from coord_client.sync import Client, connect, stop_on_signals
-from coord_client.sync.recipes import Item, Queue
+from coord_client import LocalProtocolError
+from coord_client.sync import Client, Item, connect, stop_on_signals
 from tests.waiting import WAIT_TIMEOUT, until
 
 pytestmark = pytest.mark.e2e
@@ -37,14 +36,14 @@ def send(number: signal.Signals) -> None:
 def client(coord_address: str) -> Iterator[Client]:
     """A client for threads. The queue `/jobs` has three items."""
     with connect(coord_address) as opened:
-        Queue(opened, "/jobs").put_all([b"a", b"b", b"c"])
+        opened.queue("/jobs").put_all([b"a", b"b", b"c"])
         yield opened
 
 
 def attempts_left(client: Client) -> list[tuple[bytes, int]]:
     left = []
-    while Queue(client, "/jobs").size():
-        with Queue(client, "/jobs").take(timeout=5) as item:
+    while client.queue("/jobs").size():
+        with client.queue("/jobs").take(timeout=5) as item:
             left.append((item.value, item.attempt))
     return left
 
@@ -57,7 +56,7 @@ def test_loop_around_take_finishes_its_item(
     async def main() -> None:
         async with coord_client.connect(coord_address) as worker, coord_client.stop_on_signals(worker):
             for _ in range(3):
-                async with recipes.Queue(worker, "/jobs").take() as item:
+                async with worker.queue("/jobs").take() as item:
                     send(number)
                     await item.wait_for_stop()
                     send(signal.SIGTERM)  # as from a wrapper such as `uv run`
@@ -71,7 +70,7 @@ def test_loop_around_take_finishes_its_item(
 def test_loop_around_take_in_the_main_thread_finishes_its_item(client: Client, coord_address: str) -> None:
     with connect(coord_address) as worker, stop_on_signals(worker):
         for _ in range(3):
-            with Queue(worker, "/jobs").take():
+            with worker.queue("/jobs").take():
                 send(signal.SIGTERM)
                 time.sleep(0.05)
 
@@ -80,7 +79,7 @@ def test_loop_around_take_in_the_main_thread_finishes_its_item(client: Client, c
 
 def test_threads_that_wait_for_work_end_so_that_they_can_be_joined(client: Client, coord_address: str) -> None:
     def take() -> None:
-        with Queue(worker, "/empty").take():
+        with worker.queue("/empty").take():
             pass
 
     def work(item: Item[bytes]) -> None:
@@ -91,7 +90,7 @@ def test_threads_that_wait_for_work_end_so_that_they_can_be_joined(client: Clien
         # The pool begins the third call only after the signal.
         calls: list[Future[Any]] = [
             pool.submit(take),
-            *(pool.submit(Queue(worker, "/jobs").run, work) for _ in range(2)),
+            *(pool.submit(worker.queue("/jobs").run, work) for _ in range(2)),
         ]
         time.sleep(WAIT_TIMEOUT)
 
@@ -110,7 +109,7 @@ def test_signal_ends_a_sleep_of_the_main_thread(client: Client) -> None:
 
 @on_each_loop
 def test_all_functions_of_all_clients_stop_at_the_same_time(run: Run, client: Client, coord_address: str) -> None:
-    async def work(item: recipes.Item[bytes]) -> None:
+    async def work(item: coord_client.Item[bytes]) -> None:
         busy.append(item)
         await until(lambda: len(busy) == 2 and all(each.should_stop() for each in busy))
 
@@ -119,14 +118,14 @@ def test_all_functions_of_all_clients_stop_at_the_same_time(run: Run, client: Cl
             coord_client.connect(coord_address, grace_period=5) as one,
             coord_client.connect(coord_address, grace_period=5) as other,
             coord_client.stop_on_signals(one, other),
-            recipes.Queue(one, "/jobs").running(work),
-            recipes.Queue(other, "/jobs").running(work),
+            one.queue("/jobs").running(work),
+            other.queue("/jobs").running(work),
         ):
             await until(lambda: len(busy) == 2)
             send(signal.SIGTERM)
             await anyio.sleep_forever()
 
-    busy = list[recipes.Item[bytes]]()
+    busy = list[coord_client.Item[bytes]]()
     run(main)
 
     assert attempts_left(client) == [(b"c", 1)]
@@ -152,7 +151,7 @@ def test_code_after_an_interrupted_lock_does_not_run(run: Run, coord_address: st
 
 @on_each_loop
 def test_second_ctrl_c_ends_the_grace_period(run: Run, client: Client, coord_address: str) -> None:
-    async def hang(item: recipes.Item[bytes]) -> None:
+    async def hang(item: coord_client.Item[bytes]) -> None:
         send(signal.SIGINT)
         await item.wait_for_stop()
         send(signal.SIGINT)
@@ -162,7 +161,7 @@ def test_second_ctrl_c_ends_the_grace_period(run: Run, client: Client, coord_add
         async with coord_client.connect(coord_address, grace_period=600) as worker:
             with anyio.fail_after(WAIT_TIMEOUT):
                 async with coord_client.stop_on_signals(worker):
-                    await recipes.Queue(worker, "/jobs").run(hang)
+                    await worker.queue("/jobs").run(hang)
 
     run(main)
 
@@ -171,23 +170,23 @@ def test_second_ctrl_c_ends_the_grace_period(run: Run, client: Client, coord_add
 
 @on_each_loop
 def test_signal_does_not_reach_the_grants_inside_of_a_job(run: Run, client: Client, coord_address: str) -> None:
-    async def step(held: recipes.Held) -> None:
+    async def step(held: coord_client.Held) -> None:
         send(signal.SIGTERM)
         held.should_stop()
         await items[0].wait_for_stop()
         seen.append(held.should_stop())
 
     async def main() -> None:
-        async def job(item: recipes.Item[bytes]) -> None:
+        async def job(item: coord_client.Item[bytes]) -> None:
             items.append(item)
             await worker.lock("/lock").run(step)
             async with worker.lock("/lock") as held:
                 await step(held)
 
         async with coord_client.connect(coord_address) as worker, coord_client.stop_on_signals(worker):
-            await recipes.Queue(worker, "/jobs").run(job)
+            await worker.queue("/jobs").run(job)
 
-    items, seen = list[recipes.Item[bytes]](), list[bool]()
+    items, seen = list[coord_client.Item[bytes]](), list[bool]()
     run(main)
 
     assert seen == [False, False]
@@ -196,7 +195,7 @@ def test_signal_does_not_reach_the_grants_inside_of_a_job(run: Run, client: Clie
 
 @on_each_loop
 def test_clean_up_can_run_a_function_under_a_lock(run: Run, coord_address: str) -> None:
-    async def save(_: recipes.Held) -> None:
+    async def save(_: coord_client.Held) -> None:
         await anyio.sleep(0.01)
         steps.append("saved")
 
@@ -234,17 +233,16 @@ def test_stop_of_a_leader_that_consumes_in_a_thread_prints_nothing(client: Clien
         """
         import os, signal, sys, threading, time
         from coord_client.sync import connect, stop_on_signals
-        from coord_client.sync.recipes import Queue
 
         def job(item):
             os.kill(os.getpid(), signal.SIGTERM)
             item.wait_for_stop()
 
         with connect(sys.argv[1]) as client, stop_on_signals(client):
-            thread = threading.Thread(target=Queue(client, "/empty").run, args=[job])
+            thread = threading.Thread(target=client.queue("/empty").run, args=[job])
             thread.start()
             try:
-                client.election("/leader").run(lambda _: Queue(client, "/jobs").run(job))
+                client.election("/leader").run(lambda _: client.queue("/jobs").run(job))
             finally:
                 thread.join()
         """,
@@ -351,7 +349,6 @@ def test_exit_of_the_interpreter_finishes_the_job(client: Client, coord_address:
         """
         import sys, threading
         from coord_client.sync import connect
-        from coord_client.sync.recipes import Queue
 
         def work(item):
             began.set()
@@ -359,7 +356,7 @@ def test_exit_of_the_interpreter_finishes_the_job(client: Client, coord_address:
             client.create("/done")
 
         began, client = threading.Event(), connect(sys.argv[1])
-        (scope := Queue(client, "/jobs").running(work)).__enter__()
+        (scope := client.queue("/jobs").running(work)).__enter__()
         began.wait()
         """,
         coord_address,
@@ -376,7 +373,6 @@ def test_exit_on_asyncio_closes_the_session_and_keeps_the_interrupted_job(client
         """
         import asyncio, contextlib, sys
         from coord_client import connect
-        from coord_client.recipes import Queue
 
         async def work(item):
             asyncio.get_running_loop().call_later(0.01, sys.exit, 0)
@@ -386,7 +382,7 @@ def test_exit_on_asyncio_closes_the_session_and_keeps_the_interrupted_job(client
         async def main():
             async with connect(sys.argv[1], session_timeout=40) as client, client.election("/leader"):
                 await client.create("/member", ephemeral=True)
-                await Queue(client, "/jobs").run(work)
+                await client.queue("/jobs").run(work)
 
         asyncio.run(main())
         """,

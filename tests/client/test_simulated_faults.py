@@ -8,16 +8,8 @@ import trio
 
 import coord
 from coord import SimulatedWorld
-from coord_client import Client, Create, Delete, NoNode
-from coord_client.recipes import (
-    Barrier,
-    Counter,
-    Item,
-    Queue,
-    Semaphore,
-    Service,
-    ServiceRegistry,
-)
+from coord_client import Client, Create, Delete, Item, NoNode
+from coord_client.recipes import Barrier, Service, ServiceRegistry
 from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout, PermitsDiffer
 from coord_protocol.policies import policy_path
 from coord_protocol.records import READ_ACL_UNSAFE
@@ -44,7 +36,7 @@ async def slow_client(world: SimulatedWorld) -> Client:
     [
         lambda client: client.lock("/lock"),
         lambda client: client.lease(2.0),
-        lambda client: Queue(client, "/jobs").take(),
+        lambda client: client.queue("/jobs").take(),
     ],
     ids=["lock", "lease", "item"],
 )
@@ -54,7 +46,7 @@ async def test_body_does_not_begin_if_its_grant_has_ended_during_a_pause(
     """The reply that grants the lock waits in the socket. A body would run until its first `await`."""
     client, began = await slow_client(world), list[float]()
     await client.ensure_path("/lock")
-    await Queue(client, "/jobs").put_all([b""] * 40)
+    await client.queue("/jobs").put_all([b""] * 40)
 
     async def enter() -> None:
         with suppress(CoordError):
@@ -149,7 +141,7 @@ async def test_error_names_a_server_without_a_quorum(coord_world: SimulatedWorld
 @pytest.mark.parametrize("write", ["add", "put", "create", "consume"])
 async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, write: str) -> None:
     client = await crdt_client(world, "counter")
-    queue = Queue(client, "/jobs")
+    queue = client.queue("/jobs")
     await queue.put(b"")
     is_over = trio.Event()
 
@@ -192,7 +184,7 @@ async def test_semaphore_notices_another_number_in_a_new_container(world: Simula
 
     async def enter() -> None:
         with pytest.raises(PermitsDiffer):
-            await Semaphore(late, "/permits", 5).acquire()
+            await late.lock("/permits", permits=5).acquire()
 
     async with trio.open_nursery() as nursery, other.lock("/permits-__lock__"):
         nursery.start_soon(enter)
@@ -204,11 +196,11 @@ async def test_consumer_that_lost_an_item_leaves_its_next_holder_alone(
     world: SimulatedWorld, nursery: trio.Nursery
 ) -> None:
     slow, other = await slow_client(world), await world.connect()
-    await Queue(other, "/jobs").put(b"")
+    await other.queue("/jobs").put(b"")
 
     async def hold(task_status: trio.TaskStatus[str]) -> None:
         with suppress(LockLost):
-            async with Queue(slow, "/jobs").take() as item:
+            async with slow.queue("/jobs").take() as item:
                 task_status.started(item.path)
                 await trio.sleep_forever()
 
@@ -216,7 +208,7 @@ async def test_consumer_that_lost_an_item_leaves_its_next_holder_alone(
     [claim] = await other.get_children(path)
     await other.delete(f"{path}/{claim}")
 
-    async with Queue(other, "/jobs").take() as item:
+    async with other.queue("/jobs").take() as item:
         await trio.sleep(2)
         item.check()
 
@@ -224,12 +216,12 @@ async def test_consumer_that_lost_an_item_leaves_its_next_holder_alone(
 async def test_parent_of_a_lock_stays_if_the_application_uses_it(world: SimulatedWorld) -> None:
     client = await world.connect()
     async with client.lock("/ids/lock"), client.lock("/protected/lock"), client.lock("/unused/lock"):
-        await Counter(client, "/ids").add(1)
+        await client.counter("/ids").add(1)
         await client.set_acl("/protected", READ_ACL_UNSAFE)
 
     await trio.sleep(10)
 
-    assert await Counter(client, "/ids").value() == 1
+    assert await client.counter("/ids").value() == 1
     assert await client.exists("/protected")
     assert not await client.exists("/ids/lock")
     assert not await client.exists("/unused")

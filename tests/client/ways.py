@@ -3,7 +3,7 @@
     @in_every_way
     async def test_a_lock_passes_on(world: ClientWorld) -> None:
         async with world.connect(name="one") as client:
-            async with world.recipes.Lock(client, "/lock"):
+            async with client.lock("/lock"):
                 ...
 
 Each such test runs with coord on trio, on asyncio and on plain threads (`coord_client.sync`, see `in_threads`), and

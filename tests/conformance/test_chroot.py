@@ -5,7 +5,6 @@ import trio
 
 from coord.admin import Admin
 from coord_client import connect
-from coord_client.recipes import Counter, Queue
 from coord_protocol.errors import ExtensionError
 from coord_protocol.records import EventType
 from tests.conformance.exemptions import Exemption
@@ -40,13 +39,13 @@ async def test_queue_and_counter_work_below_a_chroot(coord_address: str, kind: K
     async with connect(coord_address) as client:
         await kind.prepare(client)
         async with connect(coord_address + kind.root) as inside:
-            queue = Queue(inside, "/jobs")
+            queue = inside.queue("/jobs")
             if Exemption.MULTI.covers(kind):
                 with pytest.raises(ExtensionError):
                     await queue.put(b"job", delay=0.01)
                 return
             await queue.put(b"job", delay=0.01)
-            await Counter(inside, "/a/n").add(5)
+            await inside.counter("/a/n").add(5)
 
             with trio.fail_after(TEST_TIMEOUT):
                 async with queue.take() as item:

@@ -95,7 +95,7 @@ def test_build_fails_for_missing_name_and_for_missing_docstring(tmp_path: Path) 
     assert code != 0
     assert "careless.silent has no docstring" in output
     missing = set(re.findall(r"(\S+) is public, but not in the reference", output))
-    assert {"coord.testing.local.pytest_plugin.coord_world", "coord.embedded", "coord_client.recipes.Lock"} <= missing
+    assert {"coord.testing.local.pytest_plugin.coord_world", "coord.embedded", "coord_client.Lock"} <= missing
     assert "coord_client.Stat" not in missing
 
 
@@ -129,7 +129,7 @@ def test_example_of_recipe_runs(module: str) -> None:
 
     async def main() -> None:
         async with coord.simulated(servers=1, time_limit=300) as world:
-            names = {name: getattr(recipes, name) for name in recipes.__all__}
-            await eval(code, {"__name__": __name__, "client": await world.connect(), **names})
+            names = vars(coord_client) | {name: getattr(recipes, name) for name in recipes.__all__}
+            await eval(code, {**names, "__name__": __name__, "client": await world.connect()})
 
     trio.run(main)

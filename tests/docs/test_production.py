@@ -14,7 +14,6 @@ from coord.version import __version__
 from coord_client import CoordError, NoAuth
 from coord_client.renewal import tls_files
 from coord_client.sync import connect
-from coord_client.sync.recipes import Counter, Queue
 from tests.cli.setup.clusters import coord, local_hosts, serving
 from tests.docs.reader import ROOT, Environment, blocks, examples_in, run_script, shell_environment, uv
 from tests.packaging.processes import new_network
@@ -102,8 +101,8 @@ def test_six_commands_lead_to_a_lock_that_only_its_application_can_use(tmp_path:
             shop.put("/config/database", b"secret", make_parents=True)
             with shop.lease(10):
                 pass
-            Queue(shop, "/jobs").put(b"secret")
-            Counter(shop, "/visits").add(1)
+            shop.queue("/jobs").put(b"secret")
+            shop.counter("/visits").add(1)
             paths = ["/"]
             for path in paths:
                 paths += [f"{path.rstrip('/')}/{name}" for name in shop.get_children(path)]

@@ -20,7 +20,6 @@ import pytest
 
 from coord.testing.local.ports import free_ports
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import Queue
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.servers import wait_while_running
 from tests.waiting import wait_until
@@ -80,7 +79,7 @@ def test_fastapi_fails_only_the_request_that_lost_its_lock(client: Client, liste
     def lose_lock(kind: str) -> None:
         path = f"/locks/{kind}/7"
         slow = pool.submit(post, listener, f"/{kind}/7?seconds={TEST_TIMEOUT}")
-        until(lambda: client.lock(path).holder() is not None)
+        until(lambda: client.lock(path).holders() != [])
         assert "LockTimeout" in post(listener, f"/{kind}/7")
 
         client.delete(f"{path}/{client.get_children(path)[0]}")
@@ -132,7 +131,7 @@ def test_elected_celery_beat_sends_tasks(client: Client, broker: Path, monkeypat
 
     with running(f"coord elect /services/beat -- {sys.executable} -m celery -A celery_beat beat") as until:
         until(lambda: any(broker.glob("*.msg")))
-        assert client.lock("/services/beat").holder() is not None
+        assert client.lock("/services/beat").holders() != []
 
 
 @pytest.mark.parametrize(
@@ -238,7 +237,7 @@ GRACEFUL = "--hook-master-start 'unix_signal:15 gracefully_kill_them_all'"
 def test_sigterm_hands_over_the_leadership_at_once_and_finishes_the_job(
     command: str, client: Client, listener: socket.socket
 ) -> None:
-    jobs, election, log = Queue(client, "/web/mails"), client.election("/web/reminders"), Path("log")
+    jobs, election, log = client.queue("/web/mails"), client.election("/web/reminders"), Path("log")
 
     with serving(command, listener) as server:
         wait_while_running(lambda: "sends reminders" in log.read_text(), server, log)
@@ -303,4 +302,4 @@ def test_jupyter_keeps_client_and_lock_between_cells(client: Client) -> None:
                 assert reply["content"]["status"] == "ok", reply["content"]
 
         assert client.get("/results").data == b"42"
-        assert client.lock("/locks/results").holder() is None
+        assert client.lock("/locks/results").holders() == []

@@ -16,7 +16,7 @@ import pytest
 import trio
 
 from coord.testing.local.cluster import LocalCluster, running
-from coord_client import Client, connect, recipes
+from coord_client import Client, Partition, Queue, connect, recipes
 from coord_client.recipes.holding import Lockable
 from coord_protocol.errors import (
     ClusterReset,
@@ -180,7 +180,7 @@ async def storing(open_store: Callable[[Client, str], AbstractAsyncContextManage
 
 @asynccontextmanager
 async def counter(client: Client, path: str) -> AsyncIterator[Store]:
-    total = recipes.Counter(client, path)
+    total = client.counter(path)
 
     async def read() -> list[int]:
         return [int(digit) for digit in reversed(str(await total.value())) if digit != "0"]
@@ -257,7 +257,7 @@ async def replicated_value(client: Client, path: str) -> AsyncIterator[Store]:
 
 async def queueing(life: Life) -> None:
     """Items keep their order, also if earlier items were consumed."""
-    queue, expected = recipes.Queue(life.client, life.path), list(life.event.kept)
+    queue, expected = life.client.queue(life.path), list(life.event.kept)
 
     async def take() -> int:
         async with queue.take() as item:
@@ -280,7 +280,7 @@ async def queueing(life: Life) -> None:
 
 async def unfinished_items(life: Life) -> None:
     """A held item returns, a dead letter keeps its error, and a delay lasts. An export drops attempts and delays."""
-    queue = recipes.Queue(life.client, life.path)
+    queue = life.client.queue(life.path)
     is_exported = life.event.cause is Operator.export_and_load
 
     async def hold(task_status: trio.TaskStatus[None]) -> None:
@@ -289,7 +289,7 @@ async def unfinished_items(life: Life) -> None:
                 task_status.started()
                 await trio.sleep_forever()
 
-    async def take_all(source: recipes.Queue[bytes]) -> list[tuple[bytes, int, str | None]]:
+    async def take_all(source: Queue[bytes]) -> list[tuple[bytes, int, str | None]]:
         found = []
         with suppress(WaitTimeout):
             while True:
@@ -300,7 +300,7 @@ async def unfinished_items(life: Life) -> None:
     await queue.put_all([b"dead", b"held"])
     await queue.put(b"delayed", delay=3600)
     with suppress(KeyError):
-        async with recipes.Queue(life.client, life.path, max_attempts=1).take():
+        async with life.client.queue(life.path, max_attempts=1).take():
             raise KeyError("bug")
     async with trio.open_nursery() as nursery:
         await nursery.start(hold)
@@ -309,7 +309,7 @@ async def unfinished_items(life: Life) -> None:
         nursery.cancel_scope.cancel()
     await life.wait_for("repair")
 
-    later = recipes.Queue(life.other, life.path)
+    later = life.other.queue(life.path)
     if life.event.kept:
         due = [(b"held", 1, None), (b"delayed", 1, None)] if is_exported else [(b"held", 2, None)]
         assert await take_all(later) == due
@@ -353,9 +353,9 @@ async def party(life: Life) -> None:
 
 async def partitioner(life: Life) -> None:
     """Both workers have their shares again, and a partition never has two owners."""
-    owners: list[recipes.Partition[int]] = []
+    owners: list[Partition[int]] = []
 
-    async def work(partition: recipes.Partition[int]) -> None:
+    async def work(partition: Partition[int]) -> None:
         owners.append(partition)
 
     async def shares() -> list[tuple[int, str]]:
@@ -366,8 +366,8 @@ async def partitioner(life: Life) -> None:
 
     await life.wait_for("backup")
     async with (
-        recipes.Partitioner(life.client, life.path, range(2), name="ann").running(work),
-        recipes.Partitioner(life.other, life.path, range(2), name="bob").running(work),
+        life.client.partitions(life.path, range(2), name="ann").running(work),
+        life.other.partitions(life.path, range(2), name="bob").running(work),
     ):
         await eventually(names, ["ann", "bob"])
         await life.wait_for("event")
@@ -404,15 +404,15 @@ STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
     "Barrier": partial(storing, barriers),
     "ConfigCache": partial(storing, config_cache),
     "Counter": partial(storing, counter),
-    "Election": partial(holding, recipes.Election),
-    "Lock": partial(holding, recipes.Lock),
+    "Election": partial(holding, Client.election),
+    "Lock": partial(holding, Client.lock),
     "Partitioner": partitioner,
     "Party": party,
     "Queue": queueing,
-    "ReadWriteLock": partial(holding, lambda client, path: recipes.ReadWriteLock(client, path).write()),
+    "Reader": partial(holding, lambda client, path: client.lock(path, shared=True)),
     "Replicated": partial(storing, replicated),
     "ReplicatedValue": partial(storing, replicated_value),
-    "Semaphore": partial(holding, lambda client, path: recipes.Semaphore(client, path, 1)),
+    "Semaphore": partial(holding, lambda client, path: client.lock(path, layout="kazoo-semaphore")),
     "ServiceRegistry": service_registry,
     "TreeCache": partial(storing, tree_cache),
     "once_per": once_per,
@@ -423,7 +423,7 @@ STEPS: Final = ("backup", "event", "repair")
 
 
 def test_each_recipe_has_a_story() -> None:
-    assert STORIES.keys() - {"once_per", "unfinished items"} == set(recipes.__all__) - VALUES
+    assert STORIES.keys() >= set(recipes.__all__) - VALUES
 
 
 @pytest.mark.ci

@@ -18,8 +18,7 @@ from kazoo.exceptions import KazooException
 from kazoo.recipe.lock import Lock as KazooLock
 
 from coord.testing.local.cluster import LocalCluster, running
-from coord_client import Client, connect
-from coord_client.recipes import Held, Lock, ReadWriteLock
+from coord_client import Client, Held, connect
 from coord_protocol.errors import ConnectionLost
 from tests.e2e.kazoo_clients import SESSION_TIMEOUT, client_of
 from tests.waiting import until
@@ -144,7 +143,7 @@ async def test_kazoo_and_coord_locks_have_one_holder_through_kills(tmp_path: Pat
         contest = Contest(cluster)
         threads = [partial(contest.kazoo, name, lambda client: client.Lock(PATH)) for name in ("kazoo 1", "kazoo 2")]
         for name in ("ours 1", "ours 2"):
-            nursery.start_soon(contest.ours, name, lambda client: Lock(client, PATH))
+            nursery.start_soon(contest.ours, name, lambda client: client.lock(PATH))
         async with contest.beside(*threads):
             await contest.through_kills("kazoo 1", "kazoo 2", "ours 1", "ours 2")
 
@@ -158,9 +157,9 @@ async def test_kazoo_and_coord_read_write_locks_exclude_through_kills(tmp_path: 
             partial(contest.kazoo, "kazoo reads", lambda client: client.ReadLock(PATH), "shared"),
             partial(contest.kazoo, "kazoo reads, too", lambda client: client.ReadLock(PATH), "shared"),
         ]
-        nursery.start_soon(contest.ours, "we write", lambda client: ReadWriteLock(client, PATH).write())
+        nursery.start_soon(contest.ours, "we write", lambda client: client.lock(PATH))
         for name in ("we read", "we read, too"):
-            nursery.start_soon(contest.ours, name, lambda client: ReadWriteLock(client, PATH).read(), "shared")
+            nursery.start_soon(contest.ours, name, lambda client: client.lock(PATH, shared=True), "shared")
         async with contest.beside(*threads):
             await contest.through_kills("kazoo writes", "kazoo reads", "we write", "we read")
             assert contest.witness.shared > 0

@@ -31,7 +31,7 @@ async def run(shell: Shell, *arguments: str) -> Ended:
 async def until_lock_is(client: Client, *, is_held: bool) -> float:
     """Wait for the state of the lock, and return the time."""
     with trio.fail_after(TEST_TIMEOUT):
-        while bool(await client.lock(LOCK).holder()) != is_held:
+        while bool(await client.lock(LOCK).holders()) != is_held:
             await trio.sleep(POLL_PAUSE)
     return time.time()
 

@@ -12,7 +12,7 @@ from typing import Final
 import trio
 
 from coord.admin import Admin
-from coord_client import ACL, Client, Create, Delete, recipes
+from coord_client import ACL, Client, Create, Delete
 from coord_protocol.records import Permission
 from tests.cli.commands import Shell
 
@@ -74,13 +74,13 @@ async def _write_znodes(client: Client, root: str) -> None:
 async def _write_recipes(client: Client, root: str) -> None:
     async with client.lock(f"{root}/lock", name="ann") as held:
         await client.put(f"{root}/token", b"%d" % held.token)
-    queue = recipes.Queue(client, f"{root}/queue", max_attempts=1)
+    queue = client.queue(f"{root}/queue", max_attempts=1)
     await queue.put_all([b"dead", b"usual"])
     with suppress(KeyError):
         async with queue.take():
             raise KeyError("bug")
     await queue.put(b"urgent", priority=1)
-    await recipes.Counter(client, f"{root}/counter").add(5)
+    await client.counter(f"{root}/counter").add(5)
     async with client.replicated(f"{root}/accounts", Account) as accounts:
         await accounts.update(lambda draft: draft.update(ann=Account(100)))
     async with client.once_per(f"{root}/job", DECADES) as run:
@@ -99,11 +99,11 @@ async def check_data(client: Client, root: str) -> None:
 
 
 async def _check_recipes(client: Client, root: str) -> None:
-    queue = recipes.Queue(client, f"{root}/queue")
+    queue = client.queue(f"{root}/queue")
     for source, value in (queue, b"urgent"), (queue, b"usual"), (queue.dead_letters, b"dead"):
         async with source.take(timeout=10) as item:
             assert item.value == value
-    counter = recipes.Counter(client, f"{root}/counter")
+    counter = client.counter(f"{root}/counter")
     await counter.add(1)
     assert await counter.value() == 6
     async with client.replicated(f"{root}/accounts", Account) as accounts:

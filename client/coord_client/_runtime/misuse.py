@@ -41,6 +41,38 @@ def async_only(kind: C) -> C:
     return kind
 
 
+def made_by(call: str) -> Callable[[C], C]:
+    """Class decorator for a public class whose objects come from `call`. Its constructor takes only keywords.
+
+    An application that calls the class passes its client by position, and gets a `TypeError` that names `call`.
+    Otherwise an async recipe could get the client for threads, and would return coroutines that are never awaited.
+    """
+
+    def decorate(kind: C) -> C:
+        initialize = vars(kind)["__init__"]
+
+        @functools.wraps(initialize)
+        def checked(self: object, *arguments: object, **options: object) -> None:
+            if arguments or not options:
+                refuse_construction(kind)
+            initialize(self, **options)
+
+        _calls[kind] = call
+        setattr(kind, "__init__", checked)  # noqa: B010  (type checkers refuse the assignment)
+        return kind
+
+    return decorate
+
+
+def refuse_construction(kind: type) -> NoReturn:
+    """Raise the `TypeError` for an application that calls a class of the API."""
+    remedy = f"call `{_calls[kind]}`" if kind in _calls else "get its objects from the client's methods"
+    raise TypeError(f"the class `{kind.__name__}` is only for annotations; {remedy}")
+
+
+_calls: dict[type, str] = {}
+
+
 def checked_scope(name: str, manager: AbstractAsyncContextManager[T]) -> AbstractAsyncContextManager[T]:
     """Return a context manager that reports each use other than one `async with`. `name`: the public function."""
     return _Scope(manager, f"`{name}(…)`")

@@ -1,10 +1,10 @@
 """A number that many clients can add to.
 
-    visits = Counter(client, "/visits")
+    visits = client.counter("/visits")
     added = await visits.add(1)
     print(added.previous, added.value)
 
-    load = Counter(client, "/load", default=0.0)    # floats, because the default is a float
+    load = client.counter("/load", default=0.0)     # floats, because the default is a float
 
 The number is stored as text in the znode's data, in the format of kazoo's `Counter`, so that kazoo's clients can use
 the same counter. A znode without data has the default value. Curator's counters are binary (4 or 8 bytes) and are
@@ -18,18 +18,17 @@ The servers compute the sum, so an addition is one request, however many clients
 other write. `add` needs coord's servers.
 """
 
-from typing import Generic, NamedTuple, TypeVar, overload
+from typing import Generic, NamedTuple, TypeVar
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.parents import Parent, commit_below
 from coord_client._operations.policies import crdt_type
 from coord_client._operations.transaction import Check, Extension, fencing
+from coord_client._runtime.misuse import made_by
 from coord_protocol.arguments import require_optional_seconds, require_type
 from coord_protocol.errors import BadArguments, ExtensionError, LocalProtocolError, MarshallingError, NoNode
 from coord_protocol.extensions import MAX_NUMBER_LENGTH, AddRequest
 from coord_protocol.requests import CreateMode, OpCode
-
-__all__ = ["Added", "Counter"]
 
 Number = TypeVar("Number", int, float)
 
@@ -41,28 +40,18 @@ class Added(NamedTuple, Generic[Number]):
     previous: Number
 
 
+@made_by("client.counter(path)")
 class Counter(Generic[Number]):
-    """A number in a znode, with exactly-once additions; see the module docstring.
+    """A number in a znode, with exactly-once additions. `Client.counter` returns it."""
 
-    `client` is an open client, and `path` is the counter's znode. `default` is the initial value; its type is the type
-    of the number. `ttl`: seconds without an addition after which the servers delete the znode; None: never.
-    """
-
-    @overload
-    def __init__(
-        self: "Counter[int]", client: BaseClient, path: str, *, default: int = ..., ttl: float | None = ...
-    ) -> None: ...
-    @overload
-    def __init__(
-        self: "Counter[float]", client: BaseClient, path: str, *, default: float, ttl: float | None = ...
-    ) -> None: ...
-
-    def __init__(self, client: BaseClient, path: str, *, default: int | float = 0, ttl: float | None = None) -> None:
+    def __init__(self, *, client: BaseClient, path: str, default: int | float, ttl: float | None) -> None:
         require_type("default", default, int, float)
         require_optional_seconds(ttl=ttl)
-        self._kind: type[Number] = type(default)  # type: ignore[assignment]  # the overloads ensure it
+        self._kind: type[Number] = type(default)  # type: ignore[assignment]  # see the overloads of `Client.counter`
         self.path = path
+        """Path of the counter's znode."""
         self.default: Number = self._kind(default)
+        """Value of the counter before the first addition."""
         self._client = client
         mode = CreateMode.PERSISTENT if ttl is None else CreateMode.PERSISTENT_WITH_TTL
         self._znode = Parent(path, mode=mode, ttl_ms=round((ttl or 0) * 1000))
@@ -100,7 +89,7 @@ class Counter(Generic[Number]):
             if await crdt_type(self._client, self.path) is None:
                 raise
             remedy = "use `client.crdt.counter` in a subtree with type=counter, or choose another path"
-            raise ExtensionError(self.path, f"the recipe `Counter` does not work in a CRDT subtree; {remedy}") from None
+            raise ExtensionError(self.path, f"`client.counter` does not work in a CRDT subtree; {remedy}") from None
         previous = self._kind(str(results[0]))
         return Added(previous + amount, previous)
 

@@ -27,7 +27,7 @@ from functools import partial
 import anyio
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.streams import Stream, changes_of
 from coord_client.recipes._common.claim import Claim
@@ -36,8 +36,6 @@ from coord_client.recipes._common.queueing import LOCK_RULES, Contender, Contend
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.errors import NoCandidate, NoNode
-
-__all__ = ["Election", "Leadership"]
 
 
 class Leadership(Held):
@@ -70,25 +68,18 @@ class Leadership(Held):
         await anyio.lowlevel.checkpoint()  # raises the cancellation here if the caller is in the body
 
 
+@made_by("client.election(path)")
 class Election(Lockable[Leadership]):
-    """A candidate in a leader election, or an observer of it; see the module docstring.
+    """A candidate in a leader election, or an observer of it. `Client.election` returns it.
 
     `async with` and `acquire` return when we are the leader.
-
-    `client` is an open client, and `path` is the election's znode. `name`, `timeout`, `margin` and `layout` are the
-    same as for `Lock`.
     """
 
     def __init__(
-        self,
-        client: BaseClient,
-        path: str,
-        *,
-        name: str | None = None,
-        timeout: float | None = None,
-        margin: float = 0.0,
-        layout: Layout = "kazoo",
+        self, *, client: BaseClient, path: str, name: str | None, timeout: float | None, margin: float, layout: Layout
     ) -> None:
+        if layout not in LOCK_RULES:
+            raise ValueError(f"{path}: layout must be one of {tuple(LOCK_RULES)}, not {layout!r}")
         self._queue = ContenderQueue(client, path, LOCK_RULES[layout], ELECTION_MARK)
         lead = partial(Leadership, self._queue)
         super().__init__(client, path, self._queue, lead, name=name, timeout=timeout, margin=margin)

@@ -1,8 +1,7 @@
 """Hold a grant, such as a lock, and stop the work under it before another client can get the grant.
 
-Lock, read/write lock, semaphore and election return a `Held`. The grant is lost before the session can have expired on
-the server (`Held.deadline`), or when another client deletes or changes the holder's znode. There are three
-ways to hold a grant:
+Locks and elections return a `Held`. The grant is lost before the session can have expired on the server
+(`Held.deadline`), or when another client deletes or changes the holder's znode. There are three ways to hold a grant:
 
     lock = client.lock("/locks/report")
 
@@ -51,8 +50,6 @@ from coord_client.recipes._common.claim import Claim, Contest, require_free_perm
 from coord_client.recipes._common.own_znode import OwnZnode, Presence
 from coord_protocol.arguments import require_seconds
 from coord_protocol.errors import CoordError, LockLost, LockTimeout
-
-__all__ = ["Held", "Lockable"]
 
 NAMING_TIMEOUT: Final = 0.2  # seconds after a timeout in which the name of the holder is read, for the error
 

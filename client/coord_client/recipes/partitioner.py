@@ -5,7 +5,7 @@
             ...                                 # handle one record
         ...                                     # save the offset; the next owner waits for this function
 
-    async with Partitioner(client, "/orders", range(64)).running(consume):
+    async with client.partitions("/orders", range(64)).running(consume):
         ...                                     # the rest of the program
 
 A worker gets only partitions of its own list, and each partition that any worker lists gets an owner. The shares are as
@@ -47,6 +47,7 @@ from coord_client._runtime.blocks import current_blocks
 from coord_client._runtime.concurrency import for_each
 from coord_client._runtime.life_cycle import Phase
 from coord_client._runtime.logs import log
+from coord_client._runtime.misuse import made_by
 from coord_client._runtime.retry import retry_forever
 from coord_client._runtime.supervision import Runner, keep_running, require_async, takes_work
 from coord_client._session.watches import Watch
@@ -61,8 +62,6 @@ from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.arguments import wrong_type
 from coord_protocol.errors import BadVersion, LocalProtocolError, NodeExists, NoNode, RequestTooLarge
 from coord_protocol.paths import is_valid_path, join, split, validate_path
-
-__all__ = ["Partition", "Partitioner"]
 
 Id = TypeVar("Id", int, str)
 
@@ -79,25 +78,20 @@ class Partition(Held, Generic[Id]):
     def __init__(self, partition: Id, claim: Claim) -> None:
         super().__init__(claim)
         self.id: Id = partition
-        """The partition, as it was passed to `Partitioner`."""
+        """The partition, as it was passed to `Client.partitions`."""
 
 
+@made_by("client.partitions(path, ids)")
 class Partitioner(Generic[Id]):
-    """One worker of a group that shares partitions; see the module docstring.
+    """One worker of a group that shares partitions. `Client.partitions` returns it."""
 
-    `client` is an open client, and `path` is the group's znode. `partitions` are numbers, or names that are valid for
-    znodes. `name` and `margin` are the same as for `Lock`.
-    """
-
-    def __init__(
-        self, client: BaseClient, path: str, partitions: Iterable[Id], *, name: str | None = None, margin: float = 0.0
-    ) -> None:
+    def __init__(self, *, client: BaseClient, path: str, ids: Iterable[Id], name: str | None, margin: float) -> None:
         validate_path(path)
         self.path = path
         """Path of the group."""
         self.name = client.name if name is None else name
         """Name of this worker, as other clients see it."""
-        self._partitions: dict[str, Id] = _checked(path, partitions)
+        self._partitions: dict[str, Id] = _checked(path, ids)
         self._client = client
         self._margin = margin
         self._workers = ContenderQueue(client, join(path, "workers"), _RULES, PARTITION_MARK)
@@ -310,7 +304,7 @@ def _is_partition(value: object) -> bool:
 def _checked(path: str, partitions: Iterable[Id]) -> dict[str, Id]:
     """Return the partitions by the names of their locks. So 1 and "1" are the same partition."""
     if isinstance(partitions, str | bytes) or not isinstance(partitions, Iterable):
-        raise wrong_type("partitions", partitions, "numbers or names, such as range(64)")
+        raise wrong_type("ids", partitions, "numbers or names, such as range(64)")
     by_name: dict[str, Id] = {}
     for partition in partitions:
         if not _is_partition(partition):

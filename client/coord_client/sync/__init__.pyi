@@ -5,7 +5,7 @@ Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not ed
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import Any, Generic, Literal, Self, overload
+from typing import Any, Generic, Literal, NoReturn, Self, overload
 
 from cattrs import Converter
 
@@ -15,6 +15,7 @@ from coord_client import (
     CREATOR_ALL_WORLD_READ_ACL,
     OPEN_ACL_UNSAFE,
     READ_ACL_UNSAFE,
+    Added,
     ApiError,
     AuthFailed,
     BadArguments,
@@ -26,6 +27,7 @@ from coord_client import (
     ClusterReset,
     ConnectionLost,
     ConnectTimeout,
+    Contender,
     CoordError,
     Create,
     DataInconsistency,
@@ -100,8 +102,13 @@ from coord_client._runtime.validity import ScopeEnded
 from coord_client.crdt import Texts
 from coord_client.reads import Answer, ReadConsistency
 from coord_client.recipes._common.queueing import Layout
+from coord_client.recipes.codec import Codec
+from coord_client.recipes.counter import Number
+from coord_client.recipes.lock import LockLayout
+from coord_client.recipes.partitioner import Id
+from coord_client.recipes.queue._producer import Producer
 from coord_client.renewal import Auth, Tls
-from coord_client.sync.recipes import Election, Held, Lock, Replicated, ReplicatedValue
+from coord_client.sync.recipes import Replicated, ReplicatedValue, _Lockable
 from coord_protocol.requests import AddWatchMode
 
 __all__ = [
@@ -110,6 +117,7 @@ __all__ = [
     "CREATOR_ALL_WORLD_READ_ACL",
     "OPEN_ACL_UNSAFE",
     "READ_ACL_UNSAFE",
+    "Added",
     "ApiError",
     "AuthFailed",
     "BadArguments",
@@ -123,28 +131,35 @@ __all__ = [
     "ClusterReset",
     "ConnectTimeout",
     "ConnectionLost",
+    "Contender",
     "CoordError",
+    "Counter",
     "Crdts",
     "Create",
     "DataInconsistency",
     "DataType",
     "Delete",
     "DeletionReason",
+    "Election",
     "EphemeralOnLocalSession",
     "EventType",
     "ExtensionError",
     "ExtensionUnavailable",
     "FrameTooLarge",
+    "Held",
     "HistoryCompacted",
     "InvalidAcl",
     "InvalidCallback",
     "InvalidRecord",
+    "Item",
+    "Leadership",
     "Lease",
     "LeaseInfo",
     "LeaseKey",
     "LeaseLost",
     "Leases",
     "LocalProtocolError",
+    "Lock",
     "LockError",
     "LockLost",
     "LockTimeout",
@@ -163,10 +178,13 @@ __all__ = [
     "NotReadOnly",
     "Op",
     "OperationTimeout",
+    "Partition",
+    "Partitioner",
     "Permission",
     "PermitsDiffer",
     "ProofUnavailable",
     "ProtocolError",
+    "Queue",
     "QuotaExceeded",
     "ReconfigDisabled",
     "ReconfigInProgress",
@@ -316,15 +334,36 @@ class Client(_BaseClient):
         self,
         path: str,
         *,
+        shared: bool = False,
+        permits: int = 1,
         name: str | None = None,
         timeout: float | None = None,
         margin: float = 0.0,
-        layout: Layout = "kazoo",
+        layout: LockLayout = "kazoo",
         extra_patterns: tuple[str, ...] = (),
     ) -> Lock:
         """Return a lock: `with client.lock(path) as held: …`; see `coord_client.recipes.lock`.
 
-        `Lock` explains `path`, `name`, `timeout`, `margin`, `layout` and `extra_patterns`."""
+        - `path`: the lock's znode. It is created if it does not exist.
+        - `shared`: hold the lock as a reader, together with other readers. By default, the holder excludes all others.
+        - `permits`: number of holders at a time, as in a semaphore. It must be the same for all clients.
+        - `name`: shown to other clients; by default the client's name.
+        - `timeout`: seconds to wait before `LockTimeout` is raised; 0: take the lock only if it is free; None: no
+          limit.
+        - `margin`: seconds before the lock's deadline at which the body is cancelled, for work that takes time to stop.
+          The client reserves at least 5 % of the session timeout, or one second if that is less.
+        - `layout`: the names of the znodes. It must be the same for all clients; see below.
+        - `extra_patterns`: further name parts before the number that mark a znode as a contender, as in kazoo's
+          `extra_lock_patterns`. Example: "-lock-" of Go's `zk.Lock`, which in turn waits for kazoo's contenders.
+
+        The layout decides which locks of other libraries can use the same path:
+
+        - "kazoo": kazoo's `Lock`, `ReadLock` and `WriteLock`. With more than one permit: kazoo's `Semaphore`.
+        - "kazoo-semaphore": kazoo's `Semaphore`, also with one permit.
+        - "curator": Curator's `InterProcessMutex`.
+        - "curator-read-write": Curator's `InterProcessReadWriteLock`.
+
+        Raises `ValueError` for arguments that contradict each other, such as `shared` with several permits."""
 
     def election(
         self,
@@ -337,7 +376,8 @@ class Client(_BaseClient):
     ) -> Election:
         """Return an election: `with client.election(path) as …`; see `coord_client.recipes.election`.
 
-        `Election` explains `path`, `name`, `timeout`, `margin` and `layout`."""
+        `path` is the election's znode. `lock` explains `name`, `timeout` and `margin`. With the `layout` "kazoo",
+        kazoo's `Election` can take part. With "curator", Curator's `LeaderSelector` can take part."""
 
     def once_per(
         self, path: str, interval: float, *, wait: bool = False, timeout: float | None = None
@@ -350,6 +390,25 @@ class Client(_BaseClient):
         Raises `WaitTimeout` if the scope has not begun after `timeout` seconds. A period is skipped if this worker was
         just claiming it."""
 
+    @overload
+    def queue(self, path: str, *, max_attempts: int | None = ..., retry_delay: float = ...) -> Queue[bytes]: ...
+    @overload
+    def queue(
+        self, path: str, *, codec: Codec[V], max_attempts: int | None = ..., retry_delay: float = ...
+    ) -> Queue[V]: ...
+    def partitions(
+        self, path: str, ids: Iterable[Id], *, name: str | None = None, margin: float = 0.0
+    ) -> Partitioner[Id]:
+        """Return a worker that shares partitions: `client.partitions(path, range(64)).run(work)`; see
+        `coord_client.recipes.partitioner`.
+
+        All workers pass the same `path`, where the recipe keeps its znodes. `ids` are the partitions that this worker
+        can own: numbers, or names that are valid for znodes. `lock` explains `name` and `margin`."""
+
+    @overload
+    def counter(self, path: str, *, default: int = ..., ttl: float | None = ...) -> Counter[int]: ...
+    @overload
+    def counter(self, path: str, *, default: float, ttl: float | None = ...) -> Counter[float]: ...
     @overload
     def replicated(
         self, path: str, kind: type[V], *, converter: Converter | None = ...
@@ -375,6 +434,24 @@ class Client(_BaseClient):
     def __enter__(self) -> Self: ...
     def __exit__(self, kind: object, error: object, trace: object) -> None: ...
 
+class Counter(Generic[Number]):
+    """A number in a znode, with exactly-once additions. `Client.counter` returns it."""
+
+    path: str
+    default: Number
+
+    def __init__(self, *, client: _BaseClient, path: str, default: int | float, ttl: float | None) -> None: ...
+    def value(self) -> Number:
+        """Return the number, or the default if the znode does not exist.
+
+        Raises `MarshallingError` if the znode's data is not a number."""
+
+    def add(self, amount: Number, *, fence: Check | None = None) -> Added[Number]:
+        """Add `amount`, which may be negative. Creates the znode and its parents if they are missing.
+
+        `fence`: see `Held.fence`. Raises `MarshallingError` if the znode's data is not a number, and `BadArguments` if
+        the sum would have more than 64 characters."""
+
 class Crdts:
     """The data types of CRDT subtrees; see `coord_client.crdt`. `Client.crdt` is this object."""
 
@@ -391,6 +468,157 @@ class Crdts:
 
     def grow_only_set(self, path: str) -> _CrdtSet:
         """Return the set at `path`, in a subtree with `kind=crdt type=set`."""
+
+class Election(_Lockable[Leadership]):
+    """A candidate in a leader election, or an observer of it. `Client.election` returns it.
+
+    `with` and `acquire` return when we are the leader."""
+
+    def __init__(
+        self, *, client: _BaseClient, path: str, name: str | None, timeout: float | None, margin: float, layout: Layout
+    ) -> None: ...
+    def leader(self) -> Contender | None:
+        """Return the current leader, or None if there is no candidate."""
+
+    def candidates(self) -> list[Contender]:
+        """All candidates, the leader first."""
+
+    def watch_leader(self) -> AbstractContextManager[Stream[Contender | None]]:
+        """`with election.watch_leader() as leaders: for leader in leaders: …`
+
+        Yields the current leader and then each new leader; None while there is no leader. A leader that leads only for
+        a short time may be skipped. Continues through connection loss and session expiry."""
+
+class Held:
+    """A lock, permit or leadership that this client holds.
+
+    Any thread may call `check`, `should_stop`, `remaining` and `fence`."""
+
+    path: str
+    name: str
+    znode: str
+    token: int
+
+    def fence(self) -> Check:
+        """Return a check to put first in a transaction, which then fails if we no longer hold the lock.
+
+        The transaction fails with `NoNode`, or with `BadVersion` if another client has written to our znode.
+
+        The writes of recipes accept the check as their argument `fence`, and raise `LockLost` if it fails."""
+
+    def release(self) -> None:
+        """Release the lock without waiting.
+
+        For the lock's block, this is a planned stop: see `should_stop`. The block's exit deletes our znode. After
+        `acquire`, a background task deletes the znode."""
+
+    @property
+    def deadline(self) -> float:
+        """Time until which the lock is known to be held, on the clock of `anyio.current_time()`.
+
+        Each answered ping extends the deadline. The lock ends earlier if another client deletes our znode."""
+
+    def remaining(self) -> float:
+        """Seconds until the deadline, or the end of a grace period; 0 if the lock was lost or was released."""
+
+    @property
+    def lost(self) -> str | None:
+        """Reason why the lock is lost or released; None while we hold the lock, also during a planned stop."""
+
+    def check(self) -> None:
+        """Raise `LockLost` if the lock is lost or released. During a planned stop, we still hold the lock."""
+
+    def should_stop(self) -> bool:
+        """Return whether the work should end, because a planned stop has begun, or because the lock is lost.
+
+        Work that has called this method or `wait_for_stop` handles a planned stop itself, and is not interrupted. So
+        `while not held.should_stop(): …` finishes each step that it has begun, and can then save its state. Make the
+        first call before the first step.
+
+        A planned stop interrupts other work. A task is cancelled. In a thread, `sleep` raises `ScopeEnded`, and so does
+        a call that waits for longer than a second or two.
+
+        In both cases, the lock is held until the work has ended, or is lost at the end of the client's `grace_period`.
+        A loss stops all work at once."""
+
+    def wait_for_stop(self, timeout: float | None = None) -> None:
+        """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
+
+    def wait_lost(self, timeout: float | None = None) -> str:
+        """Wait until the lock is lost or released, and return the reason.
+
+        Use this after `acquire`, and in tasks that are not cancelled with the lock's block. Raises `WaitTimeout` if
+        the lock is still held after `timeout` seconds."""
+
+    def sleep(self, seconds: float) -> None:
+        """Sleep for `seconds`, or until the work should stop. Use this in place of `time.sleep` and `asyncio.sleep`.
+
+        Raises `LockLost` if the lock is lost or released. In a planned stop, the call returns early to work that uses
+        `should_stop`, and interrupts other work."""
+
+class Item(Generic[V]):
+    """An item that this client holds."""
+
+    path: str
+    name: str
+    data: bytes
+    attempt: int
+    token: int
+    last_error: str | None
+
+    @property
+    def value(self) -> V:
+        """The item's data, decoded by the queue's codec. Raises `MarshallingError` if the codec refuses the data."""
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the item was consumed, requeued or given back."""
+
+    def check(self) -> None:
+        """Raise `LockLost` if we no longer hold the item. Use it in code that cancellation does not reach."""
+
+    def should_stop(self) -> bool:
+        """Return whether a planned stop has begun, or we no longer hold the item.
+
+        A planned stop interrupts no job, and waits for the client's `grace_period`. A job that would take longer can
+        save its progress and call `give_back`. A job that returns counts as finished, and its item is consumed."""
+
+    def wait_for_stop(self, timeout: float | None = None) -> None:
+        """Wait until `should_stop` returns True. Raises `WaitTimeout` after `timeout` seconds."""
+
+    def fence(self) -> Check:
+        """Return a check that fails if we no longer hold the item; see `Held.fence`."""
+
+    def consume(self, *operations: Op, fence: Check | None = None) -> None:
+        """Delete the item now, in one transaction with `operations`. Leave the body after this.
+
+        If one of `operations` fails, raises its error, with `op_index` counted within `operations`; we still hold the
+        item then. Raises `LockLost` if we no longer held the item. `fence`: the fence of another grant."""
+
+    def requeue(self) -> None:
+        """Move the item to the end of its queue, with all its attempts again. Leave the body after this.
+
+        A dead letter returns to the queue from which it came. Raises `LockLost` if we no longer held the item."""
+
+    def give_back(self) -> None:
+        """Return the item to the queue: the body is cancelled, and then the item is free.
+
+        The take counts like a failed attempt, except in a planned stop. After the end of the body, the call does
+        nothing."""
+
+class Leadership(Held):
+    """The leadership of an election: a `Held` that the leader can end with `resign` or `hand_over`.
+
+    The token is higher than the token of every earlier leader. Refuse requests that carry an older token."""
+
+    def resign(self) -> None:
+        """End the leadership with a planned stop of the body. Then the next candidate leads. See `Held.release`."""
+
+    def hand_over(self, name: str) -> None:
+        """Hand the leadership to the candidate `name`: the body stops, and then that candidate leads.
+
+        It ends like `resign`. Raises `NoCandidate`, and we stay the leader, if no other candidate has this name. If
+        the successor has left the queue when the body ends, the next candidate leads."""
 
 class Lease:
     """A lease that this client keeps alive."""
@@ -478,6 +706,126 @@ class Leases:
         The list is read in pages. `LeaseInfo.znodes` has paths on the server, which include the chroot, because some
         znodes may be outside of the chroot. ACLs may hide paths and names: see `LeaseInfo`. Without `with_znodes`, the
         znodes are only counted."""
+
+class Lock(_Lockable[Held]):
+    """A fair lock, which `Client.lock` returns.
+
+    The lock is not re-entrant, not even for a reader, because a writer may wait between the reader's two requests. A
+    reader cannot become a writer. With several permits, each task or thread gets its own permit."""
+
+    def __init__(
+        self,
+        *,
+        client: _BaseClient,
+        path: str,
+        shared: bool,
+        permits: int,
+        name: str | None,
+        timeout: float | None,
+        margin: float,
+        layout: LockLayout,
+        extra_patterns: tuple[str, ...],
+    ) -> None: ...
+    def holders(self) -> list[Contender]:
+        """Return the holders, the oldest first: one writer, several readers, or the owners of permits.
+
+        The list is empty if the lock is free."""
+
+    def contenders(self) -> list[Contender]:
+        """Return the holders, and then the waiting clients in the order of the queue."""
+
+class Partition(Held, Generic[Id]):
+    """A partition that this worker owns. Its token is higher than the token of each earlier owner of the partition."""
+
+    id: Id
+
+class Partitioner(Generic[Id]):
+    """One worker of a group that shares partitions. `Client.partitions` returns it."""
+
+    path: str
+    name: Any
+
+    def __init__(
+        self, *, client: _BaseClient, path: str, ids: Iterable[Id], name: str | None, margin: float
+    ) -> None: ...
+    def run(self, work: Callable[[Partition[Id]], object]) -> NoReturn:
+        """Join the group, and call `work` for each partition that this worker gets, until this call is cancelled.
+
+        The calls of `work` run at the same time. If a partition moves, or this call is cancelled, `work` gets a planned
+        stop, in which it still owns the partition: see `Held.should_stop`. A loss stops it like the block of a lock.
+
+        If `work` returns, the worker keeps the partition. If `work` raises an error, the error is logged, and `work` is
+        called again after a pause. So one bad partition does not stop the other partitions.
+
+        Continues through connection loss and session expiry. Raises `ClientClosed`, `NoAuth`, and `RequestTooLarge` if
+        the list of partitions does not fit into a request."""
+
+    def running(self, work: Callable[[Partition[Id]], object]) -> AbstractContextManager[None]:
+        """`with partitioner.running(work): …`: call `run` with `work` in the background, and log its errors.
+
+        The end of the scope is a planned stop: it leaves the group, and waits for all calls of `work`."""
+
+class Queue(Generic[V]):
+    """A queue with at-least-once delivery, which `Client.queue` returns. Several tasks may share the object."""
+
+    path: str
+    max_attempts: int | None
+    retry_delay: float
+    producer: Producer[V]
+
+    def __init__(
+        self, *, client: _BaseClient, path: str, codec: Codec[V], max_attempts: int | None, retry_delay: float
+    ) -> None: ...
+    @property
+    def dead_letters(self) -> Queue[V]:
+        """The items that had their last attempt, as a queue without a limit of attempts. See `Item.requeue`."""
+
+    def put(self, value: V, priority: int = ..., *, delay: float = 0.0, fence: Check | None = None) -> None:
+        """Add an item with `value`. Returns when it is committed. Creates missing parents.
+
+        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `delay`: seconds before the
+        item is due. Time without a leader does not count. `fence`: see `Held.fence`."""
+
+    def put_all(
+        self, values: Iterable[V], priority: int = ..., *, delay: float = 0.0, fence: Check | None = None
+    ) -> None:
+        """Add an item for each of `values`, in one transaction of at most 1 MB: either all are added or none.
+
+        `put` explains `priority`, `delay` and `fence`."""
+
+    def size(self) -> int:
+        """Return the number of items, including those that are held or delayed."""
+
+    def requeue_dead_letters(self) -> int:
+        """Move the dead letters back to the queue, with all their attempts again. Return their number.
+
+        Dead letters that a client holds stay."""
+
+    def run(self, work: Callable[[Item[V]], object]) -> NoReturn:
+        """Take one item after the other, and call `work` with it like the body of `take`, until this call is cancelled.
+
+        A cancellation is a planned stop: `work` finishes its item, and no further item is taken. If `work` has not
+        ended after the client's `grace_period`, it is cancelled, and the item returns to the queue.
+
+        An error of `work` is logged, and counts as a failed attempt. Continues through connection loss and session
+        expiry. Raises `ClientClosed`, and errors such as `NoAuth` that prevent all takes."""
+
+    def running(self, work: Callable[[Item[V]], object]) -> AbstractContextManager[None]:
+        """`with queue.running(work): …`: call `run` with `work` in the background, and log its errors.
+
+        The end of the scope is a planned stop: it waits until `work` has finished its item."""
+
+    def take(self, *, timeout: float | None = None) -> AbstractContextManager[Item[V]]:
+        """`with queue.take() as item: …`: take the first item that is free and due.
+
+        Raises `WaitTimeout` if no item was free for `timeout` seconds; we hold nothing then. With a `timeout` of 0, the
+        call waits for no item, and at most 1 s for the server; it may raise `ConnectionLost`. On exit, raises
+        `LockLost` if we no longer hold the item. An item that this client may not read raises `NoAuth`, and counts as
+        a failed attempt.
+
+        A planned stop of the client, or of a grant around the call, waits for the body. Later calls get no item.
+
+        If the call is just taking an item when its timeout ends, it waits up to one more second for the server."""
 
 class Stream(Generic[T]):
     """Items that arrive over time, for one reader: `for item in stream: …`. A cancelled step loses no item."""

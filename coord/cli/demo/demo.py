@@ -27,7 +27,6 @@ from coord.cli.demo.worker_pool import (
 from coord.testing.local.cluster import LocalCluster, MemberEnded, NoLeader, running
 from coord.testing.local.ports import NoFreePorts
 from coord_client import Client, connect
-from coord_client.recipes import Queue
 from coord_protocol.errors import ConnectionLost
 
 JOB_COUNT: Final = 150
@@ -172,7 +171,7 @@ class Demo:
 
     async def _let_workers_work(self) -> None:
         goal = self._pool.done + JOBS_BETWEEN_STEPS
-        while self._pool.done < goal and await Queue(self._client, JOBS).size():
+        while self._pool.done < goal and await self._client.queue(JOBS).size():
             await trio.sleep(POLL_INTERVAL)
 
     def _print_failover(self, what: str, failed_at: float) -> None:

@@ -12,8 +12,7 @@ from typing import Final
 import trio
 
 from coord.testing.local.processes import end, lines_of, open_process
-from coord_client import Check, Client, NoNode, Set
-from coord_client.recipes import Contender, Queue
+from coord_client import Check, Client, Contender, NoNode, Set
 
 SESSION_TIMEOUT: Final = 3.0  # seconds; another worker is elected this long after a worker dies
 LINES_KEPT: Final = 20  # last lines of a worker's output that `WorkerEnded` shows; enough for a traceback
@@ -103,13 +102,13 @@ async def add_jobs(client: Client, count: int) -> list[str]:
     """Add `count` jobs, and return their names."""
     jobs = [f"job-{number}" for number in range(count)]
     await client.ensure_path(RESULTS)
-    await Queue(client, JOBS).put_all(map(str.encode, jobs))
+    await client.queue(JOBS).put_all(map(str.encode, jobs))
     return jobs
 
 
 async def faulty_jobs(client: Client, jobs: Sequence[str]) -> list[str]:
     """Wait until no job is left, and return the names of the jobs that do not have exactly one result."""
-    while await Queue(client, JOBS).size():
+    while await client.queue(JOBS).size():
         await trio.sleep(0.05)
     results = Counter([(await client.get(f"{RESULTS}/{name}")).data for name in await client.get_children(RESULTS)])
     return [job for job in jobs if results[job.encode()] != 1]

@@ -21,9 +21,8 @@ from coord.cli.locks.options import (
     command_argument,
     lock_options,
 )
-from coord_client import Client
+from coord_client import Client, Held
 from coord_client._runtime.validity import least_margin
-from coord_client.recipes import Held, ReadWriteLock
 from coord_client.recipes._common.queueing import Layout
 from coord_protocol.errors import LockLost, LockTimeout
 
@@ -64,9 +63,8 @@ def lock(
     \b
         coord lock /locks/report --timeout 30 -- ./report.sh
 
-    All contenders wait in one fair queue: this command on other machines, and programs that lock PATH with the locks or
-    read/write locks of coord_client or kazoo. The plain Lock of these libraries ignores shared holders, so use their
-    write lock together with --shared.
+    All contenders wait in one fair queue: this command on other machines, and programs that lock PATH with coord_client
+    or kazoo. kazoo's plain Lock ignores shared holders, so use its WriteLock together with --shared.
 
     The command's environment has COORD_LOCK_TOKEN, a fencing token that grows with each holder of the lock: a store
     that remembers the highest token it has seen can refuse writes of earlier holders. It also has COORD_LOCK_PATH,
@@ -91,10 +89,7 @@ def lock(
         raise click.UsageError("Curator's InterProcessMutex has no shared holders: leave out --shared or --layout")
 
     def acquire(client: Client) -> AbstractAsyncContextManager[Held]:
-        if layout == "curator":
-            return client.lock(path, name=options.name, timeout=timeout, layout=layout)
-        both = ReadWriteLock(client, path, name=options.name, timeout=timeout)
-        return both.read() if shared else both.write()
+        return client.lock(path, shared=shared, name=options.name, timeout=timeout, layout=layout)
 
     raise SystemExit(run_holding(options, command, acquire, conflict_exit_code, timeout))
 

@@ -22,7 +22,8 @@ INTERNAL: Final = {
 CREATED_BY_COORD: Final = {
     *("Client", "Watch", "ChangeStream", "Lease", "Leases", "Reads", "Stream", "WatchStream"),
     *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
-    *("Held", "Item", "Leadership", "Lockable", "Registration"),
+    *("Counter", "Election", "Lock", "Partitioner", "Queue"),
+    *("Held", "Item", "Leadership", "Registration"),
     *("Draft", "Replicated", "ReplicatedValue", "Snapshot", "ValueDraft"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
     *("ClusterHistory", "Partition", "ServerStatus"),

@@ -10,8 +10,8 @@ from anyio.abc import TaskGroup
 from kazoo.client import KazooClient
 
 from coord.admin import Admin, HoldingKind, Tenure
-from coord_client import Client, DeletionReason, connect
-from coord_client.recipes import Held, Item, Party, Queue, ReadWriteLock, Semaphore
+from coord_client import Client, DeletionReason, Held, Item, connect
+from coord_client.recipes import Party
 from coord_client.recipes.holding import Lockable
 from coord_protocol.paths import OVERFLOW_SEQUENCE
 from tests.client.backends import on_both_backends
@@ -106,10 +106,10 @@ async def test_tenure_keeps_its_beginning_before_the_period_and_loses_it_before_
 @on_both_backends
 async def test_readers_hold_together_and_wait_for_an_earlier_writer() -> None:
     async with scene() as at:
-        a, b, c, d = (ReadWriteLock(client, PATH) for client in at.clients.values())
-        await at.queue(a.read(), b.read(), c.write(), d.read())
+        a, b, c, d = (client.lock(PATH, shared=client.name != "c") for client in at.clients.values())
+        await at.queue(a, b, c, d)
         assert ends(await at.holders()) == [("a", None), ("b", None)]
-        await at.release(b.read(), a.read(), c.write())
+        await at.release(b, a, c)
 
         first, _, writer, last = tenures = await at.holders()
 
@@ -153,7 +153,7 @@ async def test_holders_are_found_after_their_containers_are_deleted() -> None:
     async with scene() as at:
         a, b, c, _ = at.clients.values()
         for client in a, b:  # both get the sequence number 0
-            async with client.lock("/jobs/lock"), Semaphore(client, "/jobs/slots", 2), Party(c, "/jobs/go").join():
+            async with client.lock("/jobs/lock"), client.lock("/jobs/slots", permits=2), Party(c, "/jobs/go").join():
                 await anyio.sleep(1)
             await anyio.sleep(60)
             assert not {"/jobs/lock", "/jobs/slots"} & set(at.server.znodes)
@@ -169,7 +169,7 @@ async def test_holders_are_found_after_their_containers_are_deleted() -> None:
 @on_both_backends
 async def test_semaphore_has_several_holders_and_its_queue_has_none() -> None:
     async with scene() as at:
-        a, b, c, d = (Semaphore(client, PATH, 2) for client in at.clients.values())
+        a, b, c, d = (client.lock(PATH, permits=2) for client in at.clients.values())
         await at.queue(a, b, c, d)
         await at.release(a)
 
@@ -222,8 +222,8 @@ async def test_overrun_grace_period_is_no_release() -> None:
 
     async with scene() as at:
         client = at.clients["a"]
-        await Queue(client, "/jobs").put(b"slow")
-        slow, quick, jobs = client.lock("/slow"), client.lock("/quick"), Queue(client, "/jobs")
+        await client.queue("/jobs").put(b"slow")
+        slow, quick, jobs = client.lock("/slow"), client.lock("/quick"), client.queue("/jobs")
         async with slow.running(overrun), jobs.running(overrun), quick.running(comply):
             await anyio.sleep(1)
 

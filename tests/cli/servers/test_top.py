@@ -10,8 +10,7 @@ from click.testing import CliRunner
 from coord.cli import main
 from coord.testing.local.cluster import running
 from coord.testing.local.ports import free_ports
-from coord_client import connect
-from coord_client.recipes import Partition, Partitioner
+from coord_client import Partition, connect
 from tests.cli.processes import coord
 from tests.waiting import until
 
@@ -67,7 +66,7 @@ async def test_top_lists_the_owners_of_partitions(coord_address: str) -> None:
     async def work(partition: Partition[int]) -> None:
         owned.append(partition)
 
-    async with connect(coord_address, name="w1") as client, Partitioner(client, "/orders", range(2)).running(work):
+    async with connect(coord_address, name="w1") as client, client.partitions("/orders", range(2)).running(work):
         await until(lambda: len(owned) == 2)
         arguments = ["top", "--json", "--filter", "/orders", "--servers", coord_address]
         result = await trio.to_thread.run_sync(CliRunner().invoke, main, arguments)

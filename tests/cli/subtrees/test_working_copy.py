@@ -17,7 +17,6 @@ from coord.admin.history import scanning
 from coord.core.state.acl import MAX_ID_LENGTH, digest_of
 from coord_client import ACL, LockLost, Set
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import Queue
 from coord_protocol.errors import NoAuth
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.policies import DataType
@@ -99,17 +98,17 @@ def test_high_sequence_numbers_continue(shell: Shell, client: Client, start: int
 
 @on_coord
 def test_load_replaces_the_items_of_another_queue_only_with_prune(shell: Shell, client: Client) -> None:
-    Queue(client, "/old").put(b"old")
-    Queue(client, "/new").put(b"new")
+    client.queue("/old").put(b"old")
+    client.queue("/new").put(b"new")
 
     assert (copy(shell).code, copy(shell, "--prune").code) == (1, 0)
-    with Queue(client, "/new").take(timeout=0) as item:
+    with client.queue("/new").take(timeout=0) as item:
         assert item.value == b"old"
 
 
 @on_coord
 def test_held_and_delayed_items_are_free_in_a_copy_and_can_be_removed(shell: Shell, client: Client) -> None:
-    old, new = Queue(client, "/old", max_attempts=1), Queue(client, "/new")
+    old, new = client.queue("/old", max_attempts=1), client.queue("/new")
     old.put_all([b"dead", b"held"])
     old.put(b"delayed", delay=3600)
     with pytest.raises(ValueError, match="broken"), old.take():

@@ -12,7 +12,7 @@ from coord.cli.tui.history import HistoryFollower
 from coord.cli.tui.holdings import holdings_of
 from coord.cli.tui.model import ClusterView, Topic
 from coord_client import ACL, Client, connect
-from coord_client.recipes import Party, Queue, Semaphore
+from coord_client.recipes import Party
 from coord_protocol.records import Permission
 from tests.e2e.clusters import TEST_TIMEOUT
 
@@ -48,7 +48,7 @@ async def test_holders_before_the_start_and_between_two_updates_are_events(clien
 
     async with client.lock(LOCK, name="late"):
         await updated(follower, client)
-    async with Semaphore(client, "/s", 2, name="loader"), Party(client, "/p", name="guest").join():
+    async with client.lock("/s", permits=2, name="loader"), Party(client, "/p", name="guest").join():
         pass
 
     assert sorted(stories(await updated(follower, client))) == [
@@ -76,8 +76,8 @@ async def test_loss_names_the_lock_and_the_reason_but_no_waiting_client(client: 
 
 async def test_consumed_items_cause_no_events(client: Client, coord_address: str) -> None:
     async with connect(coord_address, name="worker") as worker:
-        await Queue(worker, "/mails").put(b"hello")
-        async with Queue(worker, "/mails").take():
+        await worker.queue("/mails").put(b"hello")
+        async with worker.queue("/mails").take():
             await worker.create("/online", ephemeral=True)
 
     assert stories(await updated(HistoryFollower(), client)) == ["worker hand-over /online"]
@@ -128,7 +128,7 @@ async def test_too_many_hand_overs_are_a_gap_and_hide_no_older_loss(
 
 
 async def test_idle_queue_stays_listed_until_it_is_deleted(client: Client) -> None:
-    follower, queue = HistoryFollower(), Queue(client, "/mails")
+    follower, queue = HistoryFollower(), client.queue("/mails")
     await queue.put_all([b"1", b"2", b"3"])
     async with queue.take():
         pass

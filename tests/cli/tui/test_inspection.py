@@ -11,7 +11,6 @@ from coord.cli.tui import inspection
 from coord.cli.tui.inspection import read_entries, read_names, read_summary, read_timeline, read_versions
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Timeline, Versions
 from coord_client import ACL, Client, Create, DeletionReason, connect
-from coord_client.recipes import Queue
 from coord_protocol.records import Permission
 from examples.replicated_bank import Account
 
@@ -78,11 +77,11 @@ async def test_directory_has_values_and_queues(client: Client) -> None:
         await client.create(f"/own/{name}", make_parents=True)
     for _ in range(3):
         await client.create("/mails/entry-100-", b"a job of kazoo", sequence=True, make_parents=True)
-        await Queue(client, "/jobs").put(b"resize")
+        await client.queue("/jobs").put(b"resize")
     with suppress(ValueError):
-        async with Queue(client, "/jobs", max_attempts=1).take():
+        async with client.queue("/jobs", max_attempts=1).take():
             raise ValueError
-    async with Queue(client, "/jobs").take():
+    async with client.queue("/jobs").take():
         first = await listed(client, Directory("/"))
     await client.set("/config", b"off")
 

@@ -18,7 +18,7 @@ from coord.cli.tui.samples import Samples
 from coord.cli.tui.screen import Page, Screen
 from coord.cli.tui.view import ScreenSize, view
 from coord_client import Client, connect
-from coord_client.recipes import Election, Party, Queue, Semaphore
+from coord_client.recipes import Party
 from tests.e2e.clusters import TEST_TIMEOUT
 
 
@@ -58,12 +58,12 @@ async def test_recipes_of_coord(coord_address: str) -> None:
         connect(coord_address, name="w") as client,
         client.lock("/a"),
         client.election("/b"),
-        Election(client, "/c", layout="curator"),
-        Semaphore(client, "/d", 2),
+        client.election("/c", layout="curator"),
+        client.lock("/d", permits=2),
         Party(client, "/e").join(),
     ):
-        await Queue(client, "/f").put(b"job")
-        async with Queue(client, "/f").take():
+        await client.queue("/f").put(b"job")
+        async with client.queue("/f").take():
             seen = summary(await observed(client))
 
     assert [seen[path] for path in sorted(seen)] == [
@@ -76,7 +76,7 @@ async def test_own_name_of_a_contender_precedes_the_name_of_its_session(coord_ad
         connect(coord_address, name="web") as client,
         client.lock("/a", name="a1"),
         client.election("/b", name="b1"),
-        Semaphore(client, "/c", 2, name="c1"),
+        client.lock("/c", permits=2, name="c1"),
         Party(client, "/d", name="d1").join(),
         client.lease(10.0, name="e1") as lease,
     ):
@@ -110,7 +110,7 @@ async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address
 async def test_first_in_the_queue_of_a_semaphore_waits(coord_address: str, kazoo: KazooClient) -> None:
     kazoo.Semaphore("/s", "first", max_leases=1).acquire()
     async with connect(coord_address, name="second") as client, trio.open_nursery() as nursery:
-        nursery.start_soon(Semaphore(client, "/s", 1).acquire)
+        nursery.start_soon(client.lock("/s", layout="kazoo-semaphore").acquire)
         holding = await until_znodes(client, 2)
         nursery.cancel_scope.cancel()
 

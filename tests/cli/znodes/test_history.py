@@ -12,7 +12,6 @@ from kazoo.client import KazooClient
 from coord.testing.local.embedded import embedded
 from coord_client import ACL, Create, Delete
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import Counter, Queue
 from coord_protocol.records import OPEN_ACL_UNSAFE
 from tests.admin.history.dropping import LENGTH, PATHS, shrink_backlog
 from tests.cli.commands import Shell
@@ -113,8 +112,8 @@ def test_routine_hides_neither_a_changed_value_nor_a_loss(shell: Shell, client: 
         operator.delete(client.create("/app/lock/lock-", b"victim", ephemeral=True, sequence=True))
     for number in range(15):
         with client.lock("/app/lock"), client.lock(f"/app/orders/{number}"):
-            Counter(client, "/app/visits").add(1)
-            Queue(client, "/app/mails").put(b"job")
+            client.counter("/app/visits").add(1)
+            client.queue("/app/mails").put(b"job")
             client.put(f"/app/records/{number}", b"{}", make_parents=True)
 
     cut, whole = (shell.ask("history", "/", "-r", "--since", since, "--json", "-n", n).document for n in ("8", "99"))
@@ -133,7 +132,7 @@ def test_routine_hides_neither_a_changed_value_nor_a_loss(shell: Shell, client: 
 
 
 def test_own_znodes_that_look_like_inner_znodes_are_listed(shell: Shell, client: Client) -> None:
-    Queue(client, "/app").put(b"job")
+    client.queue("/app").put(b"job")
     item, since = "/app/items/item-100-0000000000", now(client)
     own = ["/app/clock", "/app/assignment", "/app/owners", "/app/lock-0000000001", "/app/items/apple", f"{item}/price"]
     own += ["/app/error", f"/app/{'a' * 32}"]
@@ -314,7 +313,7 @@ def test_export_and_load_undo_a_bad_configuration(shell: Shell, client: Client) 
 
 
 def test_consumers_of_an_item_are_listed_as_its_holders(shell: Shell, client: Client) -> None:
-    queue = Queue(client, "/jobs")
+    queue = client.queue("/jobs")
     queue.put(b"job")
     with pytest.raises(ValueError, match="fails"), queue.take() as first:
         raise ValueError("the first attempt fails")
@@ -329,7 +328,7 @@ def test_consumers_of_an_item_are_listed_as_its_holders(shell: Shell, client: Cl
 
 
 def test_deleted_queue_that_was_empty_continues_with_its_numbers(shell: Shell, client: Client) -> None:
-    queue = Queue(client, "/app/queue")
+    queue = client.queue("/app/queue")
     queue.put(b"taken")
     with queue.take():
         pass

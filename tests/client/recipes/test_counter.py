@@ -4,7 +4,7 @@ import anyio
 import pytest
 
 import coord
-from coord_client.recipes import Counter
+from coord_client import Counter
 from coord_protocol.errors import ExtensionUnavailable, LocalProtocolError, MarshallingError
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
@@ -20,20 +20,20 @@ ADDITIONS = 10  # per client
 @in_every_way(extensions=True)
 async def test_add_returns_previous_and_new_value(world: ClientWorld) -> None:
     async with world.connect() as client:
-        counter = world.recipes.Counter(client, PATH)
+        counter = client.counter(PATH)
         assert await counter.value() == 0
         assert await counter.add(5) == (5, 0)
         assert await counter.add(-2) == (3, 5)
         assert await counter.value() == 3
 
         with pytest.raises(LocalProtocolError, match="holds integers"):
-            await counter.add(0.5)
+            await counter.add(0.5)  # type: ignore[arg-type]
 
 
 @in_every_way(extensions=True)
 async def test_float_default_creates_float_counter(world: ClientWorld) -> None:
     async with world.connect() as client:
-        counter = world.recipes.Counter(client, PATH, default=1.5)
+        counter = client.counter(PATH, default=1.5)
         assert await counter.add(2) == (3.5, 1.5)
         assert (await client.get(PATH)).data == b"3.5"
 
@@ -47,11 +47,11 @@ async def test_sum_is_exact_with_concurrent_clients(world: ClientWorld) -> None:
                 await counter.add(1)
 
         for client in (first, second):
-            shared = world.recipes.Counter(client, PATH)
-            for counter in (shared, shared, world.recipes.Counter(client, PATH)):
+            shared = client.counter(PATH)
+            for counter in (shared, shared, client.counter(PATH)):
                 tasks.start_soon(add, counter)
     async with world.connect() as client:
-        assert await world.recipes.Counter(client, PATH).value() == 6 * ADDITIONS
+        assert await client.counter(PATH).value() == 6 * ADDITIONS
 
 
 @in_every_way(extensions=True)
@@ -62,7 +62,7 @@ async def test_counter_works_with_kazoo(world: ClientWorld) -> None:
         return int(counter.value)
 
     async with world.connect() as client, kazoo_of(world) as kazoo:
-        counter = world.recipes.Counter(client, PATH)
+        counter = client.counter(PATH)
         assert await in_thread(add_in_kazoo) == 10
         assert await counter.add(1) == (11, 10)
         assert await in_thread(add_in_kazoo) == 21
@@ -72,7 +72,7 @@ async def test_counter_works_with_kazoo(world: ClientWorld) -> None:
 @at_every_write
 async def test_addition_counts_once_when_any_reply_is_lost(server: InlineServer) -> None:
     async with client_of(server) as client, client_of(server) as other:
-        one, two = Counter(client, PATH), Counter(other, PATH)
+        one, two = client.counter(PATH), other.counter(PATH)
         assert [(await counter.add(1)).value for counter in (one, two, one, two)] == [1, 2, 3, 4]
 
     assert server.znodes[PATH].data == b"4"
@@ -89,7 +89,7 @@ async def test_sum_is_exact_with_lost_replies_and_concurrent_clients(server: Inl
 
     async with client_of(server) as client, client_of(server) as other, anyio.create_task_group() as tasks:
         for each in (client, client, other):
-            tasks.start_soon(add, Counter(each, PATH))
+            tasks.start_soon(add, each.counter(PATH))
 
     assert server.znodes[PATH].data == b"9"
 
@@ -102,7 +102,7 @@ async def test_counter_refuses_and_keeps_non_numeric_data() -> None:
             await client.ensure_path(PATH)
             await client.set(PATH, data)
             with pytest.raises(MarshallingError, match="is not int"):
-                await Counter(client, PATH).add(1)
+                await client.counter(PATH).add(1)
             assert server.znodes[PATH].data == data
 
 
@@ -112,16 +112,16 @@ async def test_only_the_addition_needs_coord() -> None:
     server.create("/count", b"7")
     async with client_of(server) as client:
         with pytest.raises(ExtensionUnavailable):
-            await Counter(client, "/count").add(1)
+            await client.counter("/count").add(1)
 
-        assert await Counter(client, "/count").value() == 7
+        assert await client.counter("/count").value() == 7
 
 
 @pytest.mark.ci
 async def test_counter_expires_after_its_last_addition() -> None:
     async with coord.simulated(seed=1, servers=1) as world:
         client = await world.connect()
-        counter = Counter(client, PATH, ttl=20)
+        counter = client.counter(PATH, ttl=20)
         for value in (1, 2, 3):
             assert (await counter.add(1)).value == value
             await anyio.sleep(18)
@@ -134,7 +134,7 @@ async def test_counter_expires_after_its_last_addition() -> None:
 async def test_slow_addition_counts_for_the_successor_of_an_expired_counter() -> None:
     async with coord.simulated(seed=1, servers=1) as world:
         client = await world.connect(session_timeout=60)
-        slow, fast = Counter(client, PATH, ttl=5), Counter(await world.connect(), PATH, ttl=5)
+        slow, fast = client.counter(PATH, ttl=5), (await world.connect()).counter(PATH, ttl=5)
         await slow.add(100)
         world.partition({client}, {1})
         async with anyio.create_task_group() as tasks:

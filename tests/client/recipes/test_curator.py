@@ -28,10 +28,10 @@ async def test_curator_mutex_and_our_lock_share_a_queue(world: ClientWorld) -> N
             held.set()
 
         async def we_wait() -> None:
-            async with world.recipes.Lock(client, PATH, layout="curator"):
+            async with client.lock(PATH, layout="curator"):
                 log.append("we again")
 
-        async with world.recipes.Lock(client, PATH, layout="curator"):
+        async with client.lock(PATH, layout="curator"):
             tasks.start_soon(curator_waits)
             await standing(client, 2)
             tasks.start_soon(we_wait)
@@ -39,7 +39,7 @@ async def test_curator_mutex_and_our_lock_share_a_queue(world: ClientWorld) -> N
             log.append("we")
         await held.wait()
         with pytest.raises(LockTimeout):
-            await world.recipes.Lock(client, PATH, layout="curator", timeout=0).__aenter__()
+            await client.lock(PATH, layout="curator", timeout=0).__aenter__()
         await curator.release()
 
     assert log == ["we", "curator", "we again"]
@@ -57,7 +57,7 @@ async def test_curator_keeps_its_chroot_across_a_session_expiry(world: ClientWor
         await curator.acquire()
 
         with pytest.raises(LockTimeout):
-            await world.recipes.Lock(client, PATH, layout="curator", timeout=0).__aenter__()
+            await client.lock(PATH, layout="curator", timeout=0).__aenter__()
 
 
 @in_every_way(ways=["trio"])
@@ -77,7 +77,7 @@ async def test_curator_read_write_lock_and_ours_share_a_queue(world: ClientWorld
             held.set()
 
         async def we_read() -> None:
-            async with world.recipes.ReadWriteLock(client, PATH, layout="curator").read():
+            async with client.lock(PATH, shared=True, layout="curator-read-write"):
                 log.append("we read")
 
         async def curator_reads() -> None:
@@ -87,10 +87,10 @@ async def test_curator_read_write_lock_and_ours_share_a_queue(world: ClientWorld
                 shared.set()
 
         async def we_write() -> None:
-            async with world.recipes.ReadWriteLock(client, PATH, layout="curator").write():
+            async with client.lock(PATH, layout="curator-read-write"):
                 log.append("we write")
 
-        async with world.recipes.ReadWriteLock(client, PATH, layout="curator").read():
+        async with client.lock(PATH, shared=True, layout="curator-read-write"):
             await curator_reads()  # shares the lock with our reader
             tasks.start_soon(curator_writes)
             await standing(client, 3)
@@ -124,16 +124,17 @@ async def test_skipped_curator_candidate_joins_election_again(world: ClientWorld
         async def curator_stands() -> None:
             await curator.acquire()
             log.append("curator leads")
-            leader = await world.recipes.Election(client, PATH, layout="curator").leader()
+            leader = await client.election(PATH, layout="curator").leader()
+            assert leader is not None
             assert leader.name == "curator"
             await curator.release()
 
         async def run_candidate() -> None:
-            async with world.recipes.Election(client, PATH, layout="curator", name="two"):
+            async with client.election(PATH, layout="curator", name="two"):
                 log.append("two leads")
                 await standing(client, 2)  # Curator's candidate has joined again
 
-        async with world.recipes.Election(client, PATH, layout="curator", name="one") as leadership:
+        async with client.election(PATH, layout="curator", name="one") as leadership:
             tasks.start_soon(curator_stands)
             await standing(client, 2)
             tasks.start_soon(run_candidate)

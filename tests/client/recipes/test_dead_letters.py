@@ -7,8 +7,7 @@ import anyio
 import pytest
 
 import coord
-from coord_client import ACL, LockLost, NoNode, WaitTimeout, connect
-from coord_client.recipes import Item, Queue
+from coord_client import ACL, Item, LockLost, NoNode, Queue, WaitTimeout, connect
 from coord_protocol.records import READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
 from tests.client.inline_server import Action, InlineServer
@@ -31,7 +30,7 @@ async def consume_for(seconds: float, queue: Queue[bytes]) -> list[tuple[int, by
 async def test_other_items_pass_a_bad_item_until_it_moves_to_the_dead_letters(autojump_clock: object) -> None:
     server = InlineServer()
     async with server.expiring_in_time(), client_of(server) as client:
-        queue = Queue(client, "/jobs", max_attempts=4, retry_delay=10)
+        queue = client.queue("/jobs", max_attempts=4, retry_delay=10)
         await queue.put_all([b"bad", b"good"], priority=7)
 
         takes = await consume_for(60, queue)
@@ -67,13 +66,13 @@ async def test_broken_worker_among_healthy_workers_makes_no_dead_letters(how: st
         await queue.run(fail)
 
     async with server.expiring_in_time(), client_of(server, timeout=600) as client:
-        queue = Queue(client, "/jobs")
+        queue = client.queue("/jobs")
         await queue.put_all(b"%d" % number for number in range(30))
         with anyio.move_on_after(700):
             async with anyio.create_task_group() as tasks:
                 for _ in range(3):
-                    tasks.start_soon(Queue(client, "/jobs").run, work)
-                await be_broken(Queue(client, "/jobs"))
+                    tasks.start_soon(client.queue("/jobs").run, work)
+                await be_broken(client.queue("/jobs"))
 
         assert (len(done), await queue.dead_letters.size()) == (30, 0)
 
@@ -84,7 +83,7 @@ async def test_bad_items_do_not_hold_up_the_only_worker(bad_every: int, autojump
     server = InlineServer()
     values = [b"good" if number % bad_every else b"bad" for number in range(40)]
     async with server.expiring_in_time(), client_of(server) as client:
-        queue = Queue(client, "/jobs")
+        queue = client.queue("/jobs")
         await queue.put_all(values)
 
         takes = await consume_for(0.9, queue)
@@ -94,7 +93,7 @@ async def test_bad_items_do_not_hold_up_the_only_worker(bad_every: int, autojump
 
 async def test_success_ends_the_pauses_of_a_consumer(autojump_clock: object) -> None:
     async with client_of(InlineServer()) as client:
-        queue = Queue(client, "/jobs", max_attempts=1)
+        queue = client.queue("/jobs", max_attempts=1)
         await queue.put_all([*[b"bad"] * 7, b"good", b"bad", b"good"])
 
         takes = await consume_for(100, queue)
@@ -107,7 +106,7 @@ async def test_success_ends_the_pauses_of_a_consumer(autojump_clock: object) -> 
 async def test_bad_items_in_a_row_delay_no_later_good_item(bad: int, autojump_clock: object) -> None:
     """The bad items alternate, so their only consumer looks broken for all their attempts."""
     async with client_of(InlineServer()) as client:
-        queue, waits = Queue(client, "/jobs"), []
+        queue, waits = client.queue("/jobs"), []
 
         async def work(item: Item[bytes]) -> None:
             waits.append(anyio.current_time() - float(item.value))
@@ -125,7 +124,7 @@ async def test_bad_items_in_a_row_delay_no_later_good_item(bad: int, autojump_cl
 
 async def test_dead_letter_that_was_given_back_repeatedly_is_requeued(autojump_clock: object) -> None:
     async with client_of(InlineServer()) as client:
-        queue = Queue(client, "/jobs")
+        queue = client.queue("/jobs")
         await queue.dead_letters.put(b"1")
         for _ in range(2):
             async with queue.dead_letters.take() as item:
@@ -138,7 +137,7 @@ async def test_dead_letter_that_was_given_back_repeatedly_is_requeued(autojump_c
 async def test_failing_consumer_of_the_dead_letters_pauses(autojump_clock: object) -> None:
     """Each take reads the attribute `dead_letters` again, and the consumer's failures still add up."""
     async with client_of(InlineServer()) as client:
-        queue, seconds = Queue(client, "/jobs"), []
+        queue, seconds = client.queue("/jobs"), []
         await queue.dead_letters.put_all([b"bad"] * 20)
 
         for _ in range(6):
@@ -152,7 +151,7 @@ async def test_failing_consumer_of_the_dead_letters_pauses(autojump_clock: objec
 
 async def test_requeued_dead_letters_get_all_attempts_behind_the_other_items(autojump_clock: object) -> None:
     async with client_of(InlineServer()) as client:
-        queue = Queue(client, "/jobs", max_attempts=2, retry_delay=0)
+        queue = client.queue("/jobs", max_attempts=2, retry_delay=0)
         assert await queue.requeue_dead_letters() == 0
         await queue.put_all([b"bad"] * 3)
         await consume_for(1, queue)
@@ -171,7 +170,7 @@ async def test_requeued_dead_letters_get_all_attempts_behind_the_other_items(aut
 @pytest.mark.parametrize("message", ["x" * 2_000_000, "\udc80 \0"], ids=["long", "not UTF-8"])
 async def test_any_error_can_be_stored(message: str, autojump_clock: object) -> None:
     async with client_of(InlineServer()) as client:
-        queue = Queue(client, "/jobs", max_attempts=1)
+        queue = client.queue("/jobs", max_attempts=1)
         await queue.put(b"")
         with pytest.raises(RuntimeError):
             async with queue.take():
@@ -195,7 +194,7 @@ async def test_run_continues_after_errors_and_an_expired_session(
         done.append(item.value)
 
     async with server.expiring_in_time(), client_of(server) as client:
-        queue = Queue(client, "/jobs", max_attempts=2)
+        queue = client.queue("/jobs", max_attempts=2)
         await queue.put_all([b"bad", b"one", b"two"])
         with anyio.move_on_after(60):
             await queue.run(work)
@@ -207,7 +206,7 @@ async def test_run_continues_after_errors_and_an_expired_session(
 async def test_item_that_kills_its_consumers_moves_too(autojump_clock: object) -> None:
     server = InlineServer()
     async with server.expiring_in_time(), client_of(server) as client:
-        queue = Queue(client, "/jobs", max_attempts=2)
+        queue = client.queue("/jobs", max_attempts=2)
         await queue.put_all([b"fatal", b"good"])
         for _ in range(2):
             with suppress(LockLost):
@@ -225,7 +224,7 @@ async def test_item_that_kills_its_consumers_moves_too(autojump_clock: object) -
 
 async def test_fence_ends_with_the_block_although_the_item_is_kept(autojump_clock: object) -> None:
     async with client_of(InlineServer()) as client:
-        queue = Queue(client, "/jobs")
+        queue = client.queue("/jobs")
         await queue.put(b"bad")
         for _ in range(2):
             with suppress(KeyError):
@@ -241,7 +240,7 @@ async def test_fence_ends_with_the_block_although_the_item_is_kept(autojump_cloc
 async def test_dead_letter_keeps_its_acl_and_read_only_item_is_still_taken(autojump_clock: object) -> None:
     server, private = InlineServer(), (ACL(31, "ip", "0.0.0.0/0"),)
     async with client_of(server) as client:
-        queue = Queue(client, "/jobs", max_attempts=1)
+        queue = client.queue("/jobs", max_attempts=1)
         await queue.put_all([b"bad", b"read-only"])
         for name, acl in zip(sorted(server.children("/jobs/items")), (private, READ_ACL_UNSAFE), strict=True):
             await client.set_acl(f"/jobs/items/{name}", acl)
@@ -259,7 +258,7 @@ async def test_dead_letter_keeps_its_acl_and_read_only_item_is_still_taken(autoj
 async def test_new_directory_of_dead_letters_gets_the_acl_of_the_items(autojump_clock: object) -> None:
     server, private = InlineServer(), (ACL(31, "ip", "0.0.0.0/0"),)
     async with client_of(server) as client:
-        queue = Queue(client, "/jobs", max_attempts=1)
+        queue = client.queue("/jobs", max_attempts=1)
         await queue.put(b"bad")
         await client.set_acl("/jobs/items", private)
 
@@ -274,7 +273,7 @@ async def test_item_that_cannot_move_is_kept_and_reported(
 ) -> None:
     server = InlineServer()
     async with server.expiring_in_time(), client_of(server) as client:
-        queue = Queue(client, "/jobs", max_attempts=1)
+        queue = client.queue("/jobs", max_attempts=1)
         await queue.put_all([b"bad", b"good"])
         await client.create("/jobs/dead", acl=READ_ACL_UNSAFE)
 
@@ -294,7 +293,7 @@ async def test_item_that_cannot_move_is_kept_and_reported(
 async def test_item_that_returns_without_an_error_does_not_use_up_its_attempts_at_once(how: str) -> None:
     attempts = []
     async with coord.simulated() as world:
-        queue = Queue(await world.connect(), "/queue")
+        queue = (await world.connect()).queue("/queue")
         await queue.put(b"job")
 
         with anyio.move_on_after(10):
@@ -312,7 +311,7 @@ async def test_item_that_returns_without_an_error_does_not_use_up_its_attempts_a
 async def test_take_that_has_claimed_an_item_delivers_it_after_its_timeout() -> None:
     async with coord.simulated() as world:
         client = await world.connect()
-        queue = Queue(client, "/queue", max_attempts=1)
+        queue = client.queue("/queue", max_attempts=1)
         await queue.put(b"job")
         world.delay(client, 0.05)
 
@@ -326,7 +325,7 @@ async def test_take_that_has_claimed_an_item_delivers_it_after_its_timeout() -> 
 async def test_take_that_ends_before_its_body_is_no_attempt(delay: float, earlier_attempts: int) -> None:
     async with coord.simulated() as world:
         client = await world.connect()
-        queue = Queue(client, "/queue", max_attempts=earlier_attempts + 1)
+        queue = client.queue("/queue", max_attempts=earlier_attempts + 1)
         await queue.put(b"job")
         for _ in range(earlier_attempts):
             async with queue.take() as item:
@@ -348,7 +347,7 @@ async def test_item_without_attempts_does_not_block_takes_with_a_short_timeout(t
     taken = []
     async with coord.simulated() as world:
         client = await world.connect()
-        queue = Queue(client, "/queue", max_attempts=1)
+        queue = client.queue("/queue", max_attempts=1)
         await queue.put_all([b"bad", b"good"])
         async with queue.take() as item:
             item.give_back()
@@ -370,7 +369,7 @@ async def test_slow_move_to_the_dead_letters_ends_in_the_background_of_run() -> 
 
     async with coord.simulated() as world:
         client = await world.connect()
-        queue = Queue(client, "/queue", max_attempts=1)
+        queue = client.queue("/queue", max_attempts=1)
         await queue.put(b"bad")
 
         with anyio.move_on_after(10):
@@ -391,7 +390,7 @@ async def test_run_that_is_stopped_during_a_lost_consume_leaves_no_claim(autojum
 
     server = InlineServer()
     async with client_of(server) as client:
-        queue = Queue(client, "/jobs")
+        queue = client.queue("/jobs")
         await queue.put(b"job")
 
         with anyio.CancelScope() as running:
@@ -411,7 +410,7 @@ def test_work_that_awaits_a_cancelled_task_does_not_end_the_consumer() -> None:
             until_good.cancel()
 
         async with coord.embedded() as server, connect(server.address) as client:
-            queue = Queue(client, "/queue", retry_delay=30)
+            queue = client.queue("/queue", retry_delay=30)
             await queue.put_all([b"bad", b"good"])
             with anyio.fail_after(10), anyio.CancelScope() as until_good:
                 await queue.run(work)

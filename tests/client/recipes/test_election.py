@@ -6,8 +6,7 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from coord_client import Client, Create, Set
-from coord_client.recipes import Contender, Leadership
+from coord_client import Client, Contender, Create, Leadership, Set
 from coord_protocol.errors import LockTimeout, NoCandidate, NoNode
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends

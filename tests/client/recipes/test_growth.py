@@ -8,8 +8,7 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client import Client
-from coord_client.recipes import Counter, Lock, Queue, ReadWriteLock, Semaphore
+from coord_client import Client, Queue
 from coord_protocol.errors import Code, WaitTimeout
 from coord_protocol.requests import OpCode
 from tests.client.inline_server import Action, InlineServer, Link, Reply
@@ -67,13 +66,13 @@ async def take(queue: Queue[bytes]) -> None:
 async def idle_consumers(server: InlineServer, size: int) -> AsyncIterator[Operate]:
     async def consume(client: Client) -> None:
         while True:
-            await take(Queue(client, PATH))
+            await take(client.queue(PATH))
 
     async def operate() -> None:
         for _ in range(OPERATIONS):
-            await Queue(producer, PATH).put(b"job")
+            await producer.queue(PATH).put(b"job")
             await anyio.sleep(0.6)  # time for the server to wake further consumers
-        assert await Queue(producer, PATH).size() == 0
+        assert await producer.queue(PATH).size() == 0
 
     async with server.expiring_in_time(), crowd(server, size, consume) as producer:
         yield operate
@@ -82,15 +81,15 @@ async def idle_consumers(server: InlineServer, size: int) -> AsyncIterator[Opera
 @asynccontextmanager
 async def busy_consumers(server: InlineServer, size: int) -> AsyncIterator[Operate]:
     async def hold(client: Client) -> None:
-        await Queue(client, PATH).put(b"delayed", delay=600)
-        await Queue(client, PATH).put(b"held")
-        async with Queue(client, PATH).take():
+        await client.queue(PATH).put(b"delayed", delay=600)
+        await client.queue(PATH).put(b"held")
+        async with client.queue(PATH).take():
             await anyio.sleep_forever()
 
     async def operate() -> None:
         for _ in range(OPERATIONS):
-            await Queue(other, PATH).put(b"job")
-            await take(Queue(other, PATH))
+            await other.queue(PATH).put(b"job")
+            await take(other.queue(PATH))
 
     async with crowd(server, size, hold) as other:
         yield operate
@@ -103,7 +102,7 @@ async def backlog(server: InlineServer, size: int) -> AsyncIterator[Operate]:
             await take(queue)
 
     async with client_of(server) as client:
-        queue = Queue(client, PATH)
+        queue = client.queue(PATH)
         for _ in range(3 * size):
             await queue.put(b"job")
         yield operate
@@ -126,9 +125,9 @@ async def cost(scene: Scene, size: int, patch: pytest.MonkeyPatch) -> tuple[int,
 
 
 SCENES: dict[str, Scene] = {
-    "lock": partial(hand_offs, lambda client: Lock(client, PATH)),
-    "readers": partial(hand_offs, lambda client: ReadWriteLock(client, PATH).read()),
-    "semaphore": partial(hand_offs, lambda client: Semaphore(client, PATH, 3)),
+    "lock": partial(hand_offs, lambda client: client.lock(PATH)),
+    "readers": partial(hand_offs, lambda client: client.lock(PATH, shared=True)),
+    "semaphore": partial(hand_offs, lambda client: client.lock(PATH, permits=3)),
     "idle consumers": idle_consumers,
     "busy consumers": busy_consumers,
     "items": backlog,
@@ -148,8 +147,8 @@ async def test_cost_does_not_grow(scene: Scene, monkeypatch: pytest.MonkeyPatch,
 async def test_requests_of_an_addition_do_not_grow_with_the_writers(autojump_clock: object) -> None:
     async def requests_per_addition(writers: int) -> float:
         server = InlineServer()
-        async with crowd(server, writers, lambda client: Counter(client, PATH).add(1)) as reader:
-            assert await Counter(reader, PATH).value() == writers
+        async with crowd(server, writers, lambda client: client.counter(PATH).add(1)) as reader:
+            assert await reader.counter(PATH).value() == writers
             return len(server.seen) / writers
 
     assert await requests_per_addition(80) <= 1.2 * await requests_per_addition(10)
@@ -161,6 +160,6 @@ async def test_consumer_whose_claims_are_refused_pauses(autojump_clock: object) 
         server.on_request = lambda opcode, _: Reply(Code.NOT_READ_ONLY) if opcode == OpCode.CLAIM else Action.SERVE
 
         with pytest.raises(WaitTimeout):
-            await Queue(client, PATH).take(timeout=5).__aenter__()
+            await client.queue(PATH).take(timeout=5).__aenter__()
 
         assert 0 < server.count(OpCode.CLAIM) <= 13

@@ -11,7 +11,6 @@ import anyio
 from anyio.abc import TaskGroup
 
 from coord_client import Client
-from coord_client.recipes import Semaphore
 from coord_client.recipes.holding import Lockable
 from coord_protocol.jute import Record
 from coord_protocol.requests import OpCode, SetDataRequest
@@ -126,7 +125,7 @@ async def test_waiter_reads_the_queue_if_the_release_is_reported_after_a_reconne
 async def test_change_of_the_holders_znode_before_its_watch_is_reported() -> None:
     grants: list[Callable[[Client], Lockable[Any]]] = [
         lambda client: client.lock(PATH),
-        lambda client: Semaphore(client, PATH, 1),
+        lambda client: client.lock(PATH, layout="kazoo-semaphore"),
     ]
     changes: dict[str, Callable[[InlineServer, str], None]] = {
         "DELETED": InlineServer.remove,

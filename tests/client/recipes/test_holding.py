@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 import anyio
 import pytest
 
-from coord_client.recipes import Held, Lock
+from coord_client import Held, Lock
 from coord_protocol.errors import LocalProtocolError, LockLost
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
@@ -147,5 +147,5 @@ async def test_too_long_margin_is_refused() -> None:
     server = InlineServer()
     async with client_of(server, timeout=TIMEOUT) as client:
         with pytest.raises(LocalProtocolError, match=r"margin of 5 s: .* from 0 to 4\.5 s"):
-            await Lock(client, PATH, margin=5.0).__aenter__()
+            await client.lock(PATH, margin=5.0).__aenter__()
         assert server.children(PATH) == []

@@ -8,14 +8,7 @@ import anyio
 import pytest
 
 from coord_client import Check, Client, LockLost, NoNode, OperationTimeout
-from coord_client.recipes import (
-    Barrier,
-    Counter,
-    Party,
-    Queue,
-    Service,
-    ServiceRegistry,
-)
+from coord_client.recipes import Barrier, Party, Service, ServiceRegistry
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
 from tests.client.inline_server import Action, InlineServer
@@ -162,18 +155,18 @@ async def test_each_write_of_a_recipe_accepts_a_fence() -> None:
     ):
         registry, scopes = ServiceRegistry(client, "/services"), AsyncExitStack()
         async with client.lock("/lock") as former:
-            await Queue(client, "/jobs").put(b"x")
-        async with client.lock("/lock") as held, Queue(client, "/jobs").take() as item, scopes:
+            await client.queue("/jobs").put(b"x")
+        async with client.lock("/lock") as held, client.queue("/jobs").take() as item, scopes:
             writes: list[Callable[..., Awaitable[object]]] = [
                 partial(total.update, add(1)),
                 partial(total.set, Total(5)),
-                partial(total.update, lambda draft: draft.put(Queue(client, "/mails"), b"x")),
+                partial(total.update, lambda draft: draft.put(client.queue("/mails"), b"x")),
                 partial(enter, Party(client, "/party", name="ann").join),
                 partial(enter, partial(registry.register, Service("mail"))),
-                partial(Counter(client, "/counter").add, 1),
-                partial(Counter(client, "/expiring", ttl=60).add, 1),
-                partial(Queue(client, "/queue").put, b"x"),
-                partial(Queue(client, "/queue").put, b"x", delay=60),
+                partial(client.counter("/counter").add, 1),
+                partial(client.counter("/expiring", ttl=60).add, 1),
+                partial(client.queue("/queue").put, b"x"),
+                partial(client.queue("/queue").put, b"x", delay=60),
                 Barrier(client, "/barriers/a").create,
                 Barrier(client, "/barriers/a").remove,
                 partial(totals.set, "a", Total(1)),
@@ -206,7 +199,7 @@ async def test_fenced_write_succeeds_if_only_its_reply_is_lost_with_the_lock() -
 
     server = InlineServer()
     async with client_of(server) as client:
-        counter, held = Counter(client, "/counter"), await client.lock("/lock").acquire()
+        counter, held = client.counter("/counter"), await client.lock("/lock").acquire()
         await counter.add(1)
         server.on_request = lose_reply
 
@@ -220,13 +213,13 @@ async def test_fence_of_an_item_fails_under_its_next_consumer() -> None:
 
     async def hold() -> None:
         with suppress(LockLost):
-            async with Queue(old, "/jobs", retry_delay=0).take() as item:
+            async with old.queue("/jobs", retry_delay=0).take() as item:
                 items.append(item)
                 await anyio.sleep_forever()
 
     server = InlineServer()
     async with client_of(server, name="old") as old, client_of(server) as new, anyio.create_task_group() as tasks:
-        queue = Queue(new, "/jobs")
+        queue = new.queue("/jobs")
         await queue.put(b"")
         async with queue.take() as returned:
             returned.give_back()

@@ -6,8 +6,7 @@
 import anyio
 import pytest
 
-from coord_client import Client, Create, Delete
-from coord_client.recipes import Contender
+from coord_client import Client, Contender, Create, Delete
 from coord_protocol.errors import (
     LockLost,
     LockTimeout,
@@ -45,8 +44,10 @@ async def test_holder_has_a_token_and_is_visible_to_others() -> None:
             stat = await other.exists(held.znode)
             assert stat is not None
             assert held.token == stat.czxid
-            assert await other.lock(PATH).holder() == Contender("worker 7", held.token, held.znode, client.session_id)
-        assert await other.lock(PATH).holder() is None
+            assert await other.lock(PATH).holders() == [
+                Contender("worker 7", held.token, held.znode, client.session_id)
+            ]
+        assert await other.lock(PATH).holders() == []
         assert await other.lock(PATH).contenders() == []
         assert await other.lock("/locks/never-used").contenders() == []
 

@@ -15,7 +15,6 @@ import anyio
 import pytest
 
 from coord_client import Client, Create
-from coord_client.recipes import Election, Lock, ReadWriteLock, Semaphore
 from coord_client.recipes.holding import Lockable
 from coord_protocol.errors import (
     ConnectionLost,
@@ -37,28 +36,24 @@ PATH = "/locks/x"
 MakeLock = Callable[..., Lockable[Any]]
 
 
-def write(client: Client, **options: Any) -> Lockable[Any]:
-    return ReadWriteLock(client, PATH, **options).write()
-
-
 def read(client: Client, **options: Any) -> Lockable[Any]:
-    return ReadWriteLock(client, PATH, **options).read()
+    return client.lock(PATH, shared=True, **options)
 
 
 def permit(client: Client, **options: Any) -> Lockable[Any]:
-    return Semaphore(client, PATH, 1, **options)
+    return client.lock(PATH, layout="kazoo-semaphore", **options)
 
 
 def lock(client: Client, **options: Any) -> Lockable[Any]:
-    return Lock(client, PATH, **options)
+    return client.lock(PATH, **options)
 
 
 def curators_lock(client: Client, **options: Any) -> Lockable[Any]:
-    return Lock(client, PATH, layout="curator", **options)
+    return client.lock(PATH, layout="curator", **options)
 
 
 def leadership(client: Client, **options: Any) -> Lockable[Any]:
-    return Election(client, PATH, **options)
+    return client.election(PATH, **options)
 
 
 class Case(NamedTuple):
@@ -71,8 +66,7 @@ class Case(NamedTuple):
 CASES: dict[str, Case] = {
     "lock": Case(lock, lock),
     "lock as Curator's": Case(curators_lock, curators_lock),
-    "write": Case(write, write),
-    "read": Case(read, write),
+    "read": Case(read, lock),
     "permit": Case(permit, permit),
     "leadership": Case(leadership, leadership),
 }
@@ -415,12 +409,12 @@ async def test_tasks_that_share_a_semaphore_or_read_lock_hold_it_together() -> N
 
     server = InlineServer()
     async with client_of(server) as client:
-        semaphore, files = Semaphore(client, "/permits", 3), ReadWriteLock(client, PATH)
+        semaphore, files = client.lock("/permits", permits=3), client.lock(PATH, shared=True)
         started = anyio.current_time()
         async with anyio.create_task_group() as tasks:
             for seconds in (2.0, 1.0, 3.0):
                 tasks.start_soon(hold_for, seconds, semaphore)
-                tasks.start_soon(hold_for, seconds, files.read())
+                tasks.start_soon(hold_for, seconds, files)
 
         assert anyio.current_time() - started == pytest.approx(3.0)
 
@@ -433,7 +427,7 @@ async def test_release_does_not_guess_among_the_permits_of_other_tasks() -> None
     server = InlineServer()
     permits: list[Any] = []
     async with client_of(server) as client:
-        semaphore = Semaphore(client, PATH, 2)
+        semaphore = client.lock(PATH, permits=2)
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(acquire)
             tasks.start_soon(acquire)
@@ -467,7 +461,7 @@ async def test_holder_cannot_wait_for_itself(server: InlineServer, case: Case) -
 @on_both_backends
 async def test_task_can_hold_all_permits_but_not_more() -> None:
     async with client_of(InlineServer()) as client:
-        semaphore = Semaphore(client, PATH, 2)
+        semaphore = client.lock(PATH, permits=2)
         async with semaphore, semaphore:
             with pytest.raises(LocalProtocolError, match="not re-entrant"):
                 await semaphore.acquire()
@@ -477,12 +471,12 @@ async def test_task_can_hold_all_permits_but_not_more() -> None:
 
 
 def one_of_two_permits(client: Client, **options: Any) -> Lockable[Any]:
-    return Semaphore(client, PATH, 2, **options)
+    return client.lock(PATH, permits=2, **options)
 
 
 WORKERS = "abcd"
 
-MAX_HOLDERS: dict[MakeLock, int] = {lock: 1, write: 1, read: len(WORKERS), one_of_two_permits: 2}
+MAX_HOLDERS: dict[MakeLock, int] = {lock: 1, read: len(WORKERS), one_of_two_permits: 2}
 """Largest number of simultaneous holders that the holder of each kind of lock may see, including itself."""
 
 
@@ -498,7 +492,7 @@ class Grant(NamedTuple):
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", seeds(range(6), default=2))
 @pytest.mark.parametrize(
-    "kinds", [[lock], [read, read, write], [one_of_two_permits]], ids=["lock", "read/write lock", "semaphore"]
+    "kinds", [[lock], [read, read, lock], [one_of_two_permits]], ids=["lock", "read/write lock", "semaphore"]
 )
 def test_lock_never_has_too_many_holders(kinds: list[MakeLock], seed: int) -> None:
     """Random partitions, broken connections and lost replies. The server expires sessions by its clock."""

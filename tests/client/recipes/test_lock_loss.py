@@ -6,8 +6,7 @@ import anyio
 import pytest
 
 from coord.core.state.leases import grace_ms
-from coord_client import Client, Set
-from coord_client.recipes import Held, Lock
+from coord_client import Client, Held, Lock, Set
 from coord_protocol.errors import (
     LockLost,
     NoNode,

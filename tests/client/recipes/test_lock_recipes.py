@@ -41,14 +41,14 @@ async def test_lock_passes_to_the_next_client(world: ClientWorld) -> None:
     async with world.connect(name="a") as a, world.connect(name="b") as b:
 
         async def wait() -> None:
-            async with world.recipes.Lock(b, PATH) as held:
+            async with b.lock(PATH) as held:
                 log.append(f"b, {held.token}")
 
-        async with anyio.create_task_group() as tasks, world.recipes.Lock(a, PATH) as held:
+        async with anyio.create_task_group() as tasks, a.lock(PATH) as held:
             tasks.start_soon(wait)
             await standing(a, 2)
             log.append(f"a, {held.token}")
-            queue = await world.recipes.Lock(a, PATH).contenders()
+            queue = await a.lock(PATH).contenders()
             assert [(each.name, each.session_id) for each in queue] == [("a", a.session_id), ("b", b.session_id)]
         assert log == [f"a, {queue[0].token}", f"b, {queue[1].token}"]
         assert queue[0].token < queue[1].token
@@ -58,7 +58,7 @@ async def test_lock_passes_to_the_next_client(world: ClientWorld) -> None:
 async def test_holder_has_remaining_time_and_is_refused_after_release(world: ClientWorld) -> None:
     async with world.connect() as client:
         await client.create("/report")
-        async with world.recipes.Lock(client, PATH, margin=1.0) as held:
+        async with client.lock(PATH, margin=1.0) as held:
             assert 0 < held.remaining() <= SESSION_TIMEOUT
             held.check()
             await client.transaction(held.fence(), Set("/report", b"1"))
@@ -74,7 +74,7 @@ async def test_lock_is_lost_when_another_client_deletes_its_znode(world: ClientW
     async with world.connect() as client, world.connect() as other, anyio.create_task_group() as tasks:
 
         async def hold_until_lost() -> None:
-            async with world.recipes.Lock(client, PATH) as held:
+            async with client.lock(PATH) as held:
                 tasks.start_soon(other.delete, held.znode)
                 assert "DELETED" in await held.wait_lost()
                 held.check()
@@ -96,20 +96,20 @@ async def test_lock_works_with_kazoo(world: ClientWorld) -> None:
             held.set()
 
         async def we_wait() -> None:
-            async with world.recipes.Lock(client, PATH, name="we"):
+            async with client.lock(PATH, name="we"):
                 log.append("we again")
 
-        async with world.recipes.Lock(client, PATH, name="we"):
+        async with client.lock(PATH, name="we"):
             tasks.start_soon(kazoo_waits)
             await standing(client, 2)
             tasks.start_soon(we_wait)
             await standing(client, 3)
-            names = [each.name for each in await world.recipes.Lock(client, PATH).contenders()]
+            names = [each.name for each in await client.lock(PATH).contenders()]
             assert names == ["we", "kazoo", "we"] == await anyio.to_thread.run_sync(lock.contenders)
             log.append("we")
         await held.wait()
         with pytest.raises(LockTimeout):
-            await world.recipes.Lock(client, PATH, timeout=0.2).__aenter__()
+            await client.lock(PATH, timeout=0.2).__aenter__()
         await in_thread(lock.release)
 
     assert log == ["we", "kazoo", "we again"]
@@ -124,23 +124,23 @@ async def test_readers_share_the_lock_and_a_writer_is_exclusive(world: ClientWor
     async with world.connect() as client, anyio.create_task_group() as tasks:
 
         async def write() -> None:
-            async with world.recipes.ReadWriteLock(client, PATH, name="writer").write():
+            async with client.lock(PATH, name="writer"):
                 log.append("write")
 
         async def read_late() -> None:
-            async with world.recipes.ReadWriteLock(client, PATH, name="late").read():
+            async with client.lock(PATH, shared=True, name="late"):
                 log.append("read late")
 
         async with (
-            world.recipes.ReadWriteLock(client, PATH, name="one").read(),
+            client.lock(PATH, shared=True, name="one"),
             world.connect() as other,
-            world.recipes.ReadWriteLock(other, PATH, name="two").read(),
+            other.lock(PATH, shared=True, name="two"),
         ):
             tasks.start_soon(write)
             await standing(client, 3)
             tasks.start_soon(read_late)
             await standing(client, 4)
-            files = world.recipes.ReadWriteLock(client, PATH)
+            files = client.lock(PATH)
             assert [each.name for each in await files.contenders()] == ["one", "two", "writer", "late"]
             assert [each.name for each in await files.holders()] == ["one", "two"]
             log.append("read")
@@ -161,7 +161,7 @@ async def test_read_write_lock_works_with_kazoo(world: ClientWorld) -> None:
             held.set()
 
         async def we_read() -> None:
-            async with world.recipes.ReadWriteLock(client, PATH).read():
+            async with client.lock(PATH, shared=True):
                 log.append("we read")
 
         async def kazoo_reads() -> None:
@@ -171,10 +171,10 @@ async def test_read_write_lock_works_with_kazoo(world: ClientWorld) -> None:
                 shared.set()
 
         async def we_write() -> None:
-            async with world.recipes.ReadWriteLock(client, PATH).write():
+            async with client.lock(PATH):
                 log.append("we write")
 
-        async with world.recipes.ReadWriteLock(client, PATH).read():
+        async with client.lock(PATH, shared=True):
             await kazoo_reads()  # shares the lock with our reader
             tasks.start_soon(kazoo_writes)
             await standing(client, 3)
@@ -182,7 +182,7 @@ async def test_read_write_lock_works_with_kazoo(world: ClientWorld) -> None:
             await standing(client, 4)
             async with world.connect() as other:
                 with pytest.raises(LockTimeout, match="held by"):
-                    await world.recipes.ReadWriteLock(other, PATH, timeout=0).read().acquire()
+                    await other.lock(PATH, shared=True, timeout=0).acquire()
             log.append("we leave")
         await in_thread(kazoos_reader.release)
         await held.wait()
@@ -205,16 +205,16 @@ async def test_read_write_lock_works_with_kazoo(world: ClientWorld) -> None:
 @in_every_way
 async def test_semaphore_limits_the_number_of_holders(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
-        semaphore = world.recipes.Semaphore(other, PATH, 2, timeout=0)
-        async with world.recipes.Semaphore(client, PATH, 2, name="one"):
-            async with world.recipes.Semaphore(client, PATH, 2, name="two") as permit:
+        semaphore = other.lock(PATH, permits=2, timeout=0)
+        async with client.lock(PATH, permits=2, name="one"):
+            async with client.lock(PATH, permits=2, name="two") as permit:
                 await client.transaction(permit.fence(), Create("/fenced"))
                 assert [each.name for each in await semaphore.holders()] == ["one", "two"]
                 with pytest.raises(LockTimeout):
                     await semaphore.__aenter__()
             async with semaphore:
                 pass
-        assert await semaphore.holders() == await semaphore.waiting() == []
+        assert await semaphore.holders() == await semaphore.contenders() == []
 
 
 @in_every_way
@@ -231,14 +231,14 @@ async def test_semaphore_works_with_kazoo(world: ClientWorld) -> None:
             held.set()
 
         async def we_wait() -> None:
-            async with world.recipes.Semaphore(client, PATH, 2):
+            async with client.lock(PATH, permits=2):
                 log.append("we")
 
         await in_thread(first.acquire)
-        async with world.recipes.Semaphore(client, PATH, 2, name="we") as permit:
+        async with client.lock(PATH, permits=2, name="we") as permit:
             assert sorted(await anyio.to_thread.run_sync(first.lease_holders)) == ["first", "we"]
             with pytest.raises(LockTimeout):
-                await world.recipes.Semaphore(client, PATH, 2, timeout=0).__aenter__()
+                await client.lock(PATH, permits=2, timeout=0).__aenter__()
             tasks.start_soon(kazoo_waits)
             await client.ensure_path(queue)
             await standing(client, 1, queue)
@@ -248,7 +248,7 @@ async def test_semaphore_works_with_kazoo(world: ClientWorld) -> None:
             await in_thread(first.release)
             await held.wait()
             await standing(client, 1, queue)
-            mine, _ = await world.recipes.Semaphore(client, PATH, 2).holders()
+            mine, _ = await client.lock(PATH, permits=2).holders()
             assert mine.znode == permit.znode
         await standing(client, 0, queue)
         await in_thread(second.release)
@@ -259,13 +259,13 @@ async def test_semaphore_works_with_kazoo(world: ClientWorld) -> None:
 @in_every_way
 async def test_kazoo_and_we_refuse_a_different_number_of_permits(world: ClientWorld) -> None:
     async with world.connect() as client, kazoo_of(world) as kazoo:
-        async with world.recipes.Semaphore(client, "/ours", 2):
+        async with client.lock("/ours", permits=2):
             with pytest.raises(ValueError, match="Inconsistent max leases: 2, expected: 3"):
                 await in_thread(kazoo.Semaphore("/ours", max_leases=3).acquire)
 
         await in_thread(kazoo.Semaphore("/theirs", max_leases=3).acquire)
         with pytest.raises(PermitsDiffer, match="has 3 permits, not 2"):
-            await world.recipes.Semaphore(client, "/theirs", 2).__aenter__()
+            await client.lock("/theirs", permits=2).__aenter__()
 
 
 # Election.
@@ -286,12 +286,12 @@ async def test_skipped_candidates_join_the_election_again(world: ClientWorld) ->
             await in_thread(lambda: kazoo.Election(PATH, "kazoo").run(led.append, "kazoo"))
 
         async def run_candidate(name: str) -> None:
-            async with world.recipes.Election(others, PATH, name=name):
+            async with others.election(PATH, name=name):
                 led.append(name)
                 if name == "three":
                     await standing(others, 3)  # the two skipped candidates have joined again
 
-        async with world.recipes.Election(one, PATH) as leadership:
+        async with one.election(PATH) as leadership:
             tasks.start_soon(kazoo_stands)
             await standing(one, 2)
             tasks.start_soon(run_candidate, "two")
@@ -313,10 +313,10 @@ async def test_leader_hands_over_to_kazoo_candidate(world: ClientWorld) -> None:
             await in_thread(lambda: kazoo.Election(PATH, "kazoo").run(led.append, "kazoo"))
 
         async def run_candidate() -> None:
-            async with world.recipes.Election(one, PATH, name="two"):
+            async with one.election(PATH, name="two"):
                 led.append("two")
 
-        async with world.recipes.Election(one, PATH) as leadership:
+        async with one.election(PATH) as leadership:
             with pytest.raises(NoCandidate, match="other candidates: none"):
                 await leadership.hand_over("kazoo")
             tasks.start_soon(run_candidate)

@@ -12,9 +12,8 @@ import pytest
 from msgspec.structs import replace
 
 import coord
-from coord_client import BadArguments, Create, LockTimeout, recipes
+from coord_client import BadArguments, Create, LockTimeout
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import Election, Lock, Queue, ReadWriteLock, Semaphore
 from tests.backup.zookeeper_import.keeper import client_of as kazoo_of
 from tests.backup.zookeeper_import.keeper import zookeeper
 from tests.backup.zookeeper_import.writing import SnapshotFile, create, entry, log_file
@@ -31,11 +30,11 @@ LAST = 2**31 - 2
 """Last number that ZooKeeper assigns only once."""
 
 LOCKS: dict[str, Callable[[Client, float], Any]] = {
-    "lock": lambda client, timeout: Lock(client, "/lock", timeout=timeout),
-    "layout": lambda client, timeout: Lock(client, "/lock", timeout=timeout, layout="curator"),
-    "election": lambda client, timeout: Election(client, "/lock", timeout=timeout),
-    "writer": lambda client, timeout: ReadWriteLock(client, "/lock", timeout=timeout).write(),
-    "semaphore": lambda client, timeout: Semaphore(client, "/lock", 1, timeout=timeout),
+    "lock": lambda client, timeout: client.lock("/lock", timeout=timeout),
+    "layout": lambda client, timeout: client.lock("/lock", timeout=timeout, layout="curator"),
+    "election": lambda client, timeout: client.election("/lock", timeout=timeout),
+    "writer": lambda client, timeout: client.lock("/lock", timeout=timeout),
+    "semaphore": lambda client, timeout: client.lock("/lock", layout="kazoo-semaphore", timeout=timeout),
 }
 COUNTERS = dict.fromkeys([*LOCKS, "kazoo", "curator", "numbers", "queues"], LAST) | {"min": -(2**31), "short": -5}
 """Next sequence number of the znodes below each root."""
@@ -103,12 +102,12 @@ def test_curator_and_our_lock_exclude_each_other(old_coord: str) -> None:
                 assert await client.exists(holder) is None
 
             for _ in range(2):
-                async with anyio.create_task_group() as tasks, recipes.Lock(client, "/lock", layout="curator") as held:
+                async with anyio.create_task_group() as tasks, client.lock("/lock", layout="curator") as held:
                     tasks.start_soon(curator_waits, held.znode)
                     await standing(client, 2)
                     await anyio.sleep(BRIEF)  # time for Curator to take the lock wrongly
                 with pytest.raises(LockTimeout):
-                    await recipes.Lock(client, "/lock", layout="curator", timeout=BRIEF).acquire()
+                    await client.lock("/lock", layout="curator", timeout=BRIEF).acquire()
                 await curator.release()
 
     anyio.run(contend)
@@ -117,7 +116,7 @@ def test_curator_and_our_lock_exclude_each_other(old_coord: str) -> None:
 def test_queue_keeps_its_order(old_coord: str) -> None:
     values = [b"%d" % number for number in range(6)]
     with connect(f"{old_coord}/queues") as client:
-        jobs = Queue(client, "/jobs")
+        jobs = client.queue("/jobs")
         jobs.put_all(values)
 
         for value in values:
@@ -132,7 +131,7 @@ async def test_lock_waits_for_imported_holder_with_negative_number() -> None:
             await client.create(f"/{number}/lock-{number:010d}", make_parents=True)
 
             with pytest.raises(LockTimeout):
-                await recipes.Lock(client, f"/{number}", layout="curator", timeout=1).acquire()
+                await client.lock(f"/{number}", layout="curator", timeout=1).acquire()
 
 
 @on_both_backends
@@ -146,7 +145,7 @@ async def test_recipes_fail_after_the_last_number_of_coord() -> None:
             with pytest.raises(BadArguments, match="sequence number"):
                 await second.lock("/old/items", timeout=1).acquire()
             with pytest.raises(BadArguments, match="sequence number"):
-                await recipes.Queue(second, "/old").put(b"")
+                await second.queue("/old").put(b"")
 
 
 @pytest.mark.needs("zookeeper")

@@ -11,8 +11,7 @@ import pytest
 
 import coord
 from coord.admin import Admin
-from coord_client import Client, LocalProtocolError
-from coord_client.recipes import Partition, Partitioner
+from coord_client import Client, LocalProtocolError, Partition
 from coord_protocol.errors import RequestTooLarge
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
@@ -48,7 +47,7 @@ class Group:
     async def worker(self, name: str, partitions: Iterable[Any] = range(12)) -> AsyncIterator[Client]:
         async with (
             client_of(self.server, name=name) as client,
-            Partitioner(client, PATH, partitions).running(self.work),
+            client.partitions(PATH, partitions).running(self.work),
         ):
             await anyio.sleep(1)
             yield client
@@ -114,8 +113,8 @@ async def test_margin_stops_a_partition_that_much_earlier(autojump_clock: object
     server = InlineServer()
     async with (
         client_of(server, name="away") as client,
-        Partitioner(client, "/plain", ["plain"], margin=1).running(work),
-        Partitioner(client, "/careful", ["careful"], margin=3).running(work),
+        client.partitions("/plain", ["plain"], margin=1).running(work),
+        client.partitions("/careful", ["careful"], margin=3).running(work),
     ):
         await anyio.sleep(1)
         server.cut_off.add("away")
@@ -218,7 +217,7 @@ async def test_worker_whose_list_is_too_large_does_not_disturb_the_group(autojum
     group = Group(server := InlineServer())
     async with group.worker("a") as client:
         with pytest.raises(RequestTooLarge, match=f"{PATH}/lists"):
-            await Partitioner(client, PATH, long_names("x", 1100)).run(group.work)
+            await client.partitions(PATH, long_names("x", 1100)).run(group.work)
         await anyio.sleep(1)
 
         assert (group.shares, group.stops, len(server.children(f"{PATH}/workers"))) == ({"a": 12}, 0, 1)
@@ -253,7 +252,7 @@ async def test_slow_partition_of_a_stopping_worker_delays_no_other_partition(
                 await anyio.sleep(3 if partition.id in slow else 0)
 
     async def serve(name: str) -> None:
-        async with client_of(server, name=name) as client, Partitioner(client, PATH, range(6)).running(work):
+        async with client_of(server, name=name) as client, client.partitions(PATH, range(6)).running(work):
             await stops[name].wait()
 
     server, stops = InlineServer(), {name: anyio.Event() for name in "ab"}
@@ -295,11 +294,11 @@ async def test_failing_partition_is_retried_alone(autojump_clock: object, caplog
         if partition.id == "bad":
             raise KeyError("bug")
 
-    async with client_of(InlineServer()) as client, Partitioner(client, PATH, ["bad", "good"]).running(work):
+    async with client_of(InlineServer()) as client, client.partitions(PATH, ["bad", "good"]).running(work):
         await anyio.sleep(10)
 
         assert starts == {"bad": 4, "good": 1}
-        assert await client.lock(f"{PATH}/owners/good").holder() is not None
+        assert await client.lock(f"{PATH}/owners/good").holders() != []
         assert f"{PATH}/owners/bad: the work has failed" in caplog.text
 
 
@@ -307,7 +306,7 @@ async def test_worker_that_cannot_take_locks_leaves_the_group(autojump_clock: ob
     group = Group(server := InlineServer())
     async with client_of(server) as client:
         with pytest.raises(LocalProtocolError, match="invalid margin"):
-            await Partitioner(client, PATH, range(2), margin=6).run(group.work)
+            await client.partitions(PATH, range(2), margin=6).run(group.work)
 
         assert server.children(f"{PATH}/workers") == []
 
@@ -315,8 +314,8 @@ async def test_worker_that_cannot_take_locks_leaves_the_group(autojump_clock: ob
 @pytest.mark.parametrize("partitions", [[1, "1"], ["a/b"], [""], [1.5], [True], "abc", 4])
 async def test_invalid_partitions_are_refused(partitions: Any) -> None:
     async with client_of(InlineServer()) as client:
-        with pytest.raises((LocalProtocolError, TypeError), match="partition"):
-            Partitioner(client, PATH, partitions)
+        with pytest.raises((LocalProtocolError, TypeError), match=r"partition|ids"):
+            client.partitions(PATH, partitions)
 
 
 @pytest.mark.slow
@@ -346,7 +345,7 @@ async def test_history_takes_no_list_for_a_lock() -> None:
 
     async with coord.simulated() as world:
         client = await world.connect(name="worker")
-        async with Partitioner(client, PATH, [0]).running(work):
+        async with client.partitions(PATH, [0]).running(work):
             await anyio.sleep(1)
 
         tenures = (await Admin(client).history.holders(PATH, recursive=True)).items
@@ -363,6 +362,6 @@ async def test_worker_with_an_invalid_margin_does_not_join() -> None:
         client = await world.connect(session_timeout=10)
 
         with pytest.raises(LocalProtocolError, match="margin"):
-            await Partitioner(client, "/group", range(4), margin=6).run(work)
+            await client.partitions("/group", range(4), margin=6).run(work)
 
         assert not await client.exists("/group")

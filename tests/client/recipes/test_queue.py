@@ -10,8 +10,7 @@ import pytest
 
 import coord
 from coord.core.state.leases import grace_ms
-from coord_client import ACL, Client, Create, Delete, Set
-from coord_client.recipes import Item, Queue
+from coord_client import ACL, Client, Create, Delete, Item, Queue, Set
 from coord_client.recipes.codec import JSON, STR
 from coord_protocol.errors import (
     BadArguments,
@@ -65,7 +64,7 @@ async def do_nothing(item: Item[bytes]) -> None:
 @in_every_way(extensions=True)
 async def test_items_are_taken_by_priority_and_then_in_order(world: ClientWorld) -> None:
     async with world.connect() as client:
-        queue = world.recipes.Queue(client, PATH)
+        queue = client.queue(PATH)
         await queue.put_all([b"1", b"2"])
         await queue.put(b"urgent", priority=7)
         assert await queue.size() == 3
@@ -84,7 +83,7 @@ async def test_items_are_taken_by_priority_and_then_in_order(world: ClientWorld)
 @in_every_way(extensions=True)
 async def test_item_is_returned_when_body_fails(world: ClientWorld) -> None:
     async with world.connect() as client:
-        queue = world.recipes.Queue(client, PATH)
+        queue = client.queue(PATH)
         await queue.put_all([b"1", b"2"])
         with pytest.raises(ZeroDivisionError):
             async with queue.take():
@@ -98,7 +97,7 @@ async def test_item_is_returned_when_body_fails(world: ClientWorld) -> None:
 @in_every_way(extensions=True, cancels_body=True)
 async def test_give_back_returns_the_item(world: ClientWorld) -> None:
     async with world.connect() as client:
-        queue = world.recipes.Queue(client, PATH)
+        queue = client.queue(PATH)
         await queue.put_all([b"1", b"2"])
         async with queue.take() as item:
             item.give_back()
@@ -112,7 +111,7 @@ async def test_give_back_returns_the_item(world: ClientWorld) -> None:
 @in_every_way(extensions=True)
 async def test_held_item_is_not_given_to_other_consumers(world: ClientWorld) -> None:
     async with world.connect() as client, world.connect() as other:
-        queue, theirs = world.recipes.Queue(client, PATH), world.recipes.Queue(other, PATH)
+        queue, theirs = client.queue(PATH), other.queue(PATH)
         await queue.put_all([b"1", b"2"])
         async with queue.take() as one, theirs.take() as two:
             assert [one.value, two.value] == [b"1", b"2"]
@@ -124,7 +123,7 @@ async def test_held_item_is_not_given_to_other_consumers(world: ClientWorld) -> 
 @in_every_way(extensions=True)
 async def test_writes_in_consume_are_atomic_with_it(world: ClientWorld) -> None:
     async with world.connect() as client:
-        queue = world.recipes.Queue(client, PATH)
+        queue = client.queue(PATH)
         await client.create("/results")
         await queue.put(b"1")
 
@@ -157,9 +156,9 @@ async def test_concurrent_consumers_process_each_item_once(world: ClientWorld) -
                     tasks.cancel_scope.cancel()
 
         for each in (client, client, other):
-            tasks.start_soon(work, world.recipes.Queue(each, PATH))
+            tasks.start_soon(work, each.queue(PATH))
         for value in values:
-            await world.recipes.Queue(client, PATH).put(value)
+            await client.queue(PATH).put(value)
 
     assert sorted(done) == sorted(values)
 
@@ -167,7 +166,7 @@ async def test_concurrent_consumers_process_each_item_once(world: ClientWorld) -
 @in_every_way(extensions=True)
 async def test_dead_letter_has_its_value_and_error_and_can_be_requeued(world: ClientWorld) -> None:
     async with world.connect() as client:
-        queue = world.recipes.Queue(client, PATH, codec=JSON, max_attempts=1)
+        queue = client.queue(PATH, codec=JSON, max_attempts=1)
         await queue.put({"size": 7}, delay=0.01)
 
         for _ in range(2):
@@ -189,7 +188,7 @@ async def test_dead_letter_has_its_value_and_error_and_can_be_requeued(world: Cl
 async def test_queue_needs_coord() -> None:
     server = InlineServer(extensions=False)
     async with client_of(server) as client:
-        queue = Queue(client, PATH)
+        queue = client.queue(PATH)
         for call in (queue.put(b""), queue.put(b"", delay=1), take_one(queue), take_one(queue, None)):
             with pytest.raises(ExtensionUnavailable):
                 await call
@@ -202,7 +201,7 @@ async def test_queue_needs_coord() -> None:
 async def test_invalid_arguments_add_no_item(autojump_clock: object) -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        queue = Queue(client, PATH)
+        queue = client.queue(PATH)
         for priority in (-1, 1000):
             with pytest.raises(BadArguments):
                 await queue.put(b"", priority)
@@ -222,8 +221,8 @@ async def test_undecodable_item_fails_like_other_items(autojump_clock: object) -
         done.append(item.value)
 
     async with client_of(InlineServer()) as client:
-        queue = Queue(client, PATH, codec=STR, max_attempts=2)
-        await Queue(client, PATH).put(b"\xff")
+        queue = client.queue(PATH, codec=STR, max_attempts=2)
+        await client.queue(PATH).put(b"\xff")
         await queue.put("café")
         async with queue.running(work):
             await anyio.sleep(1)
@@ -239,7 +238,7 @@ async def test_undecodable_item_fails_like_other_items(autojump_clock: object) -
 async def test_queue_at_its_quota_is_drained(autojump_clock: object) -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        queue = Queue(client, PATH, max_attempts=2)
+        queue = client.queue(PATH, max_attempts=2)
         await queue.put_all([b"bad", b"result", b"plain"])
         limits = b"count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=%d" % (len(server.znodes) - 1)
         await client.put("/zookeeper/quota/a/zookeeper_limits", limits, make_parents=True)
@@ -267,7 +266,7 @@ async def test_unreadable_item_does_not_block_the_queue(autojump_clock: object) 
         done.append(item.value)
 
     async with client_of(server) as client:
-        queue = Queue(client, PATH, max_attempts=2)
+        queue = client.queue(PATH, max_attempts=2)
         await queue.put_all([b"secret", b"good"])
         server.set_acl(f"{ITEMS}/{server.children(ITEMS)[0]}", UNREADABLE)
 
@@ -283,7 +282,7 @@ async def test_unreadable_item_does_not_block_the_queue(autojump_clock: object) 
 async def test_consumer_needs_to_read_and_delete(acl: tuple[ACL, ...], autojump_clock: object) -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        queue = Queue(client, PATH)
+        queue = client.queue(PATH)
         await queue.put(b"job")
         server.set_acl(ITEMS, acl)
 
@@ -300,7 +299,7 @@ async def test_consumer_needs_to_read_and_delete(acl: tuple[ACL, ...], autojump_
 
 async def test_delayed_item_is_taken_when_it_is_due() -> None:
     async with coord.simulated() as world:
-        queue, began = Queue(await world.connect(), PATH), anyio.current_time()
+        queue, began = (await world.connect()).queue(PATH), anyio.current_time()
         await queue.put(b"last", priority=0, delay=5)
         await queue.put_all([b"1", b"2"], delay=2)
         await queue.put(b"now", priority=999)
@@ -314,7 +313,7 @@ async def test_delayed_item_is_taken_when_it_is_due() -> None:
 @pytest.mark.ci
 async def test_delay_survives_a_restart_of_all_servers() -> None:
     async with coord.simulated() as world:
-        queue, began = Queue(await world.connect(), PATH), anyio.current_time()
+        queue, began = (await world.connect()).queue(PATH), anyio.current_time()
         await queue.put(b"job", delay=10)
         await anyio.sleep(1)
         for server in (1, 2, 3):
@@ -333,8 +332,8 @@ async def test_delay_after_an_attempt_applies_to_new_clients(autojump_clock: obj
             with suppress(KeyError, LockLost):
                 async with client_of(server) as client:
                     if not times:
-                        await Queue(client, PATH).put(b"job")
-                    async with Queue(client, PATH, retry_delay=10).take():
+                        await client.queue(PATH).put(b"job")
+                    async with client.queue(PATH, retry_delay=10).take():
                         times.append(int(anyio.current_time()) // 10 * 10)
                         if dies:
                             server.expire(client.session_id)
@@ -350,7 +349,7 @@ async def test_delay_after_an_attempt_applies_to_new_clients(autojump_clock: obj
 async def wait_for_items(client: Client, got: list[bytes]) -> None:
     """Process items forever, one second each."""
     while True:
-        async with Queue(client, PATH).take() as item:
+        async with client.queue(PATH).take() as item:
             got.append(item.value)
             await anyio.sleep(1.0)
 
@@ -366,7 +365,7 @@ async def test_put_notifies_only_one_consumer() -> None:
                 tasks.start_soon(wait_for_items, client, got)
             await anyio.sleep(1.0)
             server.seen.clear()
-            await Queue(producer, PATH).put(b"1")
+            await producer.queue(PATH).put(b"1")
             await anyio.sleep(0.9)
 
             assert got == [b"1"]
@@ -380,7 +379,7 @@ async def test_waiting_consumers_get_items_in_order_of_arrival() -> None:
     served: list[str] = []
 
     async def take(name: str) -> None:
-        async with client_of(server) as client, Queue(client, PATH).take():
+        async with client_of(server) as client, client.queue(PATH).take():
             served.append(name)
             await anyio.sleep(1.0)
 
@@ -389,7 +388,7 @@ async def test_waiting_consumers_get_items_in_order_of_arrival() -> None:
             tasks.start_soon(take, name)
             await anyio.sleep(0.1)
         for _ in range(3):
-            await Queue(producer, PATH).put(b"")
+            await producer.queue(PATH).put(b"")
             await anyio.sleep(0.1)
 
     assert served == ["b", "c", "a"]
@@ -403,16 +402,16 @@ async def test_unavailable_consumers_delay_only_their_own_items(trouble: str) ->
 
     async def be_unavailable(client: Client) -> None:
         with suppress(WaitTimeout):
-            async with Queue(client, PATH).take(timeout=0.5 if trouble == "no longer waiting" else None):
+            async with client.queue(PATH).take(timeout=0.5 if trouble == "no longer waiting" else None):
                 await anyio.sleep_forever()
 
     async def work(client: Client) -> None:
         while True:
-            got.append(await take_one(Queue(client, PATH), None))
+            got.append(await take_one(client.queue(PATH), None))
 
     async with coord.simulated() as world:
         healthy, *others = [await world.connect(servers=[1], session_timeout=30) for _ in range(6)]
-        queue = Queue(await world.connect(), PATH)
+        queue = (await world.connect()).queue(PATH)
         async with anyio.create_task_group() as tasks:
             for client in others:
                 tasks.start_soon(be_unavailable, client)
@@ -449,17 +448,17 @@ async def test_tasks_that_share_a_queue_work_at_the_same_time() -> None:
                 await anyio.sleep(60)
 
     async with client_of(server) as client, client_of(server) as other, anyio.create_task_group() as tasks:
-        queue = Queue(client, PATH)
+        queue = client.queue(PATH)
         for timeout in (0.5, 0.25, *[None] * 20):
             tasks.start_soon(hold, timeout)
             await anyio.sleep(0.01)
         await anyio.sleep(1)
 
-        await Queue(other, PATH).put(b"single")
+        await other.queue(PATH).put(b"single")
         await anyio.sleep(1)
         assert held == [b"single"]
         assert server.count(OpCode.CLAIM) <= 22 + 2 * 20
-        await Queue(other, PATH).put_all(b"%d" % number for number in range(19))
+        await other.queue(PATH).put_all(b"%d" % number for number in range(19))
         await anyio.sleep(1)
         assert len(set(held)) == 20
 
@@ -468,13 +467,13 @@ async def test_tasks_that_share_a_queue_work_at_the_same_time() -> None:
 async def test_waiting_consumer_gets_a_returned_item() -> None:
     async def wait_later() -> None:
         await anyio.sleep(0.5)
-        assert await take_one(Queue(other, PATH), 1) == b"1"
+        assert await take_one(other.queue(PATH), 1) == b"1"
 
     server = InlineServer()
     async with client_of(server) as client, client_of(server) as other, anyio.create_task_group() as tasks:
-        await Queue(client, PATH).put(b"1")
+        await client.queue(PATH).put(b"1")
         tasks.start_soon(wait_later)
-        async with Queue(client, PATH).take() as item:
+        async with client.queue(PATH).take() as item:
             await anyio.sleep(1)
             item.give_back()
 
@@ -492,10 +491,10 @@ async def test_waiting_continues_after_reconnect_and_session_expiry() -> None:
         tasks.start_soon(wait_for_items, client, got)
         await anyio.sleep(1.0)
         cut(server, client)
-        await Queue(other, PATH).put(b"1")
+        await other.queue(PATH).put(b"1")
         await anyio.sleep(5.0)
         server.expire(client.session_id)
-        await Queue(other, PATH).put(b"2")
+        await other.queue(PATH).put(b"2")
         await anyio.sleep(5.0)
         tasks.cancel_scope.cancel()
 
@@ -509,7 +508,7 @@ async def test_timeout_leaves_no_znode() -> None:
     async with client_of(server) as client:
         started = anyio.current_time()
         with pytest.raises(WaitTimeout, match="no item in 5 s"):
-            await Queue(client, PATH).take(timeout=5.0).__aenter__()
+            await client.queue(PATH).take(timeout=5.0).__aenter__()
 
         assert anyio.current_time() - started == pytest.approx(5.0)
         assert list(server.znodes) == ["/"]
@@ -523,10 +522,10 @@ async def test_timeout_leaves_no_znode() -> None:
 async def test_item_is_processed_once_when_any_reply_is_lost(server: InlineServer) -> None:
     done: list[bytes] = []
     async with client_of(server) as client, client_of(server) as other:
-        await Queue(client, PATH).put_all([b"1", b"2"])
-        await Queue(client, PATH).put(b"3")
+        await client.queue(PATH).put_all([b"1", b"2"])
+        await client.queue(PATH).put(b"3")
         for each in (client, other, client):
-            async with Queue(each, PATH).take(timeout=0) as item:
+            async with each.queue(PATH).take(timeout=0) as item:
                 assert item.attempt == 1
                 done.append(item.value)
         await anyio.sleep(5.0)
@@ -542,7 +541,7 @@ async def test_waiting_consumer_processes_item_once_when_any_reply_is_lost(serve
 
     async def work(client: Client) -> None:
         while len(done) < 4:
-            async with Queue(client, PATH).take() as item:
+            async with client.queue(PATH).take() as item:
                 done.append(item.value)
         tasks.cancel_scope.cancel()
 
@@ -552,7 +551,7 @@ async def test_waiting_consumer_processes_item_once_when_any_reply_is_lost(serve
                 tasks.start_soon(work, each)
             for value in (b"1", b"2", b"3", b"4"):
                 await anyio.sleep(3.0)
-                await Queue(client, PATH).put(value)
+                await client.queue(PATH).put(value)
         await anyio.sleep(5.0)
 
         assert sorted(done) == [b"1", b"2", b"3", b"4"]
@@ -566,12 +565,12 @@ async def test_consumers_of_one_session_distinguish_their_claims(server: InlineS
     got: list[bytes] = []
 
     async def take() -> None:
-        async with Queue(client, PATH).take(timeout=0) as item:
+        async with client.queue(PATH).take(timeout=0) as item:
             got.append(item.value)
             await anyio.sleep(1.0)
 
     async with client_of(server) as client:
-        await Queue(client, PATH).put_all([b"1", b"2", b"3"])
+        await client.queue(PATH).put_all([b"1", b"2", b"3"])
         async with anyio.create_task_group() as tasks:
             for _ in range(3):
                 tasks.start_soon(take)
@@ -582,8 +581,8 @@ async def test_consumers_of_one_session_distinguish_their_claims(server: InlineS
 @at_every_write
 async def test_writes_in_consume_happen_once_when_any_reply_is_lost(server: InlineServer) -> None:
     async with client_of(server) as client:
-        await Queue(client, PATH).put(b"1")
-        async with Queue(client, PATH).take() as item:
+        await client.queue(PATH).put(b"1")
+        async with client.queue(PATH).take() as item:
             await item.consume(Create("/result-", item.value, sequence=True))
             await anyio.sleep(1.0)
 
@@ -594,8 +593,8 @@ async def test_writes_in_consume_happen_once_when_any_reply_is_lost(server: Inli
 @at_every_write
 async def test_item_is_returned_when_any_reply_is_lost(server: InlineServer) -> None:
     async with client_of(server) as client:
-        await Queue(client, PATH).put(b"1")
-        async with Queue(client, PATH).take() as item:
+        await client.queue(PATH).put(b"1")
+        async with client.queue(PATH).take() as item:
             item.give_back()
             await anyio.sleep_forever()
         await anyio.sleep(5.0)
@@ -609,7 +608,7 @@ async def test_item_is_returned_when_any_reply_is_lost(server: InlineServer) -> 
 async def test_attempts_and_moves_count_once_when_any_reply_is_lost(server: InlineServer) -> None:
     takes = []
     async with server.expiring_in_time(), client_of(server) as client:
-        queue = Queue(client, PATH, max_attempts=2)
+        queue = client.queue(PATH, max_attempts=2)
         await queue.put(b"1", delay=1)
         for _ in range(2):
             with suppress(KeyError):
@@ -646,17 +645,17 @@ async def test_put_has_unknown_outcome_when_session_expires_before_reply() -> No
         server.on_request = Once(Action.CUT_AFTER, OpCode.MULTI)
 
         with pytest.raises(SessionExpired) as caught:
-            await Queue(client, PATH).put(b"1")
+            await client.queue(PATH).put(b"1")
 
         assert not caught.value.definite
-        assert await Queue(client, PATH).size() == 1
+        assert await client.queue(PATH).size() == 1
 
 
 @pytest.mark.parametrize("reply", ["late", "lost"])
 async def test_consumer_cancelled_before_reply_returns_the_item(reply: str, autojump_clock: object) -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        queue = Queue(client, PATH)
+        queue = client.queue(PATH)
         await queue.put(b"1")
         server.on_request = Once(Action.HOLD, OpCode.CLAIM)
         with anyio.move_on_after(2.0):
@@ -675,8 +674,8 @@ async def test_consumer_cancelled_before_reply_returns_the_item(reply: str, auto
 
 async def hold_until_lost(client: Client, lose: Callable[[Item[bytes]], Awaitable[None]]) -> None:
     """Put an item, take it, run `lose`, and wait until cancelled."""
-    await Queue(client, PATH).put(b"1")
-    async with Queue(client, PATH).take() as item:
+    await client.queue(PATH).put(b"1")
+    async with client.queue(PATH).take() as item:
         await lose(item)
         await anyio.sleep(600)
 
@@ -706,7 +705,7 @@ async def test_body_is_cancelled_before_another_consumer_gets_the_item() -> None
     ):
         tasks.start_soon(isolated)
         await anyio.sleep(1.0)
-        async with Queue(b, PATH).take() as item:
+        async with b.queue(PATH).take() as item:
             log.append((item.value.decode(), anyio.current_time()))
 
     assert [what for what, _ in log] == ["stopped", "1"]
@@ -725,7 +724,7 @@ async def test_session_expiry_cancels_holder_and_keeps_the_item() -> None:
             await hold_until_lost(client, lose)
 
         assert lost.value.definite
-        async with Queue(client, PATH).take(timeout=0) as item:
+        async with client.queue(PATH).take(timeout=0) as item:
             assert item.value == b"1"
 
 
@@ -769,7 +768,7 @@ async def test_old_holder_cannot_consume_the_item() -> None:
 
         with pytest.raises(LockLost):
             await hold_until_lost(client, lose)
-        async with Queue(other, PATH).take() as item:
+        async with other.queue(PATH).take() as item:
             assert item.name == items[0].name
             with pytest.raises(LockLost, match="session has expired"):
                 await items[0].consume()
@@ -783,7 +782,7 @@ async def test_consume_reports_unknown_outcome() -> None:
     server = InlineServer()
 
     async def consume(client: Client) -> None:
-        async with Queue(client, PATH).take():
+        async with client.queue(PATH).take():
             server.on_request = expire
 
     async with client_of(server) as client:
@@ -795,7 +794,7 @@ async def test_consume_reports_unknown_outcome() -> None:
             server.unresumable.add(client.session_id)
             return Action.CUT_AFTER
 
-        await Queue(client, PATH).put(b"1")
+        await client.queue(PATH).put(b"1")
         with pytest.raises(LockLost, match="may have been consumed") as lost:
             await consume(client)
 
@@ -820,7 +819,7 @@ def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
                 for number in range(10):
                     value = f"{name}{number}".encode()
                     try:
-                        await Queue(client, PATH).put(value, rng.choice([50, 100]))
+                        await client.queue(PATH).put(value, rng.choice([50, 100]))
                         acknowledged.append(value)
                     except (SessionExpired, ConnectionLost):
                         pass
@@ -830,7 +829,7 @@ def test_no_item_is_lost_or_held_twice_under_faults(seed: int) -> None:
             async with client_of(server, name=name, timeout=6.0, retry_timeout=3.0) as client:
                 while True:
                     try:
-                        async with Queue(client, PATH).take(timeout=rng.choice([None, 5.0])) as item:
+                        async with client.queue(PATH).take(timeout=rng.choice([None, 5.0])) as item:
                             assert item.value not in held
                             held.add(item.value)
                             try:

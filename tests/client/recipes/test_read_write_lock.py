@@ -6,8 +6,7 @@ import anyio
 import pytest
 
 from coord_client import Client
-from coord_client.recipes import ReadWriteLock
-from coord_client.recipes._common.queueing import Layout
+from coord_client.recipes.lock import LockLayout
 from coord_protocol.errors import LockTimeout
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
@@ -32,8 +31,7 @@ class Scene:
                 await anyio.sleep(0.01)
 
     async def _stay(self, name: str) -> None:
-        files = ReadWriteLock(self.client, PATH, name=name)
-        async with files.write() if name.startswith("w") else files.read():
+        async with self.client.lock(PATH, shared=name.startswith("r"), name=name):
             self.log.append(f"+{name}")
             await anyio.sleep(1.0)
             self.log.append(f"-{name}")
@@ -80,15 +78,15 @@ async def test_writer_waits_for_all_readers() -> None:
     """The writer watches the last reader before it, which may release first."""
     server = InlineServer()
     async with client_of(server) as client, client_of(server) as a, client_of(server) as b:
-        first, second = ReadWriteLock(a, PATH), ReadWriteLock(b, PATH)
-        async with first.read():
-            async with second.read():
-                writer = ReadWriteLock(client, PATH, timeout=2.0)
+        first, second = a.lock(PATH, shared=True), b.lock(PATH, shared=True)
+        async with first:
+            async with second:
+                writer = client.lock(PATH, timeout=2.0)
                 with pytest.raises(LockTimeout):
-                    await writer.write().__aenter__()
+                    await writer.__aenter__()
             with pytest.raises(LockTimeout):
-                await writer.write().__aenter__()
-        async with writer.write():
+                await writer.__aenter__()
+        async with writer:
             pass
 
 
@@ -98,7 +96,7 @@ async def test_readers_need_no_request_after_the_writer() -> None:
     server = InlineServer()
     async with client_of(server) as client, anyio.create_task_group() as tasks:
         scene = Scene(client)
-        async with ReadWriteLock(client, PATH).write():
+        async with client.lock(PATH):
             tasks.start_soon(scene.come, "r1", "r2", "r3")
             await anyio.sleep(0.5)
             server.seen.clear()
@@ -112,7 +110,7 @@ async def test_readers_need_no_request_after_the_writer() -> None:
 async def test_contenders_shows_readers_and_waiting_writers() -> None:
     server = InlineServer()
     async with client_of(server) as client, anyio.create_task_group() as tasks:
-        files = ReadWriteLock(client, PATH)
+        files = client.lock(PATH)
         assert await files.holders() == []
         tasks.start_soon(Scene(client).come, "r1", "r2", "w1", "r3")
         await anyio.sleep(0.5)
@@ -135,20 +133,20 @@ async def test_contenders_shows_readers_and_waiting_writers() -> None:
     ("layout", "reader", "writer"),
     [
         ("kazoo", r"[0-9a-f]{32}__rlock__0000000000", r"[0-9a-f]{32}__lock__0000000001"),
-        ("curator", r"_c_[0-9a-f-]{36}-__READ__0000000000", r"_c_[0-9a-f-]{36}-__WRIT__0000000001"),
+        ("curator-read-write", r"_c_[0-9a-f-]{36}-__READ__0000000000", r"_c_[0-9a-f-]{36}-__WRIT__0000000001"),
     ],
 )
-def test_layouts_are_those_of_kazoo_and_curator(layout: Layout, reader: str, writer: str) -> None:
+def test_layouts_are_those_of_kazoo_and_curator(layout: LockLayout, reader: str, writer: str) -> None:
     @on_both_backends
     async def story() -> None:
         server = InlineServer()
         async with client_of(server) as client, anyio.create_task_group() as tasks:
 
             async def write() -> None:
-                async with ReadWriteLock(client, PATH, layout=layout).write():
+                async with client.lock(PATH, layout=layout):
                     pass
 
-            async with ReadWriteLock(client, PATH, layout=layout).read():
+            async with client.lock(PATH, shared=True, layout=layout):
                 tasks.start_soon(write)
                 await anyio.sleep(0.5)
                 assert re.fullmatch(f"{reader} {writer}", " ".join(server.children(PATH)))
@@ -158,15 +156,15 @@ def test_layouts_are_those_of_kazoo_and_curator(layout: Layout, reader: str, wri
 
 
 @on_both_backends
-async def test_each_side_can_be_released_through_a_later_call() -> None:
+async def test_reader_and_writer_can_be_released_through_a_later_call() -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        lock = ReadWriteLock(client, "/files")
-        for side in (lock.write, lock.read):
-            await side().acquire()
-            await side().release()
+        for shared in (False, True):
+            lock = client.lock("/files", shared=shared)
+            await lock.acquire()
+            await lock.release()
             assert await lock.holders() == []
 
-        held = await lock.write().acquire()
-        held.release()
-        await lock.write().release(held)  # as in a `finally` clause
+            held = await lock.acquire()
+            held.release()
+            await lock.release(held)  # as in a `finally` clause

@@ -14,7 +14,7 @@ from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import AtWrite, at_every_write
 from tests.client.opening import client_of
 
-SCOPES = ("Election", "Lock", "Party", "ReadWriteLock", "Semaphore", "ServiceRegistry")
+SCOPES = ("Election", "Lock", "Party", "Reader", "Semaphore", "ServiceRegistry")
 
 
 def fail_at(server: InlineServer, fatal: OpCode, action: Action) -> None:
@@ -60,7 +60,7 @@ async def test_waits_continue_after_expiry_and_a_long_outage() -> None:
                 assert [len(await anext(views)) for _ in range(2)] == [0, 1]
 
         async def take() -> None:
-            async with recipes.Queue(client, "/jobs").take():
+            async with client.queue("/jobs").take():
                 pass
 
         barrier = recipes.Barrier(client, "/barrier")
@@ -76,7 +76,7 @@ async def test_waits_continue_after_expiry_and_a_long_outage() -> None:
                 assert not server.is_reachable
                 server.is_reachable = True
                 await barrier.remove()
-                await recipes.Queue(other, "/jobs").put(b"")
+                await other.queue("/jobs").put(b"")
                 async with other.election("/leader"), recipes.Party(other, "/party").join():
                     await anyio.sleep(5)
 
@@ -85,11 +85,11 @@ async def test_waits_continue_after_expiry_and_a_long_outage() -> None:
 async def test_repeated_return_spares_the_next_holder_of_an_item() -> None:
     server = InlineServer()
     async with client_of(server) as client, client_of(server) as other:
-        await recipes.Queue(client, "/jobs").put(b"")
-        async with recipes.Queue(client, "/jobs").take() as item:
+        await client.queue("/jobs").put(b"")
+        async with client.queue("/jobs").take() as item:
             fail_at(server, OpCode.MULTI, Action.CUT_AFTER)
             item.give_back()
-        async with recipes.Queue(other, "/jobs").take():
+        async with other.queue("/jobs").take():
             assert not server.is_reachable
             server.is_reachable = True
             await anyio.sleep(5)
@@ -118,9 +118,9 @@ async def test_only_data_and_chroot_remain_after_the_session(server: InlineServe
     async with client_of(server, hosts="a/app") as client:
         await recipes.Barrier(client, "/a/barrier").create()
         await recipes.Barrier(client, "/a/barrier").remove()
-        await recipes.Counter(client, "/count").add(1)
+        await client.counter("/count").add(1)
         with suppress(WaitTimeout):
-            await recipes.Queue(client, "/jobs").take(timeout=1).__aenter__()
+            await client.queue("/jobs").take(timeout=1).__aenter__()
         await anyio.sleep(1)
     await server.prune()
     assert list(server.znodes) == ["/", "/app", "/app/count"]

@@ -24,7 +24,7 @@ from coord_client import (
     RequestTooLarge,
     SessionExpired,
 )
-from coord_client.recipes import Draft, Queue, ValueDraft
+from coord_client.recipes import Draft, ValueDraft
 from coord_client.recipes.codec import JSON
 from coord_protocol.records import READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
@@ -115,9 +115,9 @@ async def test_mistakes_in_a_function_are_refused_with_their_remedy() -> None:
         with pytest.raises(LocalProtocolError, match="must use its draft"):
             await accounts.update(lambda draft: draft.update(bob=accounts["ann"]))
         with pytest.raises(LocalProtocolError, match="another client"):
-            await accounts.update(lambda draft: draft.put(Queue(other, "/jobs"), b""))
+            await accounts.update(lambda draft: draft.put(other.queue("/jobs"), b""))
         with pytest.raises(LocalProtocolError, match="keep queues outside"):
-            await accounts.update(lambda draft: draft.put(Queue(client, f"{PATH}/jobs"), b""))
+            await accounts.update(lambda draft: draft.put(client.queue(f"{PATH}/jobs"), b""))
         kept = await accounts.update(lambda draft: draft)
         with pytest.raises(LocalProtocolError, match="only while"):
             kept["ann"] = Account(2)
@@ -281,7 +281,7 @@ async def test_exception_changes_nothing_and_puts_no_job() -> None:
         raise PermissionError("closed")
 
     async with open_bank(ann=1) as (_, client, accounts):
-        mails = Queue(client, "/mails", codec=JSON)
+        mails = client.queue("/mails", codec=JSON)
         with pytest.raises(PermissionError, match="closed"):
             await accounts.update(refuse)
 
@@ -294,7 +294,7 @@ async def test_job_is_put_in_the_transaction_of_its_update(world: ClientWorld) -
         draft.put(mails, {"balance": transfer("ann", "bob")(draft)})
 
     async with world.connect() as client, client.replicated(PATH, Account) as accounts:
-        mails = world.recipes.Queue(client, "/mails", codec=JSON)
+        mails = client.queue("/mails", codec=JSON)
         await accounts.update(pay)
 
         async with mails.take(timeout=5) as item:
@@ -309,7 +309,7 @@ async def test_update_and_its_job_take_effect_once_if_a_request_or_reply_is_lost
         return transfer("ann", "bob")(draft)
 
     async with client_of(server) as client, client.replicated(PATH, Account) as accounts:
-        mails = Queue(client, "/mails")
+        mails = client.queue("/mails")
 
         assert [await accounts.update(pay) for _ in range(2)] == [1, 2]
         assert (balances(accounts), await mails.size()) == ({"ann": -2, "bob": 2}, 2)
@@ -424,7 +424,7 @@ def test_error_of_one_update_does_not_affect_the_others(problem: str) -> None:
                 "invalid fence": (partial(accounts.set, "eve", Account(), fence=Check("/lock", wrong)), TypeError),
                 "quota": (partial(accounts.set, "eve", Account(10**200)), QuotaExceeded),
                 "size": (
-                    partial(accounts.update, lambda draft: draft.put(Queue(client, "/jobs"), bytes(2**20))),
+                    partial(accounts.update, lambda draft: draft.put(client.queue("/jobs"), bytes(2**20))),
                     RequestTooLarge,
                 ),
             }

@@ -7,9 +7,18 @@ import anyio
 import pytest
 
 import coord
-from coord_client import AuthFailed, ClientClosed, ConnectionLost, LockTimeout, NoAuth, SessionState, connect
+from coord_client import (
+    AuthFailed,
+    ClientClosed,
+    ConnectionLost,
+    Held,
+    Leadership,
+    LockTimeout,
+    NoAuth,
+    SessionState,
+    connect,
+)
 from coord_client._connecting import open_client
-from coord_client.recipes import Held, Leadership
 from coord_protocol.address import Address
 from coord_protocol.records import READ_ACL_UNSAFE
 from tests.client.backends import on_asyncio, on_both_backends

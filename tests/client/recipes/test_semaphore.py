@@ -1,12 +1,12 @@
 """Tests of the semaphore: limited number of holders, granted in order of arrival. Faults: `test_lock_family.py`."""
 
+from typing import Any
+
 import anyio
 import pytest
 
 from coord_client import Client, Delete
-from coord_client.recipes import Semaphore
 from coord_protocol.errors import (
-    LocalProtocolError,
     LockTimeout,
     PermitsDiffer,
 )
@@ -20,7 +20,7 @@ QUEUE = "/downloads-__lock__"
 
 
 async def hold(client: Client, name: str, log: list[str], seconds: float = 1.0) -> None:
-    async with Semaphore(client, PATH, 2, name=name):
+    async with client.lock(PATH, permits=2, name=name):
         log.append(f"+{name}")
         await anyio.sleep(seconds)
         log.append(f"-{name}")
@@ -34,9 +34,9 @@ async def test_number_of_holders_is_limited_and_others_wait() -> None:
         for name in "abcd":
             tasks.start_soon(hold, client, name, log)
             await anyio.sleep(0.1)
-        semaphore = Semaphore(client, PATH, 2)
+        semaphore = client.lock(PATH, permits=2)
         assert [each.name for each in await semaphore.holders()] == ["a", "b"]
-        assert [each.name for each in await semaphore.waiting()] == ["c", "d"]
+        assert [each.name for each in await semaphore.contenders()] == ["a", "b", "c", "d"]
 
     assert log == ["+a", "+b", "-a", "+c", "-b", "+d", "-c", "-d"]
 
@@ -47,12 +47,12 @@ async def test_new_client_does_not_overtake_waiting_one() -> None:
     server = InlineServer()
     log: list[str] = []
     async with client_of(server) as a, client_of(server, name="b") as b, anyio.create_task_group() as tasks:
-        async with Semaphore(a, PATH, 2), Semaphore(a, PATH, 2):
+        async with a.lock(PATH, permits=2), a.lock(PATH, permits=2):
             tasks.start_soon(hold, b, "b", log)
             await anyio.sleep(0.5)
             server.cut_off.add("b")
         with pytest.raises(LockTimeout):
-            await Semaphore(a, PATH, 2, timeout=0).__aenter__()
+            await a.lock(PATH, permits=2, timeout=0).__aenter__()
         server.heal()
 
     assert log == ["+b", "-b"]
@@ -62,7 +62,7 @@ async def test_new_client_does_not_overtake_waiting_one() -> None:
 async def test_layout_is_that_of_kazoo() -> None:
     """One child (32 hex digits) per permit in use, with the holder's name. The path stores the number of permits."""
     server = InlineServer()
-    async with client_of(server, name="worker 7") as client, Semaphore(client, PATH, 3) as permit:
+    async with client_of(server, name="worker 7") as client, client.lock(PATH, permits=3) as permit:
         (name,) = server.children(PATH)
         assert permit.znode == f"{PATH}/{name}"
         assert len(name) == 32
@@ -76,7 +76,7 @@ async def test_layout_is_that_of_kazoo() -> None:
 async def test_only_first_of_queue_watches_permits() -> None:
     server = InlineServer()
     async with client_of(server) as client, anyio.create_task_group() as tasks:
-        async with Semaphore(client, PATH, 1):
+        async with client.lock(PATH, layout="kazoo-semaphore"):
             for _ in range(10):
                 tasks.start_soon(once, client)
             await anyio.sleep(0.5)
@@ -91,7 +91,7 @@ async def test_only_first_of_queue_watches_permits() -> None:
 
 
 async def once(client: Client) -> None:
-    async with Semaphore(client, PATH, 1):
+    async with client.lock(PATH, layout="kazoo-semaphore"):
         await anyio.sleep(600)
 
 
@@ -102,13 +102,13 @@ async def once(client: Client) -> None:
 async def test_different_number_of_permits_is_refused() -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        async with Semaphore(client, PATH, 3):
+        async with client.lock(PATH, permits=3):
             with pytest.raises(PermitsDiffer, match="has 3 permits, not 4"):
-                await Semaphore(client, PATH, 4).__aenter__()
+                await client.lock(PATH, permits=4).__aenter__()
         assert server.children(PATH) == server.children(QUEUE) == []
 
         await client.delete(PATH)
-        async with Semaphore(client, PATH, 4):
+        async with client.lock(PATH, permits=4):
             pass
 
 
@@ -121,7 +121,7 @@ def test_znode_without_a_number_is_accepted(data: bytes, after: bytes) -> None:
         server = InlineServer()
         async with client_of(server) as client:
             await client.create(PATH, data)
-            async with Semaphore(client, PATH, 3):
+            async with client.lock(PATH, permits=3):
                 assert server.znodes[PATH].data == after
 
     for backend in ("trio", "asyncio"):
@@ -138,21 +138,39 @@ def test_lost_reply_to_writing_the_number_is_harmless(opcode: OpCode, action: Ac
             if opcode == OpCode.SET_DATA:
                 await client.create(PATH)
             server.on_request = Once(action, opcode)
-            async with Semaphore(client, PATH, 3):
+            async with client.lock(PATH, permits=3):
                 assert server.znodes[PATH].data == b"3"
 
     for backend in ("trio", "asyncio"):
         story(backend)
 
 
-def test_semaphore_needs_at_least_one_permit() -> None:
-    @on_both_backends
-    async def story() -> None:
-        async with client_of(InlineServer()) as client:
-            with pytest.raises(LocalProtocolError, match="at least 1 permit"):
-                Semaphore(client, PATH, 0)
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"permits": 0}, "at least 1"),
+        ({"permits": 2, "shared": True}, "no readers"),
+        ({"layout": "kazoo-semaphore", "shared": True}, "no readers"),
+        ({"permits": 2, "extra_patterns": ("-lock-",)}, "extra_patterns"),
+        ({"permits": 2, "layout": "curator"}, "no permits"),
+        ({"permits": 2, "layout": "curator-read-write"}, "no permits"),
+        ({"shared": True, "layout": "curator"}, "curator-read-write"),
+        ({"layout": "redis"}, "layout must be one of"),
+    ],
+)
+async def test_lock_refuses_arguments_that_contradict_each_other(options: dict[str, Any], message: str) -> None:
+    async with client_of(InlineServer()) as client:
+        with pytest.raises(ValueError, match=f"{PATH}: .*{message}"):
+            client.lock(PATH, **options)
 
-    story("trio")
+
+async def test_layout_of_a_semaphore_refuses_a_change_from_one_permit_and_back() -> None:
+    server = InlineServer()
+    async with client_of(server) as client, client_of(server) as other:
+        for path, old, new in (("/more", 1, 3), ("/fewer", 3, 1)):
+            async with client.lock(path, permits=old, layout="kazoo-semaphore"):
+                with pytest.raises(PermitsDiffer, match=f"has {old} permits, not {new}"):
+                    await other.lock(path, permits=new, layout="kazoo-semaphore").acquire()
 
 
 # Special cases.
@@ -174,7 +192,7 @@ async def test_client_that_lost_its_place_gets_no_permit() -> None:
             return Action.SERVE
 
         server.on_request = remove_place
-        async with Semaphore(client, PATH, 1):
+        async with client.lock(PATH, layout="kazoo-semaphore"):
             assert server.count(OpCode.MULTI) == 4  # each attempt joins the queue, and takes a permit
             assert len(server.children(PATH)) == 1
             assert server.children(QUEUE) == []
@@ -187,8 +205,8 @@ async def test_deleted_first_of_queue_joins_again() -> None:
     async with (
         client_of(server) as client,
         anyio.create_task_group() as tasks,
-        Semaphore(client, PATH, 2),
-        Semaphore(client, PATH, 2),
+        client.lock(PATH, permits=2),
+        client.lock(PATH, permits=2),
     ):
         tasks.start_soon(hold, client, "a", log)
         await anyio.sleep(0.5)
@@ -223,6 +241,10 @@ async def test_nested_semaphore_takes_no_permit_of_its_parent() -> None:
     """The name of the second nested semaphore looks like the name of a permit."""
     for extensions in (True, False):
         async with client_of(InlineServer(extensions=extensions)) as client:
-            outer = Semaphore(client, PATH, 1, name="outer", timeout=0)
-            async with Semaphore(client, f"{PATH}/host", 1), Semaphore(client, f"{PATH}/{'a' * 32}", 1), outer:
+            outer = client.lock(PATH, layout="kazoo-semaphore", name="outer", timeout=0)
+            async with (
+                client.lock(f"{PATH}/host", layout="kazoo-semaphore"),
+                client.lock(f"{PATH}/{'a' * 32}", layout="kazoo-semaphore"),
+                outer,
+            ):
                 assert [each.name for each in await outer.holders()] == ["outer"]

@@ -13,14 +13,18 @@ from coord_client import (
     Client,
     ClientClosed,
     Create,
+    Held,
+    Item,
+    Leadership,
     LocalProtocolError,
     LockLost,
+    Partition,
+    Queue,
     SessionState,
     WaitTimeout,
     connect,
 )
 from coord_client._connecting import open_client
-from coord_client.recipes import Held, Item, Leadership, Partition, Partitioner, Queue
 from coord_protocol.address import Address
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_asyncio, on_both_backends
@@ -38,7 +42,7 @@ async def take_seconds(done: list[bytes], item: Item[bytes]) -> None:
 async def test_consumer_finishes_its_job_and_takes_no_further_job() -> None:
     done = list[bytes]()
     async with client_of(InlineServer()) as client:
-        jobs = Queue(client, "/jobs")
+        jobs = client.queue("/jobs")
         await jobs.put_all([b"20", b"1"])
 
         async with jobs.running(partial(take_seconds, done)):
@@ -62,13 +66,13 @@ async def test_default_grace_period_ends_the_worker_within_30_seconds() -> None:
 
     server = InlineServer()
     async with client_of(server) as client:
-        await Queue(client, "/jobs").put(b"")
-        async with Queue(client, "/jobs").running(hang):
+        await client.queue("/jobs").put(b"")
+        async with client.queue("/jobs").running(hang):
             await anyio.sleep(1)
             stopped_at = anyio.current_time()
 
     assert 25 <= anyio.current_time() - stopped_at < 27
-    async with client_of(server) as client, Queue(client, "/jobs").take(timeout=0) as item:
+    async with client_of(server) as client, client.queue("/jobs").take(timeout=0) as item:
         assert item.attempt == 2
 
 
@@ -76,9 +80,9 @@ async def test_default_grace_period_ends_the_worker_within_30_seconds() -> None:
 async def test_closing_the_client_stops_all_consumers_at_the_same_time() -> None:
     server, done = InlineServer(), list[bytes]()
     async with AsyncExitStack() as never_left, client_of(server) as client:
-        await Queue(client, "/jobs").put_all([b"10"] * 5)
+        await client.queue("/jobs").put_all([b"10"] * 5)
         for _ in range(3):
-            await never_left.enter_async_context(Queue(client, "/jobs").running(partial(take_seconds, done)))
+            await never_left.enter_async_context(client.queue("/jobs").running(partial(take_seconds, done)))
         await anyio.sleep(1)
 
     assert len(done) == 3
@@ -94,7 +98,7 @@ async def test_run_raises_when_its_client_is_closed() -> None:
 
     done = list[bytes]()
     async with anyio.create_task_group() as tasks, client_of(InlineServer()) as client:
-        jobs = Queue(client, "/jobs")
+        jobs = client.queue("/jobs")
         await jobs.put(b"5")
         tasks.start_soon(consume)
         await anyio.sleep(1)
@@ -111,14 +115,14 @@ async def test_job_can_use_run_and_take_while_its_client_stops() -> None:
     async def job(_: Item[bytes]) -> None:
         await client.lock("/lock").run(step)
         await client.lock("/lock").run(step)
-        async with Queue(client, "/parts").take(timeout=1):
+        async with client.queue("/parts").take(timeout=1):
             steps.append("taken")
 
     steps = list[str]()
     async with AsyncExitStack() as never_left, client_of(InlineServer()) as client:
-        await Queue(client, "/jobs").put(b"")
-        await Queue(client, "/parts").put(b"")
-        await never_left.enter_async_context(Queue(client, "/jobs").running(job))
+        await client.queue("/jobs").put(b"")
+        await client.queue("/parts").put(b"")
+        await never_left.enter_async_context(client.queue("/jobs").running(job))
         await anyio.sleep(1)
 
     assert steps == ["locked", "locked", "taken"]
@@ -139,7 +143,7 @@ def test_loss_of_an_outer_grant_leaves_a_job_no_grace_period(method: str, is_sto
     async def main() -> None:
         server, terms = InlineServer(), list[Leadership]()
         async with client_of(server) as client:
-            jobs = Queue(client, "/jobs")
+            jobs = client.queue("/jobs")
             await jobs.put(b"20")
             async with anyio.create_task_group() as tasks:
                 tasks.start_soon(lead, client, jobs, terms)
@@ -172,7 +176,7 @@ async def test_stop_of_a_leader_waits_for_the_items_that_it_has_taken() -> None:
 
     done, seen = list[bytes](), list[bool]()
     async with client_of(InlineServer()) as client:
-        jobs = Queue(client, "/jobs")
+        jobs = client.queue("/jobs")
         await jobs.put_all([b"3", b"5", b"7"])
 
         async with client.election("/leader").running(lead):
@@ -197,7 +201,7 @@ async def test_job_that_has_handled_the_error_of_a_task_group_is_finished() -> N
         await asyncio.sleep(2)
 
     async with client_of(InlineServer()) as client:
-        jobs = Queue(client, "/jobs")
+        jobs = client.queue("/jobs")
         await jobs.put_all([b"", b""])
         with suppress(TimeoutError):
             await asyncio.wait_for(jobs.run(job), 3)
@@ -226,7 +230,7 @@ async def test_long_job_gives_its_item_back_when_it_should_stop() -> None:
         item.give_back()
 
     async with client_of(InlineServer()) as client:
-        jobs = Queue(client, "/jobs")
+        jobs = client.queue("/jobs")
         await jobs.put(b"")
         async with jobs.running(export):
             await anyio.sleep(100)
@@ -248,7 +252,7 @@ async def test_work_that_asks_finishes_its_step_and_keeps_a_valid_grant() -> Non
         steps.append(round(partition.remaining()))
 
     steps = list[object]()
-    async with client_of(InlineServer(), timeout=60) as client, Partitioner(client, "/group", [0]).running(consume):
+    async with client_of(InlineServer(), timeout=60) as client, client.partitions("/group", [0]).running(consume):
         await anyio.sleep(2)
 
     assert steps == ["record", 20]
@@ -282,7 +286,7 @@ async def test_partition_that_fails_in_its_stop_is_not_started_again(caplog: pyt
 
     calls = list[int]()
     async with client_of(InlineServer()) as client:
-        async with Partitioner(client, "/group", [0, 1]).running(fail):
+        async with client.partitions("/group", [0, 1]).running(fail):
             await anyio.sleep(0.5)  # partition 1 is in the pause after its error
             stopped_at = anyio.current_time()
 
@@ -301,9 +305,9 @@ async def test_partition_that_comes_back_during_its_stop_waits_for_its_old_funct
             events.append("ends")
 
     server, events = InlineServer(), list[str]()
-    async with client_of(server) as a, client_of(server) as b, Partitioner(a, "/group", [0, 1]).running(consume):
+    async with client_of(server) as a, client_of(server) as b, a.partitions("/group", [0, 1]).running(consume):
         await anyio.sleep(1)
-        async with Partitioner(b, "/group", [0, 1]).running(consume):
+        async with b.partitions("/group", [0, 1]).running(consume):
             await anyio.sleep(1)
         await anyio.sleep(10)
 
@@ -348,7 +352,7 @@ async def test_repeated_cancellations_of_the_caller_do_not_reach_the_job() -> No
         await jobs.run(partial(take_seconds, done))
 
     async with client_of(InlineServer()) as client:
-        jobs = Queue(client, "/jobs")
+        jobs = client.queue("/jobs")
         for is_background in (False, True):
             done = list[bytes]()
             await jobs.put(b"10")

@@ -10,7 +10,6 @@ import pytest
 
 from coord_client import ClientClosed, LockLost, WaitTimeout
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
-from coord_client.recipes import Counter, Queue
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
 from tests.client.grants import GRANTS, LOST
@@ -24,7 +23,7 @@ async def test_no_client_writes_from_the_block_of_any_lost_grant() -> None:
     """The block notices nothing: its process was paused, and it is shielded."""
     server = InlineServer()
     async with client_of(server, timeout=3600.0) as other:
-        await Queue(other, "/queue").put(b"")
+        await other.queue("/queue").put(b"")
         for grant in GRANTS:
             async with client_of(server) as client:
                 with pytest.raises(LOST, match="could not be confirmed"):  # noqa: PT012
@@ -48,19 +47,19 @@ async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
         client.replicated_value("/total", Total) as total,
     ):
         await totals.set("a", Total(1))
-        await Queue(client, "/queue").put_all([b"", b""])
+        await client.queue("/queue").put_all([b"", b""])
         writes: list[Callable[[], Awaitable[object]]] = [
             lambda: totals.update(add(1)),
             lambda: totals.set("a", Total(2)),
             lambda: totals.delete("a"),
             lambda: total.update(add(1)),
             lambda: total.set(Total(2)),
-            lambda: Counter(client, "/counter").add(1),
+            lambda: client.counter("/counter").add(1),
             lambda: client.crdt.counter("/crdt").add(1),
-            Queue(client, "/queue").take().__aenter__,
+            client.queue("/queue").take().__aenter__,
             client.lock("/other").acquire,
         ]
-        async with Queue(client, "/queue").take() as item:
+        async with client.queue("/queue").take() as item:
             with anyio.CancelScope(shield=True):
                 item.give_back()
                 with suppress(anyio.get_cancelled_exc_class()):
@@ -179,7 +178,7 @@ async def test_queue_keeps_its_timeout_when_the_server_falls_silent() -> None:
 
     server = InlineServer()
     async with client_of(server, timeout=60.0) as client:
-        queue = Queue(client, "/queue")
+        queue = client.queue("/queue")
         await queue.put(b"")
         for timeout in (0, 2):
             server.on_request = fall_silent
@@ -238,7 +237,7 @@ async def test_task_group_whose_writes_are_refused_ends_like_a_cancelled_block()
 async def test_block_of_an_item_cannot_write_after_consume_has_reported_the_loss() -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        queue = Queue(client, "/queue")
+        queue = client.queue("/queue")
         await queue.put(b"")
         with pytest.raises(LockLost):  # noqa: PT012
             async with queue.take() as item:

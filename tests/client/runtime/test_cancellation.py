@@ -10,7 +10,6 @@ import pytest
 import trio.testing
 
 from coord_client import LockLost, sync
-from coord_client.recipes import Queue
 from tests.client.backends import block, on_asyncio
 from tests.client.grants import GRANTS, LOST
 from tests.client.inline_server import InlineServer
@@ -48,7 +47,7 @@ async def test_clean_up_of_any_grant_runs_until_the_deadline(caplog: pytest.LogC
     for grant in GRANTS:
         server = InlineServer()
         async with client_of(server) as client:
-            await Queue(client, "/queue").put(b"")
+            await client.queue("/queue").put(b"")
             deadline, cancelled_at = client.session.deadline, []
             with pytest.raises(LOST):  # noqa: PT012
                 async with grant(client):

@@ -15,7 +15,7 @@ from coord.admin import Admin
 from coord_client import Client, ConnectionLost, LocalProtocolError, OperationTimeout, Stream, WaitTimeout
 from coord_client._connecting import open_client
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
-from coord_client.recipes import Barrier, Queue, Replicated, ReplicatedValue
+from coord_client.recipes import Barrier, Replicated, ReplicatedValue
 from coord_protocol.errors import NoAuth
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import OpCode
@@ -47,7 +47,7 @@ class Given(NamedTuple):
 
 CALLS: dict[str, Callable[[Given, float], Awaitable[object]]] = {
     "Barrier.wait": lambda it, timeout: Barrier(it.client, "/open").wait(timeout),
-    "Queue.take": lambda it, timeout: enter(Queue(it.client, "/jobs").take(timeout=timeout), it.server),
+    "Queue.take": lambda it, timeout: enter(it.client.queue("/jobs").take(timeout=timeout), it.server),
     "Replicated.update": lambda it, timeout: it.totals.update(add(1), timeout=timeout),
     "Replicated.set": lambda it, timeout: it.totals.set("new", Total(1), timeout=timeout),
     "Replicated.delete": lambda it, timeout: it.totals.delete("old", timeout=timeout),
@@ -77,7 +77,7 @@ async def given() -> AsyncIterator[Given]:
         client.replicated_value("/total", Total) as total,
     ):
         await totals.set("old", Total())
-        await Queue(client, "/jobs").put(b"item")
+        await client.queue("/jobs").put(b"item")
         await client.create("/old")
         await Admin(client).set_policy("/old", "reads=linearizable")
         yield Given(server, client, totals, total)
@@ -117,7 +117,7 @@ async def test_timeout_of_zero_does_not_wait_for_other_clients() -> None:
             await changes.next(0)
             for call in (
                 Barrier(client, "/closed").wait(0),
-                Queue(client, "/jobs").take(timeout=0).__aenter__(),
+                client.queue("/jobs").take(timeout=0).__aenter__(),
                 (await client.get_and_watch("/closed"))[1].wait(0),
                 events.next(0),
                 held.wait_lost(0),
@@ -162,7 +162,7 @@ async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
             lambda: recipes.Barrier(client, "/closed").wait(SHORT),
         ]
         if world.is_coord:
-            waits.append(lambda: recipes.Queue(client, "/jobs").take(timeout=SHORT).__aenter__())
+            waits.append(lambda: client.queue("/jobs").take(timeout=SHORT).__aenter__())
             totals = await stack.enter_async_context(client.replicated("/totals", Total))
             total = await stack.enter_async_context(client.replicated_value("/total", Total))
             waits.append(lambda: totals.wait(lambda _: False, timeout=SHORT))
@@ -312,18 +312,18 @@ async def test_consumer_gets_an_item_before_its_timeout_although_the_first_consu
         frozen, consumer, producer = [await world.connect(servers=[1]) for _ in range(3)]
 
         async def take_first() -> None:
-            async with Queue(frozen, "/queue").take():
+            async with frozen.queue("/queue").take():
                 pytest.fail("a frozen consumer has got the item")
 
         async def put_later() -> None:
             await trio.sleep(0.1)
-            await Queue(producer, "/queue").put(b"job")
+            await producer.queue("/queue").put(b"job")
 
         tasks.start_soon(take_first)
         await trio.sleep(0.5)
         world.partition({frozen}, world.servers)
 
         tasks.start_soon(put_later)
-        async with Queue(consumer, "/queue").take(timeout=0.9) as item:
+        async with consumer.queue("/queue").take(timeout=0.9) as item:
             assert item.data == b"job"
         tasks.cancel_scope.cancel()

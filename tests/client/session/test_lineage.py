@@ -14,7 +14,7 @@ from coord_client import Client, ClusterReset, SessionExpired
 from coord_client._connecting import open_client
 from coord_client._runtime.retry import retry_forever
 from coord_client._session.dialing import ByteStream, dial_tcp
-from coord_client.recipes import ConfigCache, Counter, TreeCache
+from coord_client.recipes import ConfigCache, TreeCache
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError
 from coord_protocol.requests import OpCode
@@ -129,7 +129,7 @@ async def test_stored_positions_and_tokens_are_refused(change: str, autojump_clo
 @at_coord
 async def test_write_is_not_sent_again_to_another_lineage(change: str, autojump_clock: MockClock) -> None:
     async with scene(change) as (site, client):
-        counter = Counter(client, "/count")
+        counter = client.counter("/count")
         await counter.add(5)
 
         (error,) = await site.interrupt(OpCode.MULTI, partial(counter.add, 1))

@@ -12,7 +12,6 @@ import trio.testing
 from coord.admin import Admin
 from coord_client import Client, Create, Delete, Set
 from coord_client._session import poison_requests
-from coord_client.recipes import Counter
 from coord_protocol.errors import (
     BadVersion,
     ClientClosed,
@@ -71,7 +70,7 @@ WRITES: Final[dict[str, tuple[OpCode, Write]]] = {
         OpCode.MULTI,
         lambda client: client.transaction(*([Create("/a/n-", bytes(2000), sequence=True)] * 20)),
     ),
-    "add": (OpCode.MULTI, lambda client: Counter(client, "/counter").add(5)),
+    "add": (OpCode.MULTI, lambda client: client.counter("/counter").add(5)),
     "grant": (OpCode.LEASE_GRANT, create_with_lease),
     "revoke": (OpCode.LEASE_REVOKE, revoke_twice),
     "end a lease": (OpCode.END_LEASE, end_lease),

@@ -4,8 +4,7 @@ import threading
 import time
 from contextlib import suppress
 
-from coord_client.sync import connect
-from coord_client.sync.recipes import Item, Queue
+from coord_client.sync import Item, connect
 from tests.waiting import wait_until
 
 
@@ -34,9 +33,9 @@ def _queries_everywhere(server: str) -> None:
         _query()
         threads.append(threading.get_native_id())
 
-    with connect(server) as client, Queue(client, "/jobs").running(job):
+    with connect(server) as client, client.queue("/jobs").running(job):
         _query()
-        Queue(client, "/jobs").put(b"")
+        client.queue("/jobs").put(b"")
         assert wait_until(lambda: threads, timeout=10) == [threading.get_native_id()]
     _query()
 
@@ -88,7 +87,7 @@ def exits_during_a_job(server: str) -> None:
         begun.set()
         time.sleep(0.2)
 
-    jobs = Queue(connect(server), "/jobs")
+    jobs = connect(server).queue("/jobs")
     jobs.put(b"")
     jobs.running(job).__enter__()
     begun.wait(10)

@@ -16,8 +16,8 @@ from contextlib import suppress
 from typing import NoReturn
 
 import coord_client
-from coord_client.sync import Client, SessionState, Set, connect
-from coord_client.sync.recipes import ConfigCache, Held
+from coord_client.sync import Client, Held, SessionState, Set, connect
+from coord_client.sync.recipes import ConfigCache
 from coord_protocol.errors import LocalProtocolError, NodeExists
 
 WORKERS = 2
@@ -187,8 +187,7 @@ def forks_while_holding(server: str) -> None:
 
 
 def _holder(client: Client) -> tuple[str, int]:
-    holder = client.lock("/lock").holder()
-    assert holder is not None
+    [holder] = client.lock("/lock").holders()
     return holder.name, holder.token
 
 

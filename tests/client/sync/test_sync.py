@@ -14,10 +14,9 @@ import anyio
 import pytest
 
 from coord_client._session.dialing import ByteStream, dial_tcp
-from coord_client.sync import Client, Set, connect
+from coord_client.sync import Client, Held, Set, connect
 from coord_client.sync._portal import the_portal
 from coord_client.sync._scope import Scope
-from coord_client.sync.recipes import Held, Lock, Semaphore
 from coord_protocol.address import Address
 from coord_protocol.errors import (
     AuthFailed,
@@ -228,9 +227,9 @@ def test_closed_generator_releases_its_lock(client: Client) -> None:
 
 
 def test_lock_is_not_reentrant_in_threads(client: Client) -> None:
-    lock = Lock(client, "/lock", timeout=WAIT_TIMEOUT)
+    lock = client.lock("/lock", timeout=WAIT_TIMEOUT)
     with lock:
-        for take in (lock.__enter__, lock.acquire, Lock(client, "/lock", timeout=WAIT_TIMEOUT).__enter__):
+        for take in (lock.__enter__, lock.acquire, client.lock("/lock", timeout=WAIT_TIMEOUT).__enter__):
             with pytest.raises(LocalProtocolError, match="not re-entrant"):
                 take()
         with ThreadPoolExecutor(1) as threads, pytest.raises(LockTimeout, match="held by 'one'"):
@@ -240,7 +239,7 @@ def test_lock_is_not_reentrant_in_threads(client: Client) -> None:
 
 
 def test_threads_that_share_a_semaphore_release_their_own_permits(client: Client) -> None:
-    semaphore, both_hold = Semaphore(client, "/permits", 2, timeout=WAIT_TIMEOUT), threading.Barrier(2)
+    semaphore, both_hold = client.lock("/permits", permits=2, timeout=WAIT_TIMEOUT), threading.Barrier(2)
 
     def hold() -> None:
         with semaphore as held:
@@ -261,7 +260,7 @@ def test_another_thread_can_release_an_acquired_lock(client: Client) -> None:
 
     lock.release()
 
-    assert lock.holder() is None
+    assert lock.holders() == []
 
 
 def test_block_of_a_lost_lock_can_release_another_lock(client: Client) -> None:
@@ -275,7 +274,7 @@ def test_block_of_a_lost_lock_can_release_another_lock(client: Client) -> None:
         finally:
             inner.release()
 
-    assert inner.holder() is None
+    assert inner.holders() == []
 
 
 # Calls from event loops and callbacks.

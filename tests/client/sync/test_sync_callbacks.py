@@ -11,7 +11,7 @@ import pytest
 
 from coord_client.recipes.codec import Codec
 from coord_client.sync import Client, connect
-from coord_client.sync.recipes import ConfigCache, Queue, TreeCache
+from coord_client.sync.recipes import ConfigCache, TreeCache
 from tests.client.opening import open_sync_client
 from tests.client.records import Total, add
 from tests.waiting import wait_until
@@ -54,7 +54,7 @@ def in_condition_of_a_value(client: Client, fail: Fail) -> None:
 
 
 def in_job_encoder(client: Client, fail: Fail) -> None:
-    jobs = Queue(client, "/jobs", codec=Codec(fail, fail))
+    jobs = client.queue("/jobs", codec=Codec(fail, fail))
     with client.replicated("/totals", Total) as totals:
         totals.update(lambda draft: draft.put(jobs, 1))
 

@@ -7,7 +7,6 @@ import pytest
 
 from coord import EmbeddedServer
 from coord_client.sync import connect
-from coord_client.sync.recipes import Queue
 from tests.client.sync import green_programs
 
 pytestmark = [pytest.mark.e2e, pytest.mark.needs("ci group")]
@@ -34,7 +33,7 @@ def test_exit_under_gevent_finishes_the_job_and_closes_the_session(coord_server:
 
     assert (ended.returncode, ended.stderr) == (0, "")
     with connect(coord_server.address) as client:
-        assert Queue(client, "/jobs").size() == 0
+        assert client.queue("/jobs").size() == 0
         assert len(client.leases.list()) == 1
 
 

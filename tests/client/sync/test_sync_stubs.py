@@ -6,8 +6,7 @@ from typing import assert_type
 import pytest
 
 import coord_client.sync
-from coord_client.sync import Client, Set, Stat, Stream, Watch, WatchStream, Znode
-from coord_client.sync.recipes import Contender, Held, Lock
+from coord_client.sync import Client, Contender, Held, Lock, Set, Stat, Stream, Watch, WatchStream, Znode
 from tests.client.sync.sync_stubs import Stubs
 
 
@@ -38,7 +37,7 @@ def what_a_type_checker_knows(client: Client, lock: Lock) -> None:
     assert_type(client.watch("/a"), AbstractContextManager[WatchStream])
     assert_type(client.transaction(Set("/a", b"")), list[str | Stat | None])
     assert_type(client.election("/a").watch_leader(), AbstractContextManager[Stream[Contender | None]])
-    assert_type(lock.holder(), Contender | None)
+    assert_type(lock.holders(), list[Contender])
     assert_type(lock.name, str)
     with lock as held:
         assert_type(held, Held)

@@ -19,7 +19,6 @@ import pytest
 from coord import EmbeddedServer
 from coord_client import sync
 from coord_client.sync._portal import the_portal
-from coord_client.sync.recipes import Queue, Semaphore
 from tests.waiting import wait_until
 
 pytestmark = [pytest.mark.ci, pytest.mark.e2e]
@@ -79,7 +78,7 @@ def try_each_point(action: Callable[[], object], is_free: Callable[[], bool], *,
 
 LOCKABLES: dict[str, Callable[[sync.Client], Any]] = {
     "lock": lambda client: client.lock("/grant"),
-    "permit": lambda client: Semaphore(client, "/grant", 1),
+    "permit": lambda client: client.lock("/grant", layout="kazoo-semaphore"),
 }
 
 
@@ -134,7 +133,7 @@ def test_interrupted_with_keeps_no_lease(client: sync.Client) -> None:
 
 @pytest.mark.filterwarnings("ignore:.*never entered")
 def test_interrupted_take_returns_its_item_unless_the_body_has_run(client: sync.Client) -> None:
-    queue = Queue(client, "/jobs", max_attempts=None, retry_delay=0)
+    queue = client.queue("/jobs", max_attempts=None, retry_delay=0)
     takes: list[AbstractContextManager[object]] = []
     finished: list[bool] = []
 

@@ -8,8 +8,7 @@ from contextvars import Context
 
 import pytest
 
-from coord_client.sync import Create, LockLost, WaitTimeout, connect
-from coord_client.sync.recipes import Held, Item, Leadership, Partition, Partitioner, Queue
+from coord_client.sync import Create, Held, Item, Leadership, LockLost, Partition, WaitTimeout, connect
 from tests.waiting import WAIT_TIMEOUT, wait_until
 
 pytestmark = pytest.mark.e2e
@@ -45,7 +44,7 @@ def test_end_of_the_scope_waits_for_the_thread_before_the_release(coord_address:
             work(held)
         finally:
             time.sleep(0.2)
-            asking = threading.Thread(target=lambda: holders.append(other.lock("/lock").holder()))
+            asking = threading.Thread(target=lambda: holders.extend(other.lock("/lock").holders()))
             asking.start()
             asking.join()
 
@@ -53,9 +52,8 @@ def test_end_of_the_scope_waits_for_the_thread_before_the_release(coord_address:
         with client.lock("/lock").running(slow_to_stop):
             assert started.wait(10)
 
-        assert holders != [None]
         assert len(holders) == 1
-        wait_until(lambda: other.lock("/lock").holder() is None)
+        wait_until(lambda: other.lock("/lock").holders() == [])
 
 
 def test_errors_reach_the_caller_and_leave_the_client_usable(coord_address: str) -> None:
@@ -69,7 +67,7 @@ def test_errors_reach_the_caller_and_leave_the_client_usable(coord_address: str)
         with pytest.raises(TypeError, match="a plain function"):
             client.lock("/lock").running(asynchronous)
 
-        assert client.lock("/lock").holder() is None
+        assert client.lock("/lock").holders() == []
 
 
 def test_threads_of_moved_partitions_end(coord_address: str) -> None:
@@ -83,9 +81,9 @@ def test_threads_of_moved_partitions_end(coord_address: str) -> None:
             owned.remove(key)
 
     with connect(coord_address, name="a") as a, connect(coord_address, name="b") as b:
-        with Partitioner(a, "/group", range(4)).running(work):
+        with a.partitions("/group", range(4)).running(work):
             wait_until(lambda: len(owned) == 4)
-            with Partitioner(b, "/group", range(4)).running(work):
+            with b.partitions("/group", range(4)).running(work):
                 wait_until(lambda: owned == {("a", 0), ("a", 1), ("b", 2), ("b", 3)})
 
         assert owned == set()
@@ -95,7 +93,7 @@ def test_threads_of_moved_partitions_end(coord_address: str) -> None:
 def test_consumer_keeps_one_thread_until_it_stops(coord_address: str) -> None:
     threads = list[threading.Thread]()
     with connect(coord_address) as client:
-        jobs = Queue(client, "/jobs")
+        jobs = client.queue("/jobs")
         jobs.put_all([b""] * 20)
 
         with jobs.running(lambda _: threads.append(threading.current_thread())):
@@ -139,7 +137,7 @@ def test_thread_that_outlasts_the_grace_period_is_abandoned(
 
     began, may_end = threading.Event(), threading.Event()
     with connect(coord_address, grace_period=0.1) as client:
-        jobs = Queue(client, "/jobs")
+        jobs = client.queue("/jobs")
         jobs.put(b"")
         with jobs.running(hang):
             began.wait()
@@ -162,13 +160,13 @@ def test_job_that_closes_its_client_waits_for_the_other_jobs(coord_address: str)
             item.wait_for_stop()
 
     client = connect(coord_address, grace_period=600)
-    jobs = Queue(client, "/jobs")
+    jobs = client.queue("/jobs")
     jobs.put_all([b"close", b"other"])
     with jobs.running(work), jobs.running(work):
         assert closed.wait(WAIT_TIMEOUT)
 
     with connect(coord_address) as other:
-        assert Queue(other, "/jobs").size() == 1
+        assert other.queue("/jobs").size() == 1
 
 
 def test_job_cannot_write_after_the_loss_of_a_lock_around_its_consumer(coord_address: str) -> None:
@@ -183,21 +181,21 @@ def test_job_cannot_write_after_the_loss_of_a_lock_around_its_consumer(coord_add
             ended.set()
 
     with connect(coord_address) as client:
-        Queue(client, "/jobs").put(b"")
-        with suppress(LockLost), client.lock("/lock") as held, Queue(client, "/jobs").running(work):
+        client.queue("/jobs").put(b"")
+        with suppress(LockLost), client.lock("/lock") as held, client.queue("/jobs").running(work):
             began.wait(WAIT_TIMEOUT)
             Context().run(client.delete, held.znode)
             ended.wait(WAIT_TIMEOUT)
 
         assert not client.exists("/late")
-        assert Queue(client, "/jobs").size() == 1
+        assert client.queue("/jobs").size() == 1
 
 
 def test_job_that_only_returns_a_coroutine_is_not_consumed(coord_address: str) -> None:
     async def send(item: Item[bytes]) -> None: ...
 
     with connect(coord_address) as client:
-        jobs = Queue(client, "/jobs", max_attempts=1)
+        jobs = client.queue("/jobs", max_attempts=1)
         jobs.put(b"")
         with jobs.running(lambda item: send(item)), jobs.dead_letters.take(timeout=10) as dead:  # noqa: PLW0108
             assert "has returned a coroutine" in str(dead.last_error)

@@ -13,7 +13,7 @@ from select import select
 from uuid import uuid4
 
 from coord_client.sync import connect
-from coord_client.sync.recipes import Queue, Replicated
+from coord_client.sync.recipes import Replicated
 from coord_protocol.errors import ClusterReset, ConnectionLost, SessionExpired
 from tests.e2e.bank.payments import BANK, RECEIPTS, Declined, Payment
 from tests.e2e.bank.releases import RELEASES, AnyAccount
@@ -63,7 +63,7 @@ def main(servers: str, release: str, role: str) -> None:
         if role == "auditor":
             audit(accounts)
             return
-        receipts = Queue(client, RECEIPTS)
+        receipts = client.queue(RECEIPTS)
         while not is_stopped_within(TELLER_PAUSE):
             pay(accounts, Payment(uuid4().hex, release, receipts))
 

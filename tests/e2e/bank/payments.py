@@ -5,7 +5,8 @@ import random
 from dataclasses import asdict, dataclass
 from typing import Final
 
-from coord_client.sync.recipes import Draft, Queue
+from coord_client.sync import Queue
+from coord_client.sync.recipes import Draft
 from tests.e2e.bank.releases import RELEASES, AnyAccount
 
 BANK: Final = "/bank"

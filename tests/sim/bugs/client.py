@@ -19,7 +19,7 @@ from coord_client._session.watches import Watches
 from coord_client.recipes import counter, party
 from coord_client.recipes._common import own_znode, queueing
 from coord_client.recipes._common.own_znode import OwnZnode
-from coord_client.recipes.semaphore import _Permits
+from coord_client.recipes._permits import Permits
 from coord_client.sync._portal import Call
 from coord_protocol.errors import CoordError
 from coord_protocol.requests import CreateMode
@@ -104,13 +104,13 @@ def writer_ignores_readers(patch: pytest.MonkeyPatch) -> None:
 @bug(scenarios.SEMAPHORE, "never too many believers of one lock")
 def first_in_the_queue_always_gets_a_permit(patch: pytest.MonkeyPatch) -> None:
     """The permits in use are not counted."""
-    count_children = _Permits._count_children
+    count_children = Permits._count_children
 
-    async def count_none(self: _Permits, read: Request) -> int:
+    async def count_none(self: Permits, read: Request) -> int:
         await count_children(self, read)
         return 0
 
-    patch.setattr(_Permits, "_count_children", count_none)
+    patch.setattr(Permits, "_count_children", count_none)
 
 
 @bug(scenarios.LEASE_EXPIRES, "no lease ends while its holder believes in it", is_slow=True)

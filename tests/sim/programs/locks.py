@@ -10,7 +10,7 @@ from math import inf
 import trio
 
 from coord.testing.sim.violation import Violation
-from coord_client.recipes import Partition, Partitioner, ReadWriteLock, Semaphore
+from coord_client import Partition
 from coord_client.recipes.holding import Held
 from coord_client.sync._facade import to_facade
 from coord_client.sync._portal import Portal
@@ -65,9 +65,8 @@ async def lock(program: Program) -> None:
 
 async def read_write_lock(program: Program) -> None:
     async def step() -> None:
-        shared = ReadWriteLock(program.client, "/grants/shared", timeout=_timeout(program))
-        reads = program.world.rng.random() < 0.6
-        async with shared.read() if reads else shared.write() as held:
+        timeout, reads = _timeout(program), program.world.rng.random() < 0.6
+        async with program.client.lock("/grants/shared", shared=reads, timeout=timeout) as held:
             await _hold(program, held, inf if reads else 1)
 
     await program.repeat(step)
@@ -75,7 +74,7 @@ async def read_write_lock(program: Program) -> None:
 
 async def semaphore(program: Program) -> None:
     async def step() -> None:
-        async with Semaphore(program.client, "/grants/permits", PERMITS, timeout=_timeout(program)) as permit:
+        async with program.client.lock("/grants/permits", permits=PERMITS, timeout=_timeout(program)) as permit:
             await _hold(program, permit, PERMITS)
 
     await program.repeat(step)
@@ -119,7 +118,7 @@ async def partitioner(program: Program) -> None:
         is_settled = least <= len(owned) <= least + bool(larger) and all(len(owners) == 1 for owners in held)
         return not is_settled and f"{program.name} owns {sorted(each.id for each in owned)}; the locks have {held}"
 
-    worker = Partitioner(program.client, "/data/group", range(PARTITIONS))
+    worker = program.client.partitions("/data/group", range(PARTITIONS))
     await program.repeat(step)
     async with worker.running(own):
         await program.expect("each worker gets its share of the partitions", difference)

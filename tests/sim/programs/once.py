@@ -18,8 +18,7 @@ from math import inf
 import trio
 
 from coord.testing.sim.violation import Violation
-from coord_client import Create
-from coord_client.recipes import Counter, Item, Queue
+from coord_client import Create, Item, Queue
 from coord_protocol.errors import CoordError, LockLost, LockTimeout
 from coord_protocol.paths import parent_of
 from coord_protocol.queues import CLAIM_PREFIX
@@ -73,7 +72,7 @@ async def counter(program: Program) -> None:
     async def step() -> None:
         number, digit = divmod(effects.attempts, DIGITS)
         with effects.attempt(str(effects.attempts)):
-            await Counter(program.client, f"/data/counters/{number}").add(10**digit)
+            await program.client.counter(f"/data/counters/{number}").add(10**digit)
 
     def difference(znodes: Znodes) -> str:
         added = [
@@ -90,7 +89,7 @@ async def counter(program: Program) -> None:
 
 async def mail(program: Program) -> None:
     effects, rng = program.world.effects["mail"], program.world.rng
-    queue = Queue(program.client, "/queues/mail", max_attempts=None, retry_delay=RETRY_DELAY)
+    queue = program.client.queue("/queues/mail", max_attempts=None, retry_delay=RETRY_DELAY)
     await program.retry(lambda: program.client.ensure_path("/data/mail"))
 
     async def put() -> None:
@@ -116,7 +115,7 @@ async def mail(program: Program) -> None:
 
 async def jobs(program: Program) -> None:
     effects, rng = program.world.effects["jobs"], program.world.rng
-    queue = Queue(program.client, "/queues/jobs", max_attempts=2, retry_delay=RETRY_DELAY)
+    queue = program.client.queue("/queues/jobs", max_attempts=2, retry_delay=RETRY_DELAY)
     await program.retry(lambda: program.client.ensure_path("/data/jobs"))
 
     async def put() -> None:

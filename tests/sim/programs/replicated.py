@@ -20,7 +20,7 @@ from coord.testing.sim.hosts import Host
 from coord.testing.sim.violation import Violation
 from coord_client import Client
 from coord_client._operations.transaction import Check, Create, Delete
-from coord_client.recipes import Draft, Queue, Replicated, Snapshot
+from coord_client.recipes import Draft, Replicated, Snapshot
 from coord_protocol.errors import CoordError, InvalidRecord, LockLost, NodeExists, NoNode, NotEmpty
 from tests.sim.checks.serializability import (
     FORWARD,
@@ -107,7 +107,7 @@ class _User:
         self._order = program.world.serial_order
         self._client = client
         self._replica = replica
-        self._receipts = Queue(client, RECEIPTS)
+        self._receipts = client.queue(RECEIPTS)
         self._shown = 0
         """Zxid of the newest state that the replica has certainly shown."""
         self._own_keys: list[str] = []

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from functools import cached_property, partial
 from traceback import format_exception_only
-from typing import Any, Final, Generic, NoReturn, TypeVar, overload
+from typing import Final, Generic, NoReturn, TypeVar
 
 import anyio
 import anyio.lowlevel
@@ -16,13 +16,13 @@ from coord_client._operations.transaction import Check, commit, fencing
 from coord_client._runtime.blocks import SHORTEST_CLEAN_UP, current_blocks, ended_block, guarded
 from coord_client._runtime.event_loop import is_cancelled_by_asyncio
 from coord_client._runtime.logs import log
-from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.misuse import made_by, scope_function
 from coord_client._runtime.retry import RETRY_PAUSE, TEMPORARY, retry_forever
 from coord_client._runtime.supervision import Runner, is_own_cancellation, require_async, takes_work
 from coord_client._runtime.timeouts import REPLY_TIMEOUT, seconds_of
 from coord_client.recipes._common.background import in_background, in_foreground
 from coord_client.recipes._common.recovery import clean_up
-from coord_client.recipes.codec import BYTES, Codec
+from coord_client.recipes.codec import Codec
 from coord_client.recipes.queue._claims import Claims, ItemClaim
 from coord_client.recipes.queue._grant import ItemGrant, ItemState
 from coord_client.recipes.queue._item import Item
@@ -41,39 +41,12 @@ DEFAULT_MAX_ATTEMPTS: Final = 10
 _UNFINISHED: Final = "no consumer has finished it: each consumer has died, was stopped, or has given it back"
 
 
+@made_by("client.queue(path)")
 class Queue(Generic[V]):
-    """A queue with at-least-once delivery; see `coord_client.recipes.queue`. Several tasks may share the object.
+    """A queue with at-least-once delivery, which `Client.queue` returns. Several tasks may share the object."""
 
-    `client` is an open client, and `path` is the queue's znode. `codec` converts the values of the items to bytes. Two
-    arguments apply to this object's takes:
-
-    - `max_attempts`: number of attempts after which an item moves to `dead_letters`; None: no limit.
-    - `retry_delay`: seconds between the second and the third attempt. The second attempt has no delay. Later delays
-      are 3, 7, 15, … times as long, up to a minute. The pauses of a failing consumer grow alike, up to 30 times.
-    """
-
-    @overload
     def __init__(
-        self: Queue[bytes], client: BaseClient, path: str, *, max_attempts: int | None = ..., retry_delay: float = ...
-    ) -> None: ...
-    @overload
-    def __init__(
-        self,
-        client: BaseClient,
-        path: str,
-        *,
-        codec: Codec[V],
-        max_attempts: int | None = ...,
-        retry_delay: float = ...,
-    ) -> None: ...
-    def __init__(
-        self,
-        client: BaseClient,
-        path: str,
-        *,
-        codec: Codec[Any] = BYTES,
-        max_attempts: int | None = DEFAULT_MAX_ATTEMPTS,
-        retry_delay: float = 1.0,
+        self, *, client: BaseClient, path: str, codec: Codec[V], max_attempts: int | None, retry_delay: float
     ) -> None:
         validate_path(path)
         require_type("codec", codec, Codec)
@@ -81,8 +54,11 @@ class Queue(Generic[V]):
         if max_attempts is not None and max_attempts < 1:
             raise LocalProtocolError(f"{path}: max_attempts must be at least 1, or None, not {max_attempts}")
         self.path = path
+        """Path of the queue's znode."""
         self.max_attempts = max_attempts
+        """Number of attempts after which an item moves to `dead_letters`; None: no limit."""
         self.retry_delay = retry_delay
+        """Seconds between the second and the third attempt of an item."""
         self._client = client
         self._codec: Codec[V] = codec
         self.producer: Producer[V] = Producer(client, join(path, ITEMS), codec)
@@ -94,7 +70,9 @@ class Queue(Generic[V]):
     @cached_property
     def dead_letters(self) -> Queue[V]:
         """The items that had their last attempt, as a queue without a limit of attempts. See `Item.requeue`."""
-        dead = Queue(self._client, self.path, codec=self._codec, max_attempts=None, retry_delay=self.retry_delay)
+        dead = Queue(
+            client=self._client, path=self.path, codec=self._codec, max_attempts=None, retry_delay=self.retry_delay
+        )
         dead._claims = Claims(self._client, join(self.path, DEAD), self._policy.first_delay_ms)
         dead.producer = Producer(self._client, dead._claims.directory, self._codec)
         return dead

@@ -1,7 +1,4 @@
-"""A semaphore: a limited number of clients can hold a permit at the same time.
-
-    async with Semaphore(client, "/downloads", 4, name="worker 7", timeout=30) as permit:
-        ...                                    # cancelled before another client can get our permit
+"""The znodes of a semaphore, which is a lock with permits.
 
 The layout is the same as in kazoo's `Semaphore`, so kazoo's clients can use the same semaphore. Each permit in use is
 an ephemeral child of the path, whose name has 32 hex digits. Other children are not counted, so semaphores can be
@@ -10,13 +7,12 @@ Fairness: clients that want a permit wait in a queue at `<path>-__lock__`, and o
 take a permit. Our client takes the permit and leaves the queue in one transaction. So a client that was delayed and has
 lost its place in the meantime cannot take a permit.
 
-If the session is lost, the body is cancelled before another client can get the permit, and `LockLost` is raised after
-it (`coord_client.recipes.holding`). A client that stops waiting leaves neither a permit nor a place in the queue behind
+A client that stops waiting leaves neither a permit nor a place in the queue behind
 (`coord_client.recipes._common.own_znode`).
 
 The data of the znode at the path is the number of permits, as text. A client with another number gets `PermitsDiffer`.
-Text that is not a number is ignored, as in kazoo. To change the number, delete the znode while no permit is in use.
-If this recipe has created the znode, the servers delete it some time after the last permit.
+Text that is not a number is ignored, as in kazoo. If this recipe has created the znode, the servers delete it some time
+after the last permit.
 """
 
 from contextlib import suppress
@@ -29,54 +25,12 @@ from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client.recipes._common.marks import PERMIT_NAME
 from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes._common.queueing import LOCK_RULES, QUEUE_SUFFIX, Contender, ContenderQueue, read_contenders
-from coord_client.recipes.holding import Held, Lockable
-from coord_protocol.arguments import require_optional_seconds, require_type
-from coord_protocol.errors import BadVersion, LocalProtocolError, NoAuth, NoNode, PermitsDiffer
+from coord_protocol.errors import BadVersion, NoAuth, NoNode, PermitsDiffer
 from coord_protocol.paths import join
 from coord_protocol.requests import GetDataRequest, GetDataResponse, OpCode
 
-__all__ = ["Semaphore"]
 
-
-class Semaphore(Lockable[Held]):
-    """A limited number of permits; see the module docstring.
-
-    Tasks and threads may share the object, and each gets its own permit. A task or thread that holds all permits and
-    asks for another gets `LocalProtocolError`. Acquiring also raises `PermitsDiffer`.
-
-    `client` is an open client, and `path` is the semaphore's znode. `permits` is the number of holders at a time, and
-    must be the same for all clients. `name`, `timeout` and `margin` are the same as for `Lock`.
-    """
-
-    def __init__(
-        self,
-        client: BaseClient,
-        path: str,
-        permits: int,
-        *,
-        name: str | None = None,
-        timeout: float | None = None,
-        margin: float = 0.0,
-    ) -> None:
-        require_type("permits", permits, int)
-        require_optional_seconds(timeout=timeout)
-        if permits < 1:
-            raise LocalProtocolError(f"{path}: a semaphore needs at least 1 permit, not {permits}")
-        self.permits = permits
-        self._znodes = _Permits(client, path, permits)
-        super().__init__(client, path, self._znodes, Held, name=name, timeout=timeout, margin=margin, permits=permits)
-
-    async def holders(self) -> list[Contender]:
-        """Clients that hold a permit, in the order in which they got it."""
-        holders = await read_contenders(self._client, self.path, await self._znodes.taken())
-        return sorted(holders, key=lambda holder: holder.token)
-
-    async def waiting(self) -> list[Contender]:
-        """Clients that wait for a permit, in queue order."""
-        return await self._znodes.queue.contenders()
-
-
-class _Permits:
+class Permits:
     """The znodes of a semaphore: its permits, and the queue of the clients that wait for a permit."""
 
     def __init__(self, client: BaseClient, path: str, permits: int) -> None:
@@ -99,6 +53,15 @@ class _Permits:
             return await self._permits_among(await self._client.get_children(self.path))
         except NoNode:
             return []
+
+    async def holders(self) -> list[Contender]:
+        """Return the clients that hold a permit, in the order in which they got it."""
+        holders = await read_contenders(self._client, self.path, await self.taken())
+        return sorted(holders, key=lambda holder: holder.token)
+
+    async def contenders(self) -> list[Contender]:
+        """Return the holders, and then the clients that wait for a permit."""
+        return [*await self.holders(), *await self.queue.contenders()]
 
     async def first(self) -> Contender | None:
         """Return one of the holders, or None if no permit is in use."""
