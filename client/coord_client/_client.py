@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from cattrs import Converter
 
     from coord_client.recipes.replicated._mapping import Replicated
-    from coord_client.recipes.replicated._value import ReplicatedValue
 
 V = TypeVar("V")
 
@@ -194,45 +193,27 @@ class Client(BaseClient):
         return Counter(client=self, path=path, default=default, ttl=ttl)
 
     @overload
+    def replicated(self, path: str) -> AbstractAsyncContextManager[Replicated[bytes]]: ...
+    @overload
     def replicated(
         self, path: str, kind: type[V], *, converter: Converter | None = ...
     ) -> AbstractAsyncContextManager[Replicated[V]]: ...
     @overload
     def replicated(
-        self, path: str, kind: object = ..., *, converter: Converter | None = ...
+        self, path: str, kind: object, *, converter: Converter | None = ...
     ) -> AbstractAsyncContextManager[Replicated[Any]]: ...
     def replicated(
-        self, path: str, kind: object = Any, *, converter: Converter | None = None
+        self, path: str, kind: object = bytes, *, converter: Converter | None = None
     ) -> AbstractAsyncContextManager[Replicated[Any]]:
         """Open a replicated mapping: `async with client.replicated("/bank", Account) as accounts: …`; see
         `coord_client.recipes.replicated`.
 
         The records are the children of `path`. The scope begins when the replica has all earlier writes.
 
-        `kind` is the type of the records: a dataclass, an attrs class, a pydantic model, or a type such as `int` or
-        `list[str]`. By default, a record is any JSON value. `converter` replaces coord's own converter of cattrs, for
-        classes that need hooks. Raises `TypeError` for an unsupported type.
+        `kind` is the type of the records: `bytes`, a dataclass, an attrs class, a pydantic model, or a type such as
+        `int` or `list[str]`. `bytes` are stored unchanged, and other types as JSON. `converter` replaces coord's own
+        converter of cattrs, for classes that need hooks. Raises `TypeError` for an unsupported type.
         """
-        from coord_client.recipes.replicated._mapping import replicated  # noqa: PLC0415  (cattrs loads slowly)
+        from coord_client.recipes.replicated._mapping import replicated  # noqa: PLC0415  (it loads slowly)
 
         return replicated(self, path, kind, converter)
-
-    @overload
-    def replicated_value(
-        self, path: str, kind: type[V], *, default: V = ..., converter: Converter | None = ...
-    ) -> AbstractAsyncContextManager[ReplicatedValue[V]]: ...
-    @overload
-    def replicated_value(
-        self, path: str, kind: object, *, default: object = ..., converter: Converter | None = ...
-    ) -> AbstractAsyncContextManager[ReplicatedValue[Any]]: ...
-    def replicated_value(
-        self, path: str, kind: object, *, default: object = ..., converter: Converter | None = None
-    ) -> AbstractAsyncContextManager[ReplicatedValue[Any]]:
-        """Open one replicated object: `async with client.replicated_value("/visits", Visits) as visits: …`.
-
-        The object is stored in the child `value` of `path`. `default` is the value before the first update; without
-        that argument, it is `kind()`. `replicated` explains `kind` and `converter`.
-        """
-        from coord_client.recipes.replicated._value import replicated_value  # noqa: PLC0415  (as above)
-
-        return replicated_value(self, path, kind, default, converter)

@@ -32,7 +32,7 @@
     │   └── LockLost                    the lock was lost, and the body was cancelled
     ├── LeaseLost                       the lease ended, and the body was cancelled
     ├── StaleToken                      a resource has seen the token of a newer holder
-    ├── InvalidRecord                   a ValueError: a replicated record cannot be converted from or to JSON
+    ├── InvalidRecord                   a ValueError: a record, configuration or item cannot be converted
     └── ProtocolError                   a bug on one side
         ├── LocalProtocolError          on this side: the call was invalid
         └── RemoteProtocolError         on the other side: invalid bytes
@@ -547,14 +547,14 @@ class LeaseLost(CoordError):
 
 
 class InvalidRecord(CoordError, ValueError):
-    """A replicated record cannot be decoded, or a value would not be read again as an equal value."""
+    """A record, a configuration or an item cannot be decoded, or a value cannot be stored without a loss."""
 
     definite = True
 
-    def __init__(self, path: str, key: str, reason: str) -> None:
+    def __init__(self, path: str, reason: str) -> None:
         super().__init__(f"{path}: invalid record: {reason}")
-        self.key = key
-        """Key of the record."""
+        self.path = path
+        """Path of the znode."""
 
 
 class ProtocolError(CoordError):

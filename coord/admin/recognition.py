@@ -7,8 +7,8 @@ the clients. In this table, N is a sequence number, and HEX stands for 32 hexade
     lock        HEX__lock__N, HEX__rlock__N         …-lock-N, …__WRIT__N, …__READ__N     write-N, read-N, x-<session>-N
     election    coord: as lock, `ELECTION_MARK`     …-latch-N                            n_N, election-N, candidate-N
     semaphore   HEX; queue in <path>-__lock__       leases/…-lease-N; queue in locks/
-    group       HEX__party__, HEX-<name>
-    service     a UUID, with JSON that repeats it   the same
+    group       kazoo: HEX__party__, HEX-<name>
+    service                                         a UUID, with JSON that repeats it
     queue       items/item-<priority>-N, dead/…; kazoo: entry-<priority>-N
     partitions  workers/, lists/ and owners/<partition>/ with `PARTITION_MARK`; assignment
     job         lock/ with `JOB_MARK`; clock
@@ -26,7 +26,6 @@ from typing import Final, NamedTuple
 
 from coord_client.recipes._common.marks import CLOCK_DATA, ELECTION_MARK, JOB_MARK, PARTITION_MARK, PERMIT_NAME
 from coord_client.recipes._common.queueing import QUEUE_SUFFIX
-from coord_client.recipes.party import PARTY_PATTERN
 from coord_protocol.paths import SEQUENCE_DIGITS, sequence_of
 from coord_protocol.queues import CLAIM_PREFIX, DEAD, DELAY, ERROR, ITEMS
 from coord_protocol.records import EventType
@@ -49,10 +48,9 @@ _is_exclusive = re.compile(rf"(?:__lock__|__WRIT__|{_WORD}(?:lock[-_]?|write-|x-
 _is_candidate = re.compile(rf"{_WORD}(?:n_|(?:latch|election|candidate|leader)[-_]?){_NUMBER}").search
 _has_election_mark = re.compile(rf"(?:_c_)?{ELECTION_MARK}").match
 _is_negative = re.compile(r"(?:-|__)-[0-9]+$").search
-_is_party_member = re.compile(rf"[0-9a-f]{{32}}(?:{PARTY_PATTERN}|-)").match
+_is_party_member = re.compile(r"[0-9a-f]{32}(?:__party__|-)").match
 is_uuid = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}").fullmatch
 _is_job_record = re.compile(rb'\{"last_run": ".*"period_start_ms": [0-9]+\}').fullmatch
-_is_notice = re.compile(rb'\{"waiter":".*","keys":.*,"seconds":[0-9.]+\}').fullmatch
 
 # These patterns take whole paths. Their first group is the path of the recipe, which is empty for the root.
 _partition_owner = re.compile(rf"(.*)/owners/([^/]+)/{PARTITION_MARK}[^/]+").fullmatch
@@ -76,10 +74,10 @@ class HoldingKind(StrEnum):
     """Semaphore, whose permits can have several holders."""
 
     GROUP = "group"
-    """Membership in a party."""
+    """Membership in kazoo's `Party`."""
 
     SERVICE = "service"
-    """Registration of a service's instance that has a generated id."""
+    """Instance of a service in Curator's discovery, with a generated id."""
 
     ITEM = "item"
     """Item of a queue, which a consumer has taken."""
@@ -105,7 +103,6 @@ class Container(StrEnum):
 
     QUEUE = "queue"
     PARTITIONS = "partitions"
-    REPLICATED = "replicated"
 
 
 class Recipe(NamedTuple):
@@ -206,9 +203,7 @@ def step_of(znode: str, type_: EventType, data: bytes) -> Step | None:
         return Step(_recipe(parent, Container.PARTITIONS))
     if name == "clock" and data == CLOCK_DATA:
         return Step(_recipe(parent, HoldingKind.JOB))
-    if _is_job_record(data):
-        return Step(Recipe(znode, HoldingKind.JOB))
-    return Step(Recipe(znode, Container.REPLICATED)) if _is_notice(data) else None
+    return Step(Recipe(znode, HoldingKind.JOB)) if _is_job_record(data) else None
 
 
 def _recipe(path: str, kind: HoldingKind | Container) -> Recipe:

@@ -12,7 +12,7 @@ from itertools import count
 import trio
 
 from coord_client import Client, Held, Item, connect
-from coord_client.recipes import Draft, Service, ServiceRegistry
+from coord_client.recipes import Draft
 from coord_protocol.errors import CoordError
 
 PARTITIONS = 6
@@ -51,7 +51,8 @@ class Worker:
 
         async with (
             client.replicated("/shop/accounts", int) as accounts,
-            ServiceRegistry(client, "/shop/services").register(Service("api", f"{client.name}.shop", 8080)),
+            client.replicated("/shop/services/api", str) as servers,
+            servers.register(client.name, f"{client.name}.shop:8080"),
             client.election("/shop/leader").running(self._hold),
             client.partitions("/shop/orders", range(PARTITIONS)).running(self._hold),
             queue.running(self._send),

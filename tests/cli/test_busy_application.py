@@ -59,7 +59,7 @@ async def test_tools_show_each_recipe_as_one_object(coord_address: str) -> None:
 
     kinds = {each["path"].removeprefix("/shop/"): each["kind"] for each in top.document["holdings"]}
     lasting = {"mails": "queue", "orders": "partitions", "report": "job", "leader": "election"}
-    assert kinds.items() >= (lasting | {"services/api": "service"}).items()
+    assert kinds.items() >= (lasting | {"services/api": "group"}).items()
     assert kinds.keys() <= {*lasting, "services/api", "locks/stock", "uploads"}
     assert [each["text"] for each in top.document["losses"]] == [f"{leader.name} lost /shop/leader"]
     assert "  -30\n  +3\n" in history.text

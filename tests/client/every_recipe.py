@@ -8,7 +8,7 @@ import anyio
 
 import coord_client.recipes
 from coord_client import Client
-from tests.client.records import Total, add
+from tests.client.records import Total, add, registered
 
 Use = Callable[[Any, Client, str], AbstractAsyncContextManager[object]]
 
@@ -16,12 +16,6 @@ Use = Callable[[Any, Client, str], AbstractAsyncContextManager[object]]
 @asynccontextmanager
 async def counted(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
     await client.counter(path).add(1)
-    yield
-
-
-@asynccontextmanager
-async def barred(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
-    await recipes.Barrier(client, path).create()
     yield
 
 
@@ -55,32 +49,20 @@ async def mapped(recipes: Any, client: Client, path: str) -> AsyncIterator[None]
         yield
 
 
-@asynccontextmanager
-async def updated(recipes: Any, client: Client, path: str) -> AsyncIterator[None]:
-    async with client.replicated_value(path, Total) as total:
-        await total.update(add(1))
-        yield
-
-
 # One use of each recipe that creates znodes, then the other names in `coord_client.recipes`. Add new recipes to one
 # list.
 USES: Final[dict[str, Use]] = {
-    "Barrier": barred,
     "Counter": counted,
     "Election": lambda recipes, client, path: client.election(path),
     "Lock": lambda recipes, client, path: client.lock(path),
     "Partitioner": partitioned,
-    "Party": lambda recipes, client, path: recipes.Party(client, path).join(),
     "Queue": taken,
     "Reader": lambda recipes, client, path: client.lock(path, shared=True),
     "Replicated": mapped,
-    "ReplicatedValue": updated,
     "Semaphore": lambda recipes, client, path: client.lock(path, layout="kazoo-semaphore"),
-    "ServiceRegistry": lambda recipes, client, path: recipes.ServiceRegistry(client, path).register(
-        recipes.Service("mail")
-    ),
+    "register": lambda recipes, client, path: registered(client, path),
 }
-NEED_COORD: Final = {"Counter", "Queue", "Replicated", "ReplicatedValue"}
+NEED_COORD: Final = {"Counter", "Queue", "Replicated", "register"}
 """The uses that raise `ExtensionUnavailable` on ZooKeeper."""
 
 READERS: Final = {"ConfigCache", "TreeCache"}
@@ -95,12 +77,8 @@ VALUES: Final = {
     "Item",
     "Leadership",
     "Lockable",
-    "Member",
     "Partition",
-    "Registration",
     "RejectedData",
-    "Service",
     "Snapshot",
     "TreeChange",
-    "ValueDraft",
 }

@@ -1,15 +1,15 @@
-"""A record and an update, for tests that apply a rule of the whole client to both kinds of replica."""
+"""A record and an update, for tests that apply a rule of the whole client to a replica."""
 
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Any, Final
 
 from coord_client import Client
-from coord_client.recipes import Draft, Replicated, ReplicatedValue, ValueDraft
+from coord_client.recipes import Draft, Replicated
 
 KEY: Final = "value"
-"""The key of the total in a `Replicated`. A `ReplicatedValue` stores its value in the same znode."""
+"""The key of the total."""
 
 
 @dataclass
@@ -17,23 +17,24 @@ class Total:
     amount: int = 0
 
 
-REPLICAS: Final[dict[str, Callable[[Client, str], AbstractAsyncContextManager[Any]]]] = {
-    "Replicated": lambda client, path: client.replicated(path, Total),
-    "ReplicatedValue": lambda client, path: client.replicated_value(path, Total),
-}
-
-
-def add(amount: int) -> Callable[[Draft[Total] | ValueDraft[Total]], int]:
+def add(amount: int) -> Callable[[Draft[Total]], int]:
     """Return the function of an update that adds to the total, and returns the new amount."""
 
-    def function(draft: Draft[Total] | ValueDraft[Total]) -> int:
-        total = draft.value if isinstance(draft, ValueDraft) else draft.setdefault(KEY, Total())
+    def function(draft: Draft[Total]) -> int:
+        total = draft.setdefault(KEY, Total())
         total.amount += amount
         return total.amount
 
     return function
 
 
-def amount_in(replica: Replicated[Total] | ReplicatedValue[Total]) -> int:
+def amount_in(replica: Replicated[Total]) -> int:
     """Return the amount that the replica shows."""
-    return replica.value.amount if isinstance(replica, ReplicatedValue) else replica[KEY].amount
+    return replica[KEY].amount
+
+
+@asynccontextmanager
+async def registered(client: Client, path: str, key: str = "one", **options: Any) -> AsyncIterator[Replicated[Total]]:
+    """Open a replica, and register a record in it."""
+    async with client.replicated(path, Total) as totals, totals.register(key, Total(), **options):
+        yield totals

@@ -47,7 +47,6 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "depth must be int, not str": lambda client: recipes.TreeCache(client, "/a", depth="2"),
     "converter must be Converter, not dict": lambda client: client.replicated("/a", converter={}).__aenter__(),
     "path must be str, not int": lambda client: client.replicated(7).__aenter__(),
-    "path must be str, not NoneType": lambda client: client.replicated_value(None, int).__aenter__(),
     "priority must be int, not str": lambda client: client.queue("/a").put(b"", "2"),
     "default must be int or float, not str": lambda client: client.counter("/a", default="0"),
     "ttl must be a number of seconds, not bytes": lambda client: client.counter("/a", ttl=b"5"),

@@ -105,13 +105,9 @@ LOOKS: Final[dict[str, Callable[[Any, Client], Awaitable[object]]]] = {
     "Election.watch_leader": lambda recipes, client: first_of(client.election(PATH).watch_leader()),
     "Lock": lambda recipes, client: entered(client.lock(PATH)),
     "Lock.holders": lambda recipes, client: client.lock(PATH).holders(),
-    "Party.members": lambda recipes, client: recipes.Party(client, PATH).members(),
     "Queue.size": lambda recipes, client: client.queue(parent_of(PATH)).size(),
     "Replicated": lambda recipes, client: entered(client.replicated(PATH)),
-    "ReplicatedValue": lambda recipes, client: entered(client.replicated_value(PATH, int)),
     "Semaphore.holders": lambda recipes, client: client.lock(PATH, layout="kazoo-semaphore").holders(),
-    "ServiceRegistry.instances": lambda recipes, client: recipes.ServiceRegistry(client, "/parent").instances("mine"),
-    "ServiceRegistry.watch": lambda recipes, client: first_of(recipes.ServiceRegistry(client, "/parent").watch("mine")),
     "TreeCache": lambda recipes, client: entered(recipes.TreeCache(client, PATH)),
 }
 

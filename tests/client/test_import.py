@@ -25,13 +25,13 @@ def test_import_loads_no_package_of_the_server() -> None:
 def test_recipe_is_loaded_on_first_use() -> None:
     script = (
         "import sys\n"
-        "from coord_client.recipes import Barrier\n"
-        "print([name for name in ('barrier', 'replicated') if f'coord_client.recipes.{name}' in sys.modules])"
+        "from coord_client.recipes import Queue\n"
+        "print([name for name in ('queue', 'replicated') if f'coord_client.recipes.{name}' in sys.modules])"
     )
 
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True)
 
-    assert result.stdout == "['barrier']\n"
+    assert result.stdout == "['queue']\n"
 
 
 @pytest.mark.parametrize("name", recipes.__all__)

@@ -9,14 +9,14 @@ import pytest
 
 from coord.server.storage import errors as storage_errors
 from coord_client import OPEN_ACL_UNSAFE
-from coord_client.recipes import ConfigCache, ServiceRegistry, TreeCache
+from coord_client.recipes import ConfigCache, TreeCache
 from coord_protocol import errors
 from coord_protocol.errors import InvalidRecord, NoAuth
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import UNREADABLE, Action, InlineServer
 from tests.client.opening import client_of
-from tests.client.records import KEY, REPLICAS, Total, add, amount_in
+from tests.client.records import KEY, Total, add, amount_in
 
 
 def test_each_error_survives_pickle_and_copy() -> None:
@@ -53,9 +53,6 @@ async def test_caches_report_a_missing_permission_until_it_returns() -> None:
             assert isinstance(config.refused.error, NoAuth)
             with pytest.raises(NoAuth):
                 tree.get("/app/key/below")
-            async with ServiceRegistry(client, "/").watch("app") as lists:
-                with pytest.raises(NoAuth):
-                    await anext(lists)
 
             server.set_acl("/app/key", OPEN_ACL_UNSAFE)
             await anyio.sleep(10)
@@ -64,33 +61,31 @@ async def test_caches_report_a_missing_permission_until_it_returns() -> None:
 
 @on_both_backends
 async def test_replicas_report_a_missing_permission_until_it_returns() -> None:
-    for replica in REPLICAS.values():
-        server = InlineServer()
-        async with client_of(server) as client:
-            await client.create(f"/app/{KEY}", b'{"amount":1}', make_parents=True)
-            async with replica(client, "/app") as total:
-                server.set_acl(f"/app/{KEY}", UNREADABLE)
-                await client.set(f"/app/{KEY}", b'{"amount":2}')
-                await anyio.sleep(1)
-                with pytest.raises(NoAuth):
-                    amount_in(total)
-                with pytest.raises(NoAuth):
-                    await total.update(add(1))
+    server = InlineServer()
+    async with client_of(server) as client:
+        await client.create(f"/app/{KEY}", b'{"amount":1}', make_parents=True)
+        async with client.replicated("/app", Total) as total:
+            server.set_acl(f"/app/{KEY}", UNREADABLE)
+            await client.set(f"/app/{KEY}", b'{"amount":2}')
+            await anyio.sleep(1)
+            with pytest.raises(NoAuth):
+                amount_in(total)
+            with pytest.raises(NoAuth):
+                await total.update(add(1))
 
-                server.set_acl(f"/app/{KEY}", OPEN_ACL_UNSAFE)
-                await anyio.sleep(10)
-                assert amount_in(total) == 2
+            server.set_acl(f"/app/{KEY}", OPEN_ACL_UNSAFE)
+            await anyio.sleep(10)
+            assert amount_in(total) == 2
 
 
 @on_both_backends
 async def test_invalid_data_is_reported() -> None:
     async with client_of(InlineServer()) as client:
         await client.create("/app/key", b"{", make_parents=True)
-        assert await ServiceRegistry(client, "/").refused("app") == {"key": b"{"}
         await client.create(f"/app/{KEY}", b"{")
-        async with client.replicated("/app", Total) as totals, client.replicated_value("/app", Total) as total:
+        async with client.replicated("/app", Total) as totals:
             assert totals.get("other") is None
             with pytest.raises(InvalidRecord, match="/app/key"):
                 totals.get("key")
             with pytest.raises(InvalidRecord, match=f"/app/{KEY}"):
-                amount_in(total)
+                amount_in(totals)

@@ -11,10 +11,10 @@ import pytest
 
 from coord_client import BadArguments, Create, LocalProtocolError, NoNode, connect, sync
 from coord_client._session.host_provider import parse_hosts
-from coord_client.recipes import ConfigCache, Party, Service, ServiceRegistry, TreeCache
+from coord_client.recipes import ConfigCache, TreeCache
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of, open_sync_client
-from tests.client.records import KEY, REPLICAS, Total, add
+from tests.client.records import KEY, Total, add
 
 READS: dict[Callable[[Any], Any], list[Callable[[Any], object]]] = {
     lambda client: TreeCache(client, "/app"): [
@@ -46,7 +46,7 @@ async def test_cache_refuses_reads_before_and_after_its_scope() -> None:
 
 async def test_replicas_refuse_calls_after_their_scopes() -> None:
     async with client_of(InlineServer()) as client:
-        async with client.replicated("/app", Total) as totals, client.replicated_value("/app", Total) as total:
+        async with client.replicated("/app", Total) as totals:
             reads: list[Callable[[], object]] = [
                 *(
                     partial(list, totals),
@@ -56,19 +56,18 @@ async def test_replicas_refuse_calls_after_their_scopes() -> None:
                     totals.values,
                     totals.items,
                 ),
-                *(lambda: totals[KEY], lambda: totals.get(KEY), lambda: KEY in totals, lambda: total.value),
+                *(lambda: totals[KEY], lambda: totals.get(KEY), lambda: KEY in totals),
             ]
             calls: list[Callable[[], Awaitable[object]]] = [
                 *(partial(totals.update, add(1)), partial(totals.set, KEY, Total()), partial(totals.delete, "a")),
-                *(partial(total.update, add(1)), partial(total.set, Total())),
-                *(totals.sync, total.sync, partial(totals.wait, bool), partial(total.wait, bool)),
+                *(totals.sync, partial(totals.wait, bool)),
             ]
             for call in calls:
                 await call()
             for read in reads:
                 read()
 
-        for call in *calls, lambda: totals.changes().__aenter__():
+        for call in *calls, lambda: totals.changes().__aenter__(), lambda: totals.register("a", Total()).__aenter__():
             with pytest.raises(LocalProtocolError, match="open it again"):
                 await call()
         for read in reads:
@@ -78,9 +77,8 @@ async def test_replicas_refuse_calls_after_their_scopes() -> None:
 
 async def test_replicas_refuse_a_relative_path() -> None:
     async with client_of(InlineServer()) as client:
-        for replica in REPLICAS.values():
-            with pytest.raises(BadArguments):
-                await replica(client, "app").__aenter__()
+        with pytest.raises(BadArguments):
+            await client.replicated("app", Total).__aenter__()
 
 
 async def test_cache_refuses_a_relative_path() -> None:
@@ -95,11 +93,7 @@ SCOPES: dict[str, Callable[[Any], Any]] = {
     "lease": lambda client: client.lease(),
     "once_per": lambda client: client.once_per("/a", 60),
     "replicated": lambda client: client.replicated("/a"),
-    "replicated_value": lambda client: client.replicated_value("/a", int),
     "watch_leader": lambda client: client.election("/a").watch_leader(),
-    "join": lambda client: Party(client, "/a").join(),
-    "watch_members": lambda client: Party(client, "/a").watch_members(),
-    "register": lambda client: ServiceRegistry(client, "/a").register(Service("mail")),
     "take": lambda client: client.queue("/a").take(),
     "changes": lambda client: TreeCache(client, "/a").changes(),
 }
@@ -153,7 +147,6 @@ async def test_loop_over_a_stream_after_its_scope_is_refused() -> None:
                 cache.changes(),
                 replica.changes(),
             ),
-            *(Party(client, "/a").watch_members(), ServiceRegistry(client, "/a").watch("mail")),
         ):
             async with scope as stream:
                 streams.append(stream)
@@ -167,14 +160,6 @@ async def test_states_of_a_closed_client_end() -> None:
         pass
     with anyio.fail_after(1), client.states() as states:
         assert len([state async for state in states]) == 1
-
-
-async def test_registration_refuses_an_update_after_its_scope() -> None:
-    async with client_of(InlineServer()) as client:
-        async with ServiceRegistry(client, "/a").register(Service("mail")) as registration:
-            pass
-        with pytest.raises(LocalProtocolError, match="register it again"):
-            await registration.update(enabled=False)
 
 
 def test_client_refuses_calls_from_another_event_loop() -> None:

@@ -23,7 +23,6 @@ import coord_client
 import coord_client.sync
 from coord_client import Create, LockLost
 from coord_client.sync import ScopeEnded
-from coord_client.sync import recipes as sync_recipes
 from tests.waiting import until, wait_until
 
 pytestmark = pytest.mark.e2e
@@ -212,7 +211,7 @@ def run_worker_in_threads(case: Case) -> None:
             if case.ending is Ending.LOSS_WHILE_STOPPING:
                 case.take_away()
             if case.ending in OUTLASTING:
-                sync_recipes.Barrier(client, "/").wait()
+                client.exists_and_watch("/never")[1].wait()
         finally:
             save(grant)
 

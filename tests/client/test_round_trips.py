@@ -19,12 +19,11 @@ import coord
 from coord import SimulatedWorld
 from coord_client import Client
 from coord_client._connecting import open_client
-from coord_client.recipes import Barrier, Party, Service, ServiceRegistry
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.address import Address
 from coord_protocol.records import ACL, Permission
 from tests.client.inline_server import InlineServer, Link
-from tests.client.records import REPLICAS, Total, add
+from tests.client.records import Total, add
 
 ROUND_TRIP = 0.2
 """Seconds from the leader to a follower and back."""
@@ -256,18 +255,6 @@ async def test_periodic_job(world: SimulatedWorld) -> None:
             assert run is None
 
 
-async def test_barrier(world: SimulatedWorld) -> None:
-    client = await connect(world)
-    barrier = Barrier(client, "/barrier")
-
-    with as_promised("Barrier: create"):
-        await barrier.create()
-    with as_promised("Barrier: from the removal to the end of the wait"):
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(barrier.wait)
-            nursery.start_soon(barrier.remove)
-
-
 async def test_counter(world: SimulatedWorld) -> None:
     client = await connect(world)
 
@@ -292,11 +279,11 @@ async def test_queue(world: SimulatedWorld) -> None:
 
 async def test_membership_and_leases(world: SimulatedWorld) -> None:
     client = await connect(world)
-    await client.create("/mail")
-    registration = ServiceRegistry(client, "/").register(Service("mail", address="10.0.0.7", port=25))
 
-    await enter_and_leave(Party(client, "/mail").join(), "Group: join", "Group: leave")
-    await enter_and_leave(registration, "Discovery: register", "Discovery: end a registration")
+    async with client.replicated("/mail") as servers:
+        await enter_and_leave(
+            servers.register("a", b""), "Replicated state: `register`", "Replicated state: end a registration"
+        )
     await enter_and_leave(client.lease(10), "Lease: grant", "Lease: revoke")
 
 
@@ -316,11 +303,10 @@ async def test_each_kind_of_update(world: SimulatedWorld) -> None:
                 await update()
 
 
-@pytest.mark.parametrize("kind", REPLICAS)
-async def test_replicated_state(kind: str, world: SimulatedWorld) -> None:
+async def test_replicated_state(world: SimulatedWorld) -> None:
     client = await connect(world)
 
-    async with REPLICAS[kind](client, "/total") as total:
+    async with client.replicated("/total", Total) as total:
         for _ in range(2):  # the first update also creates the znodes
             with as_promised("Replicated state: `update`"):
                 await total.update(add(1))

@@ -48,14 +48,9 @@ async def other_scopes(world: ClientWorld, client: Client) -> list[Any]:
         world.connect_to(world.server),
         client.election("/election").watch_leader(),
         client.watch("/"),
-        recipes.Party(client, "/party").join(),
-        recipes.Party(client, "/party").watch_members(),
-        recipes.ServiceRegistry(client, "/services").register(recipes.Service("mail", address="host", port=25)),
-        recipes.ServiceRegistry(client, "/services").watch("mail"),
         recipes.TreeCache(client, "/tree"),
         recipes.ConfigCache(client, "/config", parse=bytes, default=b""),
         client.replicated("/map"),
-        client.replicated_value("/value", int),
     ]
 
 

@@ -9,7 +9,6 @@ import trio
 import coord
 from coord import SimulatedWorld
 from coord_client import Client, Create, Delete, Item, NoNode
-from coord_client.recipes import Barrier, Service, ServiceRegistry
 from coord_protocol.errors import ClientClosed, ConnectionLost, CoordError, LockLost, OperationTimeout, PermitsDiffer
 from coord_protocol.policies import policy_path
 from coord_protocol.records import READ_ACL_UNSAFE
@@ -98,16 +97,17 @@ async def test_text_is_not_written_twice(world: SimulatedWorld, nursery: trio.Nu
     assert not caught.value.definite
 
 
-async def test_update_is_not_lost_while_a_service_registers_again(world: SimulatedWorld) -> None:
-    registry, other = ServiceRegistry(await slow_client(world), "/services"), await world.connect()
+async def test_update_is_not_lost_while_a_record_is_registered_again(world: SimulatedWorld) -> None:
+    client, other = await slow_client(world), await world.connect()
 
-    async with registry.register(Service("mail", id="a")) as registration:
+    async with client.replicated("/servers", int) as servers, servers.register("a", -1):
         for moment in range(8):
-            await other.transaction(Delete(registration.path), Delete("/services/mail"), Delete("/services"))
+            await other.transaction(Delete("/servers/a"), Delete("/servers"))
             await trio.sleep((moment + 0.5) * ONE_WAY)
-            await registration.update(moment)
+            await servers.set("a", moment)
             await trio.sleep(1.5)
-            assert [one.metadata for one in await registry.instances("mail")] == [moment]
+            data, stat = await other.get("/servers/a")
+            assert (int(data), stat.ephemeral_owner) == (moment, client.session_id)
 
 
 @pytest.mark.ci
@@ -156,7 +156,6 @@ async def test_close_after_a_lost_reply_is_not_definite(world: SimulatedWorld, w
     writes: dict[str, Callable[[], Awaitable[object]]] = {
         "add": client.crdt.counter("/m").add,
         "put": lambda: queue.put(b""),
-        "create": Barrier(client, "/barrier").create,
         "consume": lambda: item.consume(),  # noqa: PLW0108  (`item` is assigned later)
     }
 

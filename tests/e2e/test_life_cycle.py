@@ -7,7 +7,6 @@ repair. All stories of one event run at the same time, against the same real ser
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -188,24 +187,6 @@ async def counter(client: Client, path: str) -> AsyncIterator[Store]:
     yield Store(lambda digit: total.add(digit * 10**digit), read)
 
 
-async def is_open(barrier: recipes.Barrier) -> bool:
-    try:
-        await barrier.wait(timeout=0)
-    except WaitTimeout:
-        return False
-    return True
-
-
-@asynccontextmanager
-async def barriers(client: Client, path: str) -> AsyncIterator[Store]:
-    gates = [recipes.Barrier(client, f"{path}/{digit}") for digit in range(10)]
-
-    async def read() -> list[int]:
-        return [digit for digit, gate in enumerate(gates) if not await is_open(gate)]
-
-    yield Store(lambda digit: gates[digit].create(), read)
-
-
 @asynccontextmanager
 async def tree_cache(client: Client, path: str) -> AsyncIterator[Store]:
     async def read() -> list[int]:
@@ -239,20 +220,6 @@ async def replicated(client: Client, path: str) -> AsyncIterator[Store]:
 
     async with client.replicated(path, int) as places:
         yield Store(add, read)
-
-
-@dataclass
-class Digits:
-    written: list[int] = field(default_factory=list)
-
-
-@asynccontextmanager
-async def replicated_value(client: Client, path: str) -> AsyncIterator[Store]:
-    async def read() -> list[int]:
-        return digits.value.written
-
-    async with client.replicated_value(path, Digits) as digits:
-        yield Store(lambda digit: digits.update(lambda draft: draft.value.written.append(digit)), read)
 
 
 async def queueing(life: Life) -> None:
@@ -337,20 +304,6 @@ async def holding(make: Callable[[Client, str], Lockable[Any]], life: Life) -> N
             assert later.token > held.token
 
 
-async def party(life: Life) -> None:
-    """A member stays in its party, or joins it again."""
-
-    async def names() -> list[str]:
-        return [member.name for member in await recipes.Party(life.other, life.path).members()]
-
-    await life.wait_for("backup")
-    async with recipes.Party(life.client, life.path, name="ann").join():
-        await life.wait_for("event")
-        await eventually(names, ["ann"])
-    await life.wait_for("repair")
-    assert await names() == []
-
-
 async def partitioner(life: Life) -> None:
     """Both workers have their shares again, and a partition never has two owners."""
     owners: list[Partition[int]] = []
@@ -376,18 +329,19 @@ async def partitioner(life: Life) -> None:
         assert [partition for partition, _ in await shares()] == [0, 1]
 
 
-async def service_registry(life: Life) -> None:
-    """A service stays registered, or registers again."""
+async def registration(life: Life) -> None:
+    """A record stays registered, or is registered again."""
 
-    async def ports() -> list[int | None]:
-        return [each.port for each in await recipes.ServiceRegistry(life.other, life.path).instances("mail")]
+    async def ports() -> dict[str, int]:
+        async with life.other.replicated(life.path, int) as seen:
+            return dict(seen)
 
     await life.wait_for("backup")
-    async with recipes.ServiceRegistry(life.client, life.path).register(recipes.Service("mail", port=25)):
+    async with life.client.replicated(life.path, int) as servers, servers.register("mail", 25):
         await life.wait_for("event")
-        await eventually(ports, [25])
+        await eventually(ports, {"mail": 25})
     await life.wait_for("repair")
-    assert await ports() == []
+    assert await ports() == {}
 
 
 async def once_per(life: Life) -> None:
@@ -401,19 +355,16 @@ async def once_per(life: Life) -> None:
 
 
 STORIES: Final[dict[str, Callable[[Life], Awaitable[None]]]] = {
-    "Barrier": partial(storing, barriers),
     "ConfigCache": partial(storing, config_cache),
     "Counter": partial(storing, counter),
     "Election": partial(holding, Client.election),
     "Lock": partial(holding, Client.lock),
     "Partitioner": partitioner,
-    "Party": party,
     "Queue": queueing,
     "Reader": partial(holding, lambda client, path: client.lock(path, shared=True)),
     "Replicated": partial(storing, replicated),
-    "ReplicatedValue": partial(storing, replicated_value),
     "Semaphore": partial(holding, lambda client, path: client.lock(path, layout="kazoo-semaphore")),
-    "ServiceRegistry": service_registry,
+    "register": registration,
     "TreeCache": partial(storing, tree_cache),
     "once_per": once_per,
     "unfinished items": unfinished_items,

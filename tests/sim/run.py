@@ -93,7 +93,7 @@ PROGRAMS: dict[str, Callable[[Program], Awaitable[None]]] = {
         *(locks.lock, locks.read_write_lock, locks.semaphore, locks.election, locks.lease, locks.threads),
         locks.partitioner,
         *(once.counter, once.mail, once.jobs, tally, rounds, texts, stale_reads, replicated, changes),
-        *(following.tree_cache, following.settings, following.party, following.services),
+        *(following.tree_cache, following.settings, following.services),
         following.barrier,
     )
 }
@@ -467,12 +467,8 @@ class Simulation:
         await self._wait(rule, FINISH_WITHIN, lambda: not found(), lambda: f"client {number}: {found()}")
 
     def _leftovers(self) -> list[str]:
-        """Return the znodes that recipes must delete while their clients run: the ephemeral ones, and a barrier's."""
-        return [
-            path
-            for path, znode in self.invariants.znodes.items()
-            if path.startswith(TEMPORARY) and (znode.owner or (path.endswith("/ready") and not self.beginning.disks))
-        ]
+        """Return the znodes that recipes must delete while their clients run: the ephemeral ones."""
+        return [path for path, znode in self.invariants.znodes.items() if path.startswith(TEMPORARY) and znode.owner]
 
     async def _wait_for_commands(self) -> None:
         # Later commands do not count: with keep-alives, the queues may never be empty at the same time.

@@ -163,7 +163,7 @@ _EXPIRIES = [CutClient(0.5 + client / 2, client, 0, 2.0) for client in (1, 2, 3)
 
 LOCK = recipe("lock")
 LEASE = recipe("lease").but(duration=12.0)
-PARTY = recipe("party")
+SERVICES = recipe("services")
 COUNTER = recipe("counter")
 JOBS = recipe("jobs")
 MAIL = recipe("mail")
@@ -177,7 +177,7 @@ LEASE_EXPIRES = recipe(
     "lease", *[CutClient(at, client, 0, 2.0) for at in times(2.0, 4.0, 3) for client in (1, 2, 3)]
 ).but(duration=12.0)
 ELECTION_EXPIRES = recipe("election", *_EXPIRIES)
-PARTY_EXPIRES = recipe("party", *_EXPIRIES)
+SERVICES_EXPIRE = recipe("services", *_EXPIRIES)
 SETTINGS_EXPIRE = recipe("settings", *_EXPIRIES)
 THREADS_EXPIRE = recipe("threads", *_EXPIRIES)
 CACHE_MISSES_CHANGES = scenario(

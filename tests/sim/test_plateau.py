@@ -27,7 +27,7 @@ from coord.testing.sim.timing.clock import Timeline
 from coord.testing.sim.timing.scheduler import virtual_time
 from coord.testing.sim.trace import Trace
 from coord_client import Client
-from coord_client.recipes import ReplicatedValue, ValueDraft
+from coord_client.recipes import Draft, Replicated
 from tests.sim.generator.limits import applied
 
 pytestmark = pytest.mark.ci
@@ -105,11 +105,11 @@ class Total:
     count: int = 0
 
 
-def add_one(draft: ValueDraft[Total]) -> None:
-    draft.value.count += 1
+def add_one(draft: Draft[Total]) -> None:
+    draft.setdefault("all", Total()).count += 1
 
 
-async def use_and_release(host: Host, client: Client, total: ReplicatedValue[Total], number: int) -> None:
+async def use_and_release(host: Host, client: Client, total: Replicated[Total], number: int) -> None:
     """Use a new session, locks, a lease and watches with new paths, and leave none of them behind."""
     async with host.connect([number % 3 + 1]) as visitor, visitor.lock(f"/locks/short-{number}"):
         await visitor.exists_and_watch(f"/never/{number}")
@@ -118,7 +118,7 @@ async def use_and_release(host: Host, client: Client, total: ReplicatedValue[Tot
 
 
 async def run_round(
-    cluster: SimulatedCluster, host: Host, client: Client, total: ReplicatedValue[Total], first: int
+    cluster: SimulatedCluster, host: Host, client: Client, total: Replicated[Total], first: int
 ) -> None:
     """Run the cycles from number `first` on. Then change the leader, and wait until it has deleted empty containers."""
     async with trio.open_nursery() as nursery:
@@ -136,7 +136,7 @@ async def test_memory_stops_growing_while_sessions_locks_and_leaders_change() ->
     async with (
         running(3, log_bytes=5000) as (cluster, host),
         host.connect([1, 2, 3]) as client,
-        client.replicated_value("/total", Total) as total,
+        client.replicated("/total", Total) as total,
     ):
         for first in range(0, 25 * CYCLES_PER_ROUND, CYCLES_PER_ROUND):
             await run_round(cluster, host, client, total, first)
@@ -151,7 +151,7 @@ async def test_server_needs_no_garbage_collector_to_free_memory() -> None:
     async with (
         running(3, log_bytes=5000) as (cluster, host),
         host.connect([1, 2]) as client,
-        client.replicated_value("/total", Total) as total,
+        client.replicated("/total", Total) as total,
     ):
         lagging = cluster.servers[MemberId(3)].process
         assert lagging is not None

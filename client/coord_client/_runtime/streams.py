@@ -45,8 +45,8 @@ class Stream(Generic[T]):
         raise NotImplementedError
 
 
-Values = Callable[[T | None], AsyncGenerator[T, None]]
-"""Function that yields a value, and yields it again after each possible change. It gets the latest value, if any."""
+Values = Callable[[], AsyncGenerator[T, None]]
+"""Function that yields a value, and yields it again after each possible change."""
 
 
 @asynccontextmanager
@@ -62,7 +62,7 @@ async def changes_of(values: Values[T]) -> AsyncIterator[Stream[T]]:
 class _Changes(Stream[T]):
     def __init__(self, values: Values[T]) -> None:
         self._values = values
-        self._generator = values(None)
+        self._generator = values()
         self._latest: T | None = None
         self._has_begun = self._is_left = False
 
@@ -82,7 +82,7 @@ class _Changes(Stream[T]):
             except BaseException as error:
                 # An error or a cancellation ends the generator, but not the stream.
                 if not isinstance(error, StopAsyncIteration) and not self._is_left:
-                    self._generator = self._values(self._latest)
+                    self._generator = self._values()
                 raise
             if value != self._latest or not self._has_begun:
                 self._latest, self._has_begun = value, True

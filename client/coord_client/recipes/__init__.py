@@ -9,58 +9,38 @@ from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from coord_client.recipes._subtree import ChangeKind, TreeChange
-    from coord_client.recipes.barrier import Barrier
     from coord_client.recipes.codec import Codec
     from coord_client.recipes.config_cache import ConfigCache, ConfigState, RejectedData
-    from coord_client.recipes.discovery import Registration, Service, ServiceRegistry
-    from coord_client.recipes.party import Member, Party
     from coord_client.recipes.replicated._draft import Draft
     from coord_client.recipes.replicated._mapping import Replicated
     from coord_client.recipes.replicated._moment import Snapshot
-    from coord_client.recipes.replicated._value import ReplicatedValue, ValueDraft
     from coord_client.recipes.tree_cache import TreeCache
 
 __all__ = [
-    "Barrier",
     "ChangeKind",
     "Codec",
     "ConfigCache",
     "ConfigState",
     "Draft",
-    "Member",
-    "Party",
-    "Registration",
     "RejectedData",
     "Replicated",
-    "ReplicatedValue",
-    "Service",
-    "ServiceRegistry",
     "Snapshot",
     "TreeCache",
     "TreeChange",
-    "ValueDraft",
 ]
 
 # Loaded on first use, so that a program that needs only a lock does not import the other recipes.
 _MODULES: Final = {
-    "Barrier": "barrier",
     "ChangeKind": "_subtree",
     "Codec": "codec",
     "ConfigCache": "config_cache",
     "ConfigState": "config_cache",
     "Draft": "replicated._draft",
-    "Member": "party",
-    "Party": "party",
-    "Registration": "discovery",
     "RejectedData": "config_cache",
     "Replicated": "replicated._mapping",
-    "ReplicatedValue": "replicated._value",
-    "Service": "discovery",
-    "ServiceRegistry": "discovery",
     "Snapshot": "replicated._moment",
     "TreeCache": "tree_cache",
     "TreeChange": "_subtree",
-    "ValueDraft": "replicated._value",
 }
 
 if not TYPE_CHECKING:  # hidden from type checkers: with `__getattr__`, they would accept any name

@@ -5,65 +5,29 @@ Written by `uv run --group ci python -m tests.client.sync.sync_stubs`; do not ed
 from collections.abc import Callable, ItemsView, Iterator, KeysView, ValuesView
 from contextlib import AbstractContextManager
 from types import TracebackType
-from typing import Any, Generic, overload
+from typing import Generic, overload
 
 from coord_client._operations.transaction import Check
 from coord_client._znode import Znode
-from coord_client.recipes import (
-    ChangeKind,
-    Codec,
-    ConfigState,
-    Draft,
-    Member,
-    RejectedData,
-    Service,
-    Snapshot,
-    TreeChange,
-    ValueDraft,
-)
+from coord_client.recipes import ChangeKind, Codec, ConfigState, Draft, RejectedData, Snapshot, TreeChange
 from coord_client.recipes.config_cache import T
 from coord_client.recipes.replicated._mapping import Keys, R, V
+from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.sync import Stream, _BaseClient
 from coord_protocol.records import Stat
 
 __all__ = [
-    "Barrier",
     "ChangeKind",
     "Codec",
     "ConfigCache",
     "ConfigState",
     "Draft",
-    "Member",
-    "Party",
-    "Registration",
     "RejectedData",
     "Replicated",
-    "ReplicatedValue",
-    "Service",
-    "ServiceRegistry",
     "Snapshot",
     "TreeCache",
     "TreeChange",
-    "ValueDraft",
 ]
-
-class Barrier:
-    """A znode for whose removal clients wait; see the module docstring.
-
-    `client` is an open client, and `path` is the barrier's znode. Methods that do not wait for the barrier raise
-    `ConnectionLost` if no server is reached in time."""
-
-    path: str
-
-    def __init__(self, client: _BaseClient, path: str) -> None: ...
-    def create(self, *, fence: Check | None = None) -> None:
-        """Create the barrier if it does not exist, with its missing parents. `fence`: see `Held.fence`."""
-
-    def remove(self, *, fence: Check | None = None) -> bool:
-        """Remove the barrier. Return False if the barrier did not exist. `fence`: see `Held.fence`."""
-
-    def wait(self, timeout: float | None = None) -> None:
-        """Wait until the barrier is removed. Raises `WaitTimeout` after `timeout` seconds; with 0, after one read."""
 
 class ConfigCache(Generic[T]):
     """The parsed data of one znode, kept up to date; see the module docstring.
@@ -122,64 +86,6 @@ class ConfigCache(Generic[T]):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None: ...
 
-class Party:
-    """A group that clients join and watch; see the module docstring.
-
-    - `client`: an open client.
-    - `path`: the group's znode.
-    - `name`: shown to other clients; by default the client's name.
-    - `shallow`: store the member's name in the znode's name."""
-
-    path: str
-    name: str
-    shallow: bool
-
-    def __init__(self, client: _BaseClient, path: str, *, name: str | None = None, shallow: bool = False) -> None: ...
-    def join(self, *, fence: Check | None = None) -> AbstractContextManager[Member]:
-        """`with party.join(): …`: be a member until the scope is left. Each call adds a separate member.
-
-        Raises `ConnectionLost` or `SessionExpired` if joining fails, and, with `shallow`, `BadArguments` for a name
-        that is not valid in a path. Creates missing parents.
-
-        With a `fence` (see `Held.fence`), the member joins only while that grant holds. After the grant's end, the call
-        raises `LockLost`, and an existing member does not join again."""
-
-    def members(self) -> frozenset[Member]:
-        """Current members."""
-
-    def watch_members(self) -> AbstractContextManager[Stream[frozenset[Member]]]:
-        """`with party.watch_members() as views: for members in views: …`
-
-        Yields the current members, and again after each change. Changes in quick succession may be combined. Continues
-        through connection loss and session expiry."""
-
-class Registration:
-    """A registered service, while the scope of `ServiceRegistry.register` is open."""
-
-    path: str
-
-    def __init__(self, client: _BaseClient, path: str, service: Service, fence: Check | None) -> None: ...
-    @property
-    def service(self) -> Service:
-        """Service as last passed to `register` or `update`."""
-
-    @property
-    def is_registered(self) -> bool:
-        """Whether our znode exists, as far as we know.
-
-        False after session expiry or a deletion until we have registered again, and while another client has registered
-        the same id."""
-
-    def update(self, metadata: Any = ..., *, enabled: bool | None = None, fence: Check | None = None) -> None:
-        """Change `metadata` or `enabled`; an argument that is not given keeps its value.
-
-        If the service is not registered now, its next registration uses the new values. Raises `ConnectionLost` if the
-        outcome is unknown; later registrations use the new values in any case. Raises `LocalProtocolError` after the
-        end of the scope.
-
-        In the block of a grant, and with a `fence` (see `Held.fence`), later registrations use the new values only if
-        the call has succeeded. The call then raises `NoNode` if the service is not registered now."""
-
 class Replicated(Generic[V]):
     """This process's replica of a mapping from strings to records; see `coord_client.recipes.replicated`.
 
@@ -187,11 +93,14 @@ class Replicated(Generic[V]):
     iteration. These reads come from memory. Each read of a value returns a new object, so changing that object has no
     effect. It raises `InvalidRecord` if the record cannot be decoded, and `NoAuth` if the client may not read it.
 
-    Two reads may show different moments, if there is an `await` between them or if a thread makes them. `snapshot`,
-    `keys`, `values` and `items` show one moment."""
+    Two reads may show different moments, unless one task makes them without a pause. `snapshot`, `keys`, `values` and
+    `items` show one moment.
+
+    The async client's replica raises `RuntimeError` in other threads. Give such a thread a `snapshot`."""
 
     path: str
 
+    def __init__(self, client: _BaseClient, record_type: RecordType[V]) -> None: ...
     def __getitem__(self, key: str) -> V:
         """Return the record of `key`. Raises `KeyError`."""
 
@@ -218,7 +127,9 @@ class Replicated(Generic[V]):
 
     @property
     def is_live(self) -> bool:
-        """Whether the replica follows the changes. Without a connection, and during a reload, it keeps its moment."""
+        """Whether the replica gets each change as soon as its server has that change.
+
+        This is False without a connection, and until the replica has all changes that it has missed."""
 
     def sync(self, *, timeout: float | None = None) -> None:
         """Wait until the replica shows all writes that were committed before this call, by any client.
@@ -228,7 +139,9 @@ class Replicated(Generic[V]):
     def wait(self, condition: Callable[[Snapshot[V]], object], *, timeout: float | None = None) -> Snapshot[V]:
         """Wait until `condition` is true for a snapshot, and return that snapshot. Moments may be skipped.
 
-        Raises `WaitTimeout` after `timeout` seconds."""
+        Each snapshot has all writes that were committed before this call. The call continues through lost connections.
+
+        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the replica is not live then."""
 
     def changes(self) -> AbstractContextManager[Stream[Keys]]:
         """`with replica.changes() as changes: for keys in changes: …`
@@ -257,73 +170,17 @@ class Replicated(Generic[V]):
     def delete(self, key: str, *, fence: Check | None = None, timeout: float | None = None) -> bool:
         """Delete the record of `key`. Return False if it did not exist. `update` explains `fence` and `timeout`."""
 
-class ReplicatedValue(Generic[V]):
-    """This process's replica of one object. `Client.replicated_value` opens it, and any number of tasks may use it.
+    def register(self, key: str, value: V, *, fence: Check | None = None) -> AbstractContextManager[None]:
+        """`with servers.register(name, Server(…)): …`: keep `value` as the record of `key` during the block.
 
-    The methods have the guarantees and the errors of the methods of `Replicated`."""
+        The record is an ephemeral znode. If the process dies, the servers delete the record when its session expires.
+        A living process creates a deleted record again, with the latest value that this replica has written to `key`.
+        The block is never cancelled, because a registration excludes no other process.
 
-    path: str
+        The call replaces another process's registration of `key`, which is usually from before a restart. Raises
+        `NodeExists` if `key` has an ordinary record, and `ValueError` if this replica has registered `key` already.
 
-    def __init__(self, mapping: Replicated[V], default: Callable[[], V]) -> None: ...
-    @property
-    def value(self) -> V:
-        """A new copy of the value, from memory; the default before the first update."""
-
-    @property
-    def is_live(self) -> bool:
-        """Whether the replica follows the changes. Without a connection, it keeps its value."""
-
-    def sync(self, *, timeout: float | None = None) -> None:
-        """Wait until `value` includes all writes that were committed before this call, or for `timeout` seconds."""
-
-    def wait(self, condition: Callable[[V], object], *, timeout: float | None = None) -> V:
-        """Wait until `condition` is true for the value, and return that value. Values may be skipped.
-
-        Raises `WaitTimeout` after `timeout` seconds."""
-
-    def update(
-        self, function: Callable[[ValueDraft[V]], R], *, fence: Check | None = None, timeout: float | None = None
-    ) -> R:
-        """Call `function` with a `ValueDraft`, commit its changes atomically, and return its result.
-
-        `Replicated.update` explains `fence`, `timeout` and the errors."""
-
-    def set(self, value: V, *, fence: Check | None = None, timeout: float | None = None) -> None:
-        """Replace the value by `value`. `Replicated.update` explains `fence`, `timeout` and the errors."""
-
-class ServiceRegistry:
-    """Registers and finds instances of services; see the module docstring.
-
-    `client` is an open client. `base` is the path below which the services are stored: Curator's base path."""
-
-    base: str
-
-    def __init__(self, client: _BaseClient, base: str) -> None: ...
-    def register(self, service: Service, *, fence: Check | None = None) -> AbstractContextManager[Registration]:
-        """`with registry.register(Service(…)) as registration: …`: register until the scope is left.
-
-        `service` describes the instance. An existing registration of the same id is replaced, because it is assumed to
-        be from an earlier run of this process. Raises `ConnectionLost`, `SessionExpired`.
-
-        With a `fence` (see `Held.fence`), the service is registered only while that grant holds. After the grant's end,
-        the call raises `LockLost`, and a deleted registration is not created again."""
-
-    def names(self) -> list[str]:
-        """Names of all services in the registry, sorted. A name stays for some time after its last instance."""
-
-    def instances(self, name: str) -> list[Service]:
-        """All current instances of the service `name`, sorted by id, including disabled ones.
-
-        This costs one read per instance, so use `watch` instead of polling."""
-
-    def refused(self, name: str) -> dict[str, bytes]:
-        """Data of the znodes that are not valid instances of the service `name`, by id."""
-
-    def watch(self, name: str) -> AbstractContextManager[Stream[list[Service]]]:
-        """`with registry.watch(name) as changes: for instances in changes: …`
-
-        Yields the current instances of the service `name`, as `instances` returns them, and again after each change.
-        Raises `ConnectionLost` on entry; after that, the watch continues through connection loss and session expiry."""
+        With a `fence` (see `Held.fence`), the record is created only while that grant holds."""
 
 class TreeCache:
     """An in-memory copy of a subtree; see the module docstring.

@@ -148,8 +148,6 @@ async def read_summary(client: Client, recipe: Recipe, held: int, now_ms: int) -
         if kind is Container.QUEUE:
             items, dead = await children(ITEMS), await children(DEAD)
             return f"{_number(stat.num_children if items is None else items, 'item')}, {count(dead or 0)} dead"
-        if kind is Container.REPLICATED:
-            return _number(stat.num_children, "record")
         if kind is Container.PARTITIONS:
             assignment = _decoded((await client.get(join(path, "assignment"))).data, dict[str, list[object]])
             if assignment is None:

@@ -23,8 +23,8 @@ CREATED_BY_COORD: Final = {
     *("Client", "Watch", "ChangeStream", "Lease", "Leases", "Reads", "Stream", "WatchStream"),
     *("Crdts", "CrdtCounter", "CrdtMaxRegister", "CrdtRegister", "CrdtSet"),
     *("Counter", "Election", "Lock", "Partitioner", "Queue"),
-    *("Held", "Item", "Leadership", "Registration"),
-    *("Draft", "Replicated", "ReplicatedValue", "Snapshot", "ValueDraft"),
+    *("Held", "Item", "Leadership"),
+    *("Draft", "Replicated", "Snapshot"),
     *("Cluster", "EmbeddedServer", "SimulatedWorld"),
     *("ClusterHistory", "Partition", "ServerStatus"),
 }

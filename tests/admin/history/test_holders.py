@@ -11,13 +11,13 @@ from kazoo.client import KazooClient
 
 from coord.admin import Admin, HoldingKind, Tenure
 from coord_client import Client, DeletionReason, Held, Item, connect
-from coord_client.recipes import Party
 from coord_client.recipes.holding import Lockable
 from coord_protocol.paths import OVERFLOW_SEQUENCE
 from tests.client.backends import on_both_backends
 from tests.client.contenders import PATH, curators, standing
 from tests.client.inline_server import UNREADABLE, InlineServer
 from tests.client.opening import client_of
+from tests.client.records import registered
 from tests.client.ways import ClientWorld, in_every_way
 
 RELEASED, DELETED, EXPIRED = DeletionReason.RELEASED, DeletionReason.DELETED, DeletionReason.EXPIRED
@@ -153,7 +153,7 @@ async def test_holders_are_found_after_their_containers_are_deleted() -> None:
     async with scene() as at:
         a, b, c, _ = at.clients.values()
         for client in a, b:  # both get the sequence number 0
-            async with client.lock("/jobs/lock"), client.lock("/jobs/slots", permits=2), Party(c, "/jobs/go").join():
+            async with client.lock("/jobs/lock"), client.lock("/jobs/slots", permits=2), registered(c, "/jobs/go"):
                 await anyio.sleep(1)
             await anyio.sleep(60)
             assert not {"/jobs/lock", "/jobs/slots"} & set(at.server.znodes)

@@ -12,7 +12,6 @@ from coord.cli.tui.history import HistoryFollower
 from coord.cli.tui.holdings import holdings_of
 from coord.cli.tui.model import ClusterView, Topic
 from coord_client import ACL, Client, connect
-from coord_client.recipes import Party
 from coord_protocol.records import Permission
 from tests.e2e.clusters import TEST_TIMEOUT
 
@@ -48,12 +47,11 @@ async def test_holders_before_the_start_and_between_two_updates_are_events(clien
 
     async with client.lock(LOCK, name="late"):
         await updated(follower, client)
-    async with client.lock("/s", permits=2, name="loader"), Party(client, "/p", name="guest").join():
+    async with client.lock("/s", permits=2, name="loader"):
         pass
 
     assert sorted(stories(await updated(follower, client))) == [
         *[f"early hand-over {LOCK}"] * 2,
-        *["guest hand-over /p"] * 2,
         *[f"late hand-over {LOCK}"] * 2,
         *["loader hand-over /s"] * 2,
     ]

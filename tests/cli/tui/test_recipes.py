@@ -18,7 +18,6 @@ from coord.cli.tui.samples import Samples
 from coord.cli.tui.screen import Page, Screen
 from coord.cli.tui.view import ScreenSize, view
 from coord_client import Client, connect
-from coord_client.recipes import Party
 from tests.e2e.clusters import TEST_TIMEOUT
 
 
@@ -60,14 +59,13 @@ async def test_recipes_of_coord(coord_address: str) -> None:
         client.election("/b"),
         client.election("/c", layout="curator"),
         client.lock("/d", permits=2),
-        Party(client, "/e").join(),
     ):
         await client.queue("/f").put(b"job")
         async with client.queue("/f").take():
             seen = summary(await observed(client))
 
     assert [seen[path] for path in sorted(seen)] == [
-        f"{kind} w" for kind in ("lock", "election", "election", "semaphore", "group", "queue")
+        f"{kind} w" for kind in ("lock", "election", "election", "semaphore", "queue")
     ]
 
 
@@ -77,13 +75,12 @@ async def test_own_name_of_a_contender_precedes_the_name_of_its_session(coord_ad
         client.lock("/a", name="a1"),
         client.election("/b", name="b1"),
         client.lock("/c", permits=2, name="c1"),
-        Party(client, "/d", name="d1").join(),
         client.lease(10.0, name="e1") as lease,
     ):
         await lease.create("/e")
         seen = summary(await observed(client))
 
-    assert seen == {"/a": "lock a1", "/b": "election b1", "/c": "semaphore c1", "/d": "group d1", "/e": "lease e1"}
+    assert seen == {"/a": "lock a1", "/b": "election b1", "/c": "semaphore c1", "/e": "lease e1"}
 
 
 async def test_recipes_of_kazoo_are_shown_with_names_at_80_columns(coord_address: str, kazoo: KazooClient) -> None:

@@ -8,11 +8,11 @@ import anyio
 import pytest
 
 from coord_client import Client, ClientClosed
-from coord_client.recipes import ConfigCache, ServiceRegistry, TreeCache
+from coord_client.recipes import ConfigCache, TreeCache
 from tests.client.backends import on_asyncio
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
-from tests.client.records import REPLICAS, add
+from tests.client.records import Total, add
 
 
 async def read_to_end(stream: Any) -> None:
@@ -33,16 +33,15 @@ async def test_changes_end_when_client_closes(recipe: Any) -> None:
         await read_to_end(await stack.enter_async_context(cache.changes()))
 
 
-@pytest.mark.parametrize("kind", REPLICAS)
 @on_asyncio
-async def test_calls_of_a_replica_end_when_client_closes(kind: str) -> None:
+async def test_calls_of_a_replica_end_when_client_closes() -> None:
     async def wait() -> None:
         with anyio.fail_after(5), pytest.raises(ClientClosed):
             await replica.wait(lambda _: False)
 
     async with AsyncExitStack() as stack, anyio.create_task_group() as tasks:
         async with client_of(InlineServer()) as client:
-            replica = await stack.enter_async_context(REPLICAS[kind](client, "/app"))
+            replica = await stack.enter_async_context(client.replicated("/app", Total))
             tasks.start_soon(wait)
             await anyio.sleep(1)
 
@@ -52,12 +51,3 @@ async def test_calls_of_a_replica_end_when_client_closes(kind: str) -> None:
                 await call()
             assert raised.value.definite
         assert not replica.is_live
-
-
-@on_asyncio
-async def test_watch_of_a_service_ends_when_client_closes() -> None:
-    async with AsyncExitStack() as stack:
-        async with client_of(InlineServer()) as client:
-            changes = await stack.enter_async_context(ServiceRegistry(client, "/services").watch("web"))
-
-        await read_to_end(changes)

@@ -8,12 +8,11 @@ import anyio
 import pytest
 
 from coord_client import Check, Client, LockLost, NoNode, OperationTimeout
-from coord_client.recipes import Barrier, Party, Service, ServiceRegistry
 from coord_protocol.requests import OpCode
 from tests.client.backends import block, on_asyncio, on_both_backends
 from tests.client.inline_server import Action, InlineServer
 from tests.client.opening import client_of
-from tests.client.records import REPLICAS, Total, add, amount_in
+from tests.client.records import Total, add, amount_in, registered
 
 
 async def disconnect(server: InlineServer) -> None:
@@ -41,35 +40,33 @@ async def test_only_the_updates_of_a_lost_block_are_dropped() -> None:
         with suppress(LockLost):
             await total.update(add(amount))
 
-    for replica in REPLICAS.values():
-        server = InlineServer()
-        async with client_of(server) as client, replica(client, "/total") as total:
-            async with anyio.create_task_group() as tasks:
-                tasks.start_soon(update, 1, 2.0)
-                with suppress(LockLost):
-                    async with client.lock("/lock"):
-                        await disconnect(server)
-                        for delay in (0.0, 1.0, 3.0, 9.0):
-                            tasks.start_soon(update, 10, delay)
-                        await anyio.sleep_forever()
-                await replace_session(server, client)
+    server = InlineServer()
+    async with client_of(server) as client, client.replicated("/total", Total) as total:
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(update, 1, 2.0)
+            with suppress(LockLost):
+                async with client.lock("/lock"):
+                    await disconnect(server)
+                    for delay in (0.0, 1.0, 3.0, 9.0):
+                        tasks.start_soon(update, 10, delay)
+                    await anyio.sleep_forever()
+            await replace_session(server, client)
 
-            assert amount_in(total) == 1
+        assert amount_in(total) == 1
 
 
 @on_both_backends
 async def test_update_that_has_timed_out_is_not_sent_after_the_release() -> None:
-    for replica in REPLICAS.values():
-        server = InlineServer()
-        async with client_of(server) as client, replica(client, "/total") as total:
-            async with client.lock("/lock"):
-                await disconnect(server)
-                with pytest.raises(OperationTimeout):
-                    await total.update(add(10), timeout=1.0)
-            await replace_session(server, client)
-            await total.update(add(1))
+    server = InlineServer()
+    async with client_of(server) as client, client.replicated("/total", Total) as total:
+        async with client.lock("/lock"):
+            await disconnect(server)
+            with pytest.raises(OperationTimeout):
+                await total.update(add(10), timeout=1.0)
+        await replace_session(server, client)
+        await total.update(add(1))
 
-            assert amount_in(total) == 1
+        assert amount_in(total) == 1
 
 
 @on_asyncio
@@ -92,14 +89,13 @@ async def test_write_in_the_queue_of_the_connection_is_not_sent_after_a_pause() 
 
 
 @on_both_backends
-async def test_lost_block_does_not_join_or_register_again() -> None:
+async def test_lost_block_does_not_register_again() -> None:
     server = InlineServer()
     async with client_of(server) as client:
-        registry = ServiceRegistry(client, "/services")
         with suppress(LockLost):
-            async with client.lock("/lock"), Party(client, "/party").join(), registry.register(Service("primary")):
+            async with client.lock("/lock"), registered(client, "/servers"):
                 await replace_session(server, client)
-                znodes = server.children("/party") + server.children("/services/primary")
+                znodes = server.children("/servers")
 
     assert znodes == []
 
@@ -108,34 +104,30 @@ async def test_lost_block_does_not_join_or_register_again() -> None:
 async def test_fence_keeps_a_former_holder_from_replacing_or_renewing_a_registration() -> None:
     server = InlineServer()
     async with client_of(server) as old, client_of(server) as new:
-        registry, lock = ServiceRegistry(old, "/services"), old.lock("/lock")
-        held = await lock.acquire()
-        fence = held.fence()
-        async with Party(old, "/party").join(fence=fence), registry.register(Service("db"), fence=fence):
+        fence = (await old.lock("/lock").acquire()).fence()
+        async with registered(old, "/servers", fence=fence):
             await replace_session(server, old)
-            assert server.children("/party") + server.children("/services/db") == []
+            assert server.children("/servers") == []
 
-        async with ServiceRegistry(new, "/services").register(Service("db", port=2, id="primary")):
+        async with registered(new, "/servers", "primary"):
             with pytest.raises(LockLost):
-                async with registry.register(Service("db", port=1, id="primary"), fence=fence):
+                async with registered(old, "/servers", "primary", fence=fence):
                     pass
-            assert [each.port for each in await registry.instances("db")] == [2]
+            assert server.znodes["/servers/primary"].owner == new.session_id
 
 
 @on_both_backends
 async def test_next_registration_lacks_the_unsent_update_of_a_lost_block() -> None:
     server = InlineServer()
-    async with client_of(server) as client:
-        registry = ServiceRegistry(client, "/services")
-        async with registry.register(Service("db")) as registration:
-            with suppress(LockLost):
-                async with client.lock("/lock"):
-                    await registration.update("sent")
-                    await disconnect(server)
-                    await registration.update("late")
-            await replace_session(server, client)
+    async with client_of(server) as client, registered(client, "/servers", "db") as servers:
+        with suppress(LockLost):
+            async with client.lock("/lock"):
+                await servers.set("db", Total(1))
+                await disconnect(server)
+                await servers.set("db", Total(2))
+        await replace_session(server, client)
 
-            assert [each.metadata for each in await registry.instances("db")] == ["sent"]
+        assert dict(servers) == {"db": Total(1)}
 
 
 @on_both_backends
@@ -149,33 +141,25 @@ async def test_each_write_of_a_recipe_accepts_a_fence() -> None:
     server = InlineServer()
     async with (
         client_of(server) as client,
-        client.replicated_value("/total", Total) as total,
         client.replicated("/map", Total) as totals,
-        ServiceRegistry(client, "/services").register(Service("db")) as registration,
     ):
-        registry, scopes = ServiceRegistry(client, "/services"), AsyncExitStack()
+        scopes = AsyncExitStack()
         async with client.lock("/lock") as former:
             await client.queue("/jobs").put(b"x")
         async with client.lock("/lock") as held, client.queue("/jobs").take() as item, scopes:
             writes: list[Callable[..., Awaitable[object]]] = [
-                partial(total.update, add(1)),
-                partial(total.set, Total(5)),
-                partial(total.update, lambda draft: draft.put(client.queue("/mails"), b"x")),
-                partial(enter, Party(client, "/party", name="ann").join),
-                partial(enter, partial(registry.register, Service("mail"))),
+                partial(totals.update, lambda draft: draft.put(client.queue("/mails"), b"x")),
+                partial(enter, partial(totals.register, "mail", Total())),
                 partial(client.counter("/counter").add, 1),
                 partial(client.counter("/expiring", ttl=60).add, 1),
                 partial(client.queue("/queue").put, b"x"),
                 partial(client.queue("/queue").put, b"x", delay=60),
-                Barrier(client, "/barriers/a").create,
-                Barrier(client, "/barriers/a").remove,
                 partial(totals.set, "a", Total(1)),
                 partial(totals.set, "a", Total(2)),
                 partial(totals.set, "a", Total(2)),  # changes nothing
                 partial(totals.update, add(1)),
                 partial(totals.delete, "a"),
                 partial(totals.delete, "a"),  # changes nothing
-                partial(registration.update, "primary"),
                 item.consume,
             ]
             for write in writes:

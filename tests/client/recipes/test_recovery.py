@@ -13,8 +13,9 @@ from tests.client.every_recipe import USES
 from tests.client.inline_server import Action, InlineServer
 from tests.client.lost_answers import AtWrite, at_every_write
 from tests.client.opening import client_of
+from tests.client.records import registered
 
-SCOPES = ("Election", "Lock", "Party", "Reader", "Semaphore", "ServiceRegistry")
+SCOPES = ("Election", "Lock", "Reader", "Semaphore", "register")
 
 
 def fail_at(server: InlineServer, fatal: OpCode, action: Action) -> None:
@@ -31,53 +32,53 @@ def fail_at(server: InlineServer, fatal: OpCode, action: Action) -> None:
 
 
 @on_both_backends
-async def test_member_joins_again_after_an_interrupted_session_start() -> None:
+async def test_record_is_registered_again_after_an_interrupted_session_start() -> None:
     for action in (Action.CUT_BEFORE, Action.CUT_AFTER):
         server = InlineServer()
         async with client_of(server, retry_timeout=1) as client:
-            async with recipes.Party(client, "/party").join():
+            async with registered(client, "/group"):
                 fail_at(server, OpCode.MULTI, action)
                 server.expire(client.session_id)
                 await anyio.sleep(3)
                 assert not server.is_reachable
                 server.is_reachable = True
                 await anyio.sleep(5)
-                assert len(server.children("/party")) == 1
-            assert server.children("/party") == []
+                assert len(server.children("/group")) == 1
+            assert server.children("/group") == []
 
 
 @on_both_backends
 async def test_waits_continue_after_expiry_and_a_long_outage() -> None:
     server = InlineServer()
-    async with client_of(server, retry_timeout=1) as client, client_of(server) as other:
+    async with (
+        client_of(server, retry_timeout=1) as client,
+        client_of(server) as other,
+        client.replicated("/group") as group,
+    ):
 
         async def watch_leader() -> None:
             async with client.election("/leader").watch_leader() as leaders:
                 assert [bool(await anext(leaders)) for _ in range(2)] == [False, True]
 
-        async def watch_members() -> None:
-            async with recipes.Party(client, "/party").watch_members() as views:
-                assert [len(await anext(views)) for _ in range(2)] == [0, 1]
+        async def wait_for_member() -> None:
+            await group.wait(lambda members: len(members) == 1)
 
         async def take() -> None:
             async with client.queue("/jobs").take():
                 pass
 
-        barrier = recipes.Barrier(client, "/barrier")
-        await barrier.create()
         with anyio.fail_after(100):
             async with anyio.create_task_group() as tasks:
-                for wait in (watch_leader, watch_members, take, barrier.wait):
+                for wait in (watch_leader, wait_for_member, take):
                     tasks.start_soon(wait)
                 await anyio.sleep(1)
-                fail_at(server, OpCode.EXISTS, Action.CUT_BEFORE)
+                fail_at(server, OpCode.READ_CHANGES, Action.CUT_BEFORE)
                 server.expire(client.session_id)
                 await anyio.sleep(8)
                 assert not server.is_reachable
                 server.is_reachable = True
-                await barrier.remove()
                 await other.queue("/jobs").put(b"")
-                async with other.election("/leader"), recipes.Party(other, "/party").join():
+                async with other.election("/leader"), registered(other, "/group"):
                     await anyio.sleep(5)
 
 
@@ -116,8 +117,8 @@ async def test_recipes_leave_nothing_wherever_they_are_cancelled() -> None:
 @at_every_write
 async def test_only_data_and_chroot_remain_after_the_session(server: InlineServer) -> None:
     async with client_of(server, hosts="a/app") as client:
-        await recipes.Barrier(client, "/a/barrier").create()
-        await recipes.Barrier(client, "/a/barrier").remove()
+        async with registered(client, "/a/group"):
+            pass
         await client.counter("/count").add(1)
         with suppress(WaitTimeout):
             await client.queue("/jobs").take(timeout=1).__aenter__()

@@ -24,7 +24,7 @@ from coord_client import (
     RequestTooLarge,
     SessionExpired,
 )
-from coord_client.recipes import Draft, ValueDraft
+from coord_client.recipes import Draft
 from coord_client.recipes.codec import JSON
 from coord_protocol.records import READ_ACL_UNSAFE
 from coord_protocol.requests import OpCode
@@ -55,29 +55,6 @@ async def test_update_stores_json_and_returns_the_result(world: ClientWorld) -> 
         assert balances(await theirs.wait(lambda snapshot: "a/b" in snapshot)) == {"ann": -7, "bob": 7, "a/b": 1}
         assert [await ours.delete("ann"), await ours.delete("ann")] == [True, False]
         assert (sorted(ours), len(ours), ours.get("ann"), ours.get("ann", 0)) == (["a/b", "bob"], 2, None, 0)
-
-
-@in_every_way(extensions=True)
-async def test_value_begins_with_its_default(world: ClientWorld) -> None:
-    def deposit(draft: ValueDraft[Account]) -> None:
-        draft.value.balance += 5
-
-    def count(draft: ValueDraft[int]) -> None:
-        draft.value += 1
-
-    async with (
-        world.connect() as client,
-        client.replicated_value("/account", Account) as account,
-        client.replicated_value("/count", int, default=10) as counter,
-    ):
-        account.value.balance = 99
-        assert (assert_type(account.value, Account), counter.value) == (Account(0), 10)
-
-        await account.update(deposit)
-        await counter.update(count)
-
-        assert (account.value, await counter.wait(lambda value: value > 10)) == (Account(5), 11)
-        assert (await client.get("/count/value")).data == b"11"
 
 
 @on_both_backends

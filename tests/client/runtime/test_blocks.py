@@ -44,7 +44,6 @@ async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
     async with (
         client_of(server) as client,
         client.replicated("/totals", Total) as totals,
-        client.replicated_value("/total", Total) as total,
     ):
         await totals.set("a", Total(1))
         await client.queue("/queue").put_all([b"", b""])
@@ -52,8 +51,6 @@ async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
             lambda: totals.update(add(1)),
             lambda: totals.set("a", Total(2)),
             lambda: totals.delete("a"),
-            lambda: total.update(add(1)),
-            lambda: total.set(Total(2)),
             lambda: client.counter("/counter").add(1),
             lambda: client.crdt.counter("/crdt").add(1),
             client.queue("/queue").take().__aenter__,
@@ -70,7 +67,6 @@ async def test_recipes_do_not_write_from_a_lost_block_but_reads_work() -> None:
                         await write()
                 assert await client.exists(item.path)
                 assert await totals.update(lambda draft: draft["a"]) == Total(1)
-                await total.sync()
                 assert server.zxid == zxid
 
 

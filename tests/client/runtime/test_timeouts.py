@@ -15,7 +15,7 @@ from coord.admin import Admin
 from coord_client import Client, ConnectionLost, LocalProtocolError, OperationTimeout, Stream, WaitTimeout
 from coord_client._connecting import open_client
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
-from coord_client.recipes import Barrier, Replicated, ReplicatedValue
+from coord_client.recipes import Replicated
 from coord_protocol.errors import NoAuth
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE, Permission
 from coord_protocol.requests import OpCode
@@ -37,33 +37,25 @@ async def enter(scope: AbstractAsyncContextManager[object], server: InlineServer
 
 
 class Given(NamedTuple):
-    """A client with a queue that has an item, a policy, and a replica of each kind."""
+    """A client with a queue that has an item, a policy, and a replica."""
 
     server: InlineServer
     client: Client
     totals: Replicated[Total]
-    total: ReplicatedValue[Total]
 
 
 CALLS: dict[str, Callable[[Given, float], Awaitable[object]]] = {
-    "Barrier.wait": lambda it, timeout: Barrier(it.client, "/open").wait(timeout),
     "Queue.take": lambda it, timeout: enter(it.client.queue("/jobs").take(timeout=timeout), it.server),
     "Replicated.update": lambda it, timeout: it.totals.update(add(1), timeout=timeout),
     "Replicated.set": lambda it, timeout: it.totals.set("new", Total(1), timeout=timeout),
     "Replicated.delete": lambda it, timeout: it.totals.delete("old", timeout=timeout),
     "Replicated.sync": lambda it, timeout: it.totals.sync(timeout=timeout),
-    "ReplicatedValue.update": lambda it, timeout: it.total.update(add(1), timeout=timeout),
-    "ReplicatedValue.set": lambda it, timeout: it.total.set(Total(7), timeout=timeout),
-    "ReplicatedValue.sync": lambda it, timeout: it.total.sync(timeout=timeout),
     "set_policy": lambda it, timeout: Admin(it.client).set_policy("/new", "reads=linearizable", timeout=timeout),
     "clear_policy": lambda it, timeout: Admin(it.client).clear_policy("/old", timeout=timeout),
 }
 WITHOUT_RESULT = (
-    "Barrier.wait",
     "Replicated.set",
     "Replicated.sync",
-    "ReplicatedValue.set",
-    "ReplicatedValue.sync",
     "set_policy",
 )
 
@@ -74,13 +66,12 @@ async def given() -> AsyncIterator[Given]:
     async with (
         client_of(server, timeout=30) as client,
         client.replicated("/totals", Total) as totals,
-        client.replicated_value("/total", Total) as total,
     ):
         await totals.set("old", Total())
         await client.queue("/jobs").put(b"item")
         await client.create("/old")
         await Admin(client).set_policy("/old", "reads=linearizable")
-        yield Given(server, client, totals, total)
+        yield Given(server, client, totals)
 
 
 @on_both_backends
@@ -96,11 +87,10 @@ async def test_timeout_of_zero_makes_one_attempt_and_a_negative_timeout_is_refus
 @on_both_backends
 async def test_wait_for_a_true_condition_returns_at_once_and_refuses_a_negative_timeout() -> None:
     async with given() as it:
-        for replica in it.totals, it.total:
-            assert await replica.wait(lambda _: True, timeout=0)
-            for invalid in -1, float("nan"):
-                with pytest.raises(LocalProtocolError, match="timeout is"):
-                    await replica.wait(lambda _: True, timeout=invalid)
+        assert await it.totals.wait(lambda _: True, timeout=0)
+        for invalid in -1, float("nan"):
+            with pytest.raises(LocalProtocolError, match="timeout is"):
+                await it.totals.wait(lambda _: True, timeout=invalid)
 
 
 @on_both_backends
@@ -111,19 +101,16 @@ async def test_timeout_of_zero_does_not_wait_for_other_clients() -> None:
             client.watch("/closed") as events,
             client.lock("/lock") as held,
             client.replicated("/totals", Total) as totals,
-            client.replicated_value("/total", Total) as total,
             totals.changes() as changes,
         ):
             await changes.next(0)
             for call in (
-                Barrier(client, "/closed").wait(0),
                 client.queue("/jobs").take(timeout=0).__aenter__(),
                 (await client.get_and_watch("/closed"))[1].wait(0),
                 events.next(0),
                 held.wait_lost(0),
                 changes.next(0),
                 totals.wait(lambda _: False, timeout=0),
-                total.wait(lambda _: False, timeout=0),
             ):
                 with pytest.raises(WaitTimeout):
                     await call
@@ -143,7 +130,6 @@ async def test_timeout_of_zero_returns_what_has_happened_already() -> None:
 
 @in_every_way
 async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
-    recipes = world.recipes
     async with (
         world.connect() as client,
         world.connect() as other,
@@ -159,14 +145,11 @@ async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
             lambda: held.wait_lost(SHORT),
             lambda: client.lock("/lock").acquire(timeout=SHORT),
             lambda: client.once_per("/job", 60, wait=True, timeout=SHORT).__aenter__(),
-            lambda: recipes.Barrier(client, "/closed").wait(SHORT),
         ]
         if world.is_coord:
             waits.append(lambda: client.queue("/jobs").take(timeout=SHORT).__aenter__())
             totals = await stack.enter_async_context(client.replicated("/totals", Total))
-            total = await stack.enter_async_context(client.replicated_value("/total", Total))
             waits.append(lambda: totals.wait(lambda _: False, timeout=SHORT))
-            waits.append(lambda: total.wait(lambda _: False, timeout=SHORT))
         for wait in waits:
             with pytest.raises(TimeoutError, match=f" {SHORT} s"):
                 await wait()
@@ -174,16 +157,12 @@ async def test_each_wait_raises_a_timeout_error(world: ClientWorld) -> None:
 
 @in_every_way
 async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None:
-    recipes = world.recipes
     async with world.connect() as client, AsyncExitStack() as stack:
         enter = stack.enter_async_context
-        party, registry = recipes.Party(client, "/party"), recipes.ServiceRegistry(client, "/services")
         with_state = [
             await enter(client.election("/election").watch_leader()),
-            await enter(party.watch_members()),
-            await enter(registry.watch("mail")),
         ]
-        assert [await stream.next(10) for stream in with_state] == [None, frozenset(), []]
+        assert [await stream.next(10) for stream in with_state] == [None]
         streams: list[Stream[Any]] = [*with_state, await enter(client.watch("/a"))]
         if world.is_coord:
             totals = await enter(client.replicated("/totals", Total))
@@ -194,8 +173,6 @@ async def test_each_stream_continues_after_a_timeout(world: ClientWorld) -> None
         for stream in streams:
             with pytest.raises(TimeoutError):
                 await stream.next(SHORT)
-        await enter(party.join())
-        await enter(registry.register(recipes.Service("mail")))
         await client.create("/a")
         if world.is_coord:
             await totals.set("a", Total())

@@ -21,7 +21,7 @@ from coord_protocol.requests import OpCode
 from tests.backup.zookeeper_import.keeper import zookeeper
 from tests.client.inline_server import Action, InlineServer, Link, Once
 from tests.client.opening import calm, client_of
-from tests.client.records import KEY, REPLICAS, Total, add, amount_in
+from tests.client.records import KEY, Total, add, amount_in
 
 pytestmark = pytest.mark.ci
 
@@ -73,7 +73,7 @@ async def scene(change: str) -> AsyncIterator[tuple[Site, Client]]:
         async with client_of(server) as writer:
             await writer.create("/app/key", b"saved", make_parents=True)
             if change != "zookeeper":
-                async with writer.replicated_value("/total", Total) as total:
+                async with writer.replicated("/total", Total) as total:
                     await total.update(add(1))
             if server is (site.new if change == "new cluster" else site.old):
                 for _ in range(100):
@@ -153,11 +153,10 @@ async def test_idle_replicas_return_to_the_saved_records(change: str, autojump_c
     async with (
         scene(change) as (site, client),
         client.replicated("/total", Total) as totals,
-        client.replicated_value("/total", Total) as total,
         totals.changes() as changes,
     ):
         await totals.set("later", Total())
-        await total.update(add(100))
+        await totals.update(add(100))
         await totals.sync()
         await anext(changes)
 
@@ -165,20 +164,18 @@ async def test_idle_replicas_return_to_the_saved_records(change: str, autojump_c
         await anyio.sleep(NOTICED_AFTER)
 
         assert (totals.is_live, dict(totals.items())) == (True, {KEY: Total(1)})
-        assert (total.is_live, total.value) == (True, Total(1))
         assert await changes.next(0) == {KEY, "later"}
 
 
 @at_coord
-@pytest.mark.parametrize("kind", REPLICAS)
 async def test_replica_ends_its_sent_update_and_runs_its_waiting_update_on_the_saved_records(
-    change: str, kind: str, autojump_clock: MockClock
+    change: str, autojump_clock: MockClock
 ) -> None:
     async def update_later() -> None:
         await anyio.sleep(0.05)
         assert await total.update(add(400)) == 401
 
-    async with scene(change) as (site, client), REPLICAS[kind](client, "/total") as total:
+    async with scene(change) as (site, client), client.replicated("/total", Total) as total:
         await total.update(add(100))
 
         async with anyio.create_task_group() as tasks:

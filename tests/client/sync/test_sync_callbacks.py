@@ -24,33 +24,14 @@ KINDS = [SystemExit, KeyboardInterrupt, asyncio.CancelledError, GeneratorExit, S
 Fail = Callable[..., Any]
 
 
-def in_default(client: Client, fail: Fail) -> None:
-    class Failing(Total):
-        def __init__(self) -> None:
-            fail()
-
-    with client.replicated_value("/total", Failing):
-        pass
-
-
 def in_update(client: Client, fail: Fail) -> None:
     with client.replicated("/totals", Total) as totals:
         totals.update(fail)
 
 
-def in_update_of_a_value(client: Client, fail: Fail) -> None:
-    with client.replicated_value("/total", Total) as total:
-        total.update(fail)
-
-
 def in_condition(client: Client, fail: Fail) -> None:
     with client.replicated("/totals", Total) as totals:
         totals.wait(fail)
-
-
-def in_condition_of_a_value(client: Client, fail: Fail) -> None:
-    with client.replicated_value("/total", Total) as total:
-        total.wait(fail)
 
 
 def in_job_encoder(client: Client, fail: Fail) -> None:
@@ -124,7 +105,7 @@ def test_replica_continues(kind: type[BaseException], coord_address: str) -> Non
     def fail(draft: object) -> None:
         raise kind
 
-    with connect(coord_address) as client, client.replicated_value("/total", Total) as total:
+    with connect(coord_address) as client, client.replicated("/total", Total) as total:
         with pytest.raises(RuntimeError, match=kind.__name__):
             total.update(fail, timeout=WAIT_TIMEOUT)
 

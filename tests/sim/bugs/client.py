@@ -16,10 +16,11 @@ from coord_client._session.chroot import Chroot
 from coord_client._session.lifetime import SessionLifetime
 from coord_client._session.request import Request
 from coord_client._session.watches import Watches
-from coord_client.recipes import counter, party
-from coord_client.recipes._common import own_znode, queueing
+from coord_client.recipes import counter
+from coord_client.recipes._common import queueing
 from coord_client.recipes._common.own_znode import OwnZnode
 from coord_client.recipes._permits import Permits
+from coord_client.recipes.replicated import _mapping
 from coord_client.sync._portal import Call
 from coord_protocol.errors import CoordError
 from coord_protocol.requests import CreateMode
@@ -49,7 +50,7 @@ def cancelled_create_is_not_searched(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(OwnZnode, "_find", nothing)
 
 
-@bug(scenarios.PARTY, "a member is in its party once, and knows the others", is_slow=True)
+@bug(scenarios.SERVICES, "a record is registered, and its replica has the others", is_slow=True)
 def znode_is_deleted_with_one_attempt(patch: pytest.MonkeyPatch) -> None:
     """A member that leaves while it is cancelled or disconnected stays until its session ends."""
 
@@ -57,7 +58,7 @@ def znode_is_deleted_with_one_attempt(patch: pytest.MonkeyPatch) -> None:
         with suppress(CoordError):
             await delete()
 
-    patch.setattr(own_znode, "clean_up", once)
+    patch.setattr(_mapping, "clean_up", once)
 
 
 @bug(scenarios.LOCK, "recipes leave nothing behind")
@@ -124,14 +125,14 @@ def keep_alive_extends_the_old_deadline(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Lease, "_on_keep_alive", added)
 
 
-@bug(scenarios.PARTY_EXPIRES, "a member is in its party once, and knows the others", is_slow=True)
+@bug(scenarios.SERVICES_EXPIRE, "a record is registered, and its replica has the others", is_slow=True)
 def member_does_not_join_again(patch: pytest.MonkeyPatch) -> None:
     """A member is gone for good when its session has expired."""
 
     async def never(operation: object) -> None:
         pass
 
-    patch.setattr(party, "repeat_until_closed", never)
+    patch.setattr(_mapping, "repeat_until_closed", never)
 
 
 @bug(

@@ -1,34 +1,12 @@
 """Programs that follow the changes of other clients. They enter each scope once, and rely on it through all faults."""
 
-from collections import deque
-from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
-from typing import TypeVar
+from contextlib import suppress
 
 import trio
 
-from coord_client.recipes import Barrier, ConfigCache, Party, Service, ServiceRegistry, TreeCache
+from coord_client.recipes import ConfigCache, TreeCache
 from coord_protocol.errors import NodeExists, NoNode, NotEmpty
 from tests.sim.programs.program import Program, Znodes, children_of
-
-T = TypeVar("T")
-
-
-@asynccontextmanager
-async def _newest(
-    program: Program, scope: Callable[[], AbstractAsyncContextManager[AsyncIterator[T]]]
-) -> AsyncIterator[deque[T]]:
-    """Read a stream in the background. The result contains its newest item, if there was one."""
-    newest: deque[T] = deque(maxlen=1)
-
-    async def read() -> None:
-        async for item in stream:
-            newest.append(item)
-
-    async with program.entered(scope) as stream, trio.open_nursery() as nursery:
-        nursery.start_soon(read)
-        yield newest
-        nursery.cancel_scope.cancel()
 
 
 def _unequal(known: object, actual: object) -> str:
@@ -75,60 +53,46 @@ async def settings(program: Program) -> None:
         await program.expect("a cache equals the tree", difference)
 
 
-async def party(program: Program) -> None:
-    group = Party(program.client, "/groups/party")
+async def services(program: Program) -> None:
+    """Keep a record registered and change it, and register a second record again and again."""
+    client, path = program.client, "/groups/servers"
+    written = program.new_value().encode()
+
+    async def update() -> None:
+        nonlocal written
+        written = program.new_value().encode()
+        await servers.set(program.name, written)
 
     async def step() -> None:
-        async with group.join():
+        async with servers.register(f"{program.name}-guest", b""):
+            await update()
             await trio.sleep(program.world.think_time())
 
     def difference(znodes: Znodes) -> str:
-        actual = sorted(name.decode() for name in children_of(znodes, "/groups/party").values())
-        if actual.count(program.name) != 1:
-            return f"the members are {actual}"
-        return _unequal([sorted(member.name for member in view) for view in newest], [actual])
-
-    async with program.entered(group.join), _newest(program, group.watch_members) as newest:
-        await program.repeat(step)
-        await program.expect("a member is in its party once, and knows the others", difference)
-
-
-async def services(program: Program) -> None:
-    registry = ServiceRegistry(program.client, "/groups/services")
-    service = Service("mail", id=program.name, registered_ms=0)
-    is_updated = True
-
-    async def update() -> None:
-        nonlocal is_updated
-        is_updated = False
-        await registration.update(program.new_value())
-        is_updated = True
-
-    def difference(znodes: Znodes) -> str:
-        actual = children_of(znodes, "/groups/services/mail")
-        known = [{one.id: one.to_json() for one in view} for view in newest]
-        return _unequal(registration.service.to_json(), actual.get(program.name)) or _unequal(known, [actual])
+        actual = children_of(znodes, path)
+        own = {key: data for key, data in actual.items() if key in (program.name, f"{program.name}-guest")}
+        return _unequal({program.name: written}, own) or _unequal(dict(servers), actual)
 
     async with (
-        program.entered(lambda: registry.register(service)) as registration,
-        _newest(program, lambda: registry.watch("mail")) as newest,
+        program.entered(lambda: client.replicated(path)) as servers,
+        program.entered(lambda: servers.register(program.name, written)),
     ):
-        await program.repeat(update)
-        if not is_updated:
-            await program.retry(update)
-        await program.expect("a service is registered, and knows the others", difference)
+        await program.repeat(step)
+        await program.retry(update)
+        await program.expect("a record is registered, and its replica has the others", difference)
 
 
 async def barrier(program: Program) -> None:
-    gate = Barrier(program.client, "/barriers/single")
+    """Close and open a barrier, or wait until it is open."""
 
     async def step() -> None:
-        await gate.create()
+        await gates.set("migration", b"")
         await trio.sleep(program.world.think_time())
-        await gate.remove()
+        await gates.delete("migration")
 
-    if program.host.number % 2:
-        await program.repeat(gate.wait)
-    else:
-        await program.repeat(step)
-        await program.retry(gate.remove)
+    async with program.entered(lambda: program.client.replicated("/barriers")) as gates:
+        if program.host.number % 2:
+            await program.repeat(lambda: gates.wait(lambda now: "migration" not in now))
+        else:
+            await program.repeat(step)
+            await program.retry(lambda: gates.delete("migration"))

@@ -100,14 +100,14 @@ class OwnZnode:
             else:
                 self.presence, self.path, self.token, self.version = Presence.CREATED, str(results[0]), zxid, 0
 
-    async def ensure_created(self, *also: Op) -> None:
+    async def ensure_created(self) -> None:
         """Create the znode if it does not exist in this session, and watch it. Raises the errors of `create`."""
         if self.session_id != self._client.session_id:
             self.forget()
         elif self.presence is Presence.REQUESTED:
             await self._find()
         while True:
-            await self.create(*also)
+            await self.create()
             if await self.watch():
                 return
 
@@ -214,9 +214,9 @@ class OwnZnode:
             self._callbacks.remove(stop_waiting)
             watch.cancel()
 
-    async def keep_until_changed(self, *also: Op) -> None:
+    async def keep_until_changed(self) -> None:
         """Call `ensure_created`, and wait until another client changes or deletes the znode."""
-        await self.ensure_created(*also)
+        await self.ensure_created()
         assert self._watch is not None, "`ensure_created` sets a watch"
         await self._watch.wait()
 

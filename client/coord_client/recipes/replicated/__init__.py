@@ -24,21 +24,23 @@ because it may run several times. For a side effect, put a job into a queue with
 
 Each process has a *replica*: a copy of all records at one moment. The replica follows the changes of other clients.
 
-    /bank          data: empty, or the latest notice of a replica that waits for its turn
     /bank/ann      data: {"balance":-5}
+
+A record of `Replicated.register` exists only while its process runs. With `Replicated.wait`, such records make groups,
+service discovery and barriers.
 
 Any client may read and write these znodes. Each child is a record, so keep locks and queues elsewhere. The recipe needs
 coord's servers.
 
-    _mapping        the class `Replicated`
-    _value          the class `ReplicatedValue`, which has one record
-    _draft          the argument of an update's function
-    _records        converts records to JSON, with `_unknown_fields`
-    _keys           converts keys to the names of znodes
-    _moment         the records at one moment
-    _replica        loads the records, and follows their changes
-    _batch          joins concurrent updates into one transaction
-    _writer_queue   lets a replica that loses conflicts go first, with `_turn_request`
-    _backlog        decides which updates run, wait or end
-    _committer      the task that sends all requests
+    _mapping          the class `Replicated`
+    _draft            the argument of an update's function
+    _record_type      converts records to the data of znodes
+    _unknown_fields   keeps the fields of other releases
+    _keys             converts keys to the names of znodes
+    _moment           the records at one moment
+    _replica          loads the records, and follows their changes
+    _batch            joins concurrent updates into one transaction
+    _backlog          decides which updates run, wait or end
+    _committer        the task that sends the commits
+    _registration     keeps the znode of a registered record
 """

@@ -6,7 +6,7 @@ function has read. Then it writes each changed record once, creates the jobs, an
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from math import inf
@@ -49,12 +49,11 @@ class Update:
     attempt: Attempt | None = None
     """The latest run of the function."""
 
-    needs_turn: bool = False
-    """Whether the update has had a conflict, or was held back for another replica."""
+    conflicts: int = 0
+    """Number of commits that have failed because another client had changed a record that the function has read."""
 
     paused_until: float = -inf
-    next_pause: float = 0.0
-    """Seconds of the pause after the next conflict."""
+    """Time before which the function does not run again."""
 
     is_suspect: bool = False
     """Whether the update may have caused the refusal of a shared commit. It then gets a commit of its own."""
@@ -100,8 +99,6 @@ class Batch:
         self._updates_by_key: dict[str, list[Update]] = {}
         """The writers that have read each key."""
         self._is_listed = False
-        self.withdrawal: bytes | None = None
-        """Data for the mapping's znode that ends this replica's turn, or None."""
         self._steps: list[_Step] = []
         """The jobs and fences; after `build_operations`, all operations."""
         self._expected = _Zxids(ANY_ZXID, {})
@@ -122,21 +119,28 @@ class Batch:
         self._bytes += _OPERATION_BYTES * (len(attempt.reads) + len(attempt.writes) + len(attempt.jobs))
         self._bytes += sum([len(data) for data in attempt.writes.values() if data])
 
-    def build_operations(self) -> list[Op | Extension]:
-        """Return the operations of the commit. The moment may change after this call."""
+    def build_operations(self, ephemeral: Container[str]) -> list[Op | Extension]:
+        """Return the operations of the commit. The moment may change after this call.
+
+        `ephemeral`: the keys whose znodes are created as ephemeral znodes.
+        """
         moment, changes = self.view.moment, []
         self._expected = self._zxids_in(moment)
         for key, new in self.view.writes.items():
             path, old = join(self._path, escape(key)), moment.data_of(key)
-            if new != old:
-                change = Delete(path) if new is None else Create(path, new) if old is None else Set(path, new)
-                changes.append(_Step(change, self._updates_by_key[key]))
+            if new == old:
+                continue
+            change: Op
+            if new is None:
+                change = Delete(path)
+            else:
+                change = Create(path, new, ephemeral=key in ephemeral) if old is None else Set(path, new)
+            changes.append(_Step(change, self._updates_by_key[key]))
         if creators := [update for step in changes if isinstance(step.operation, Create) for update in step.updates]:
             parent = Parent(self._path, mode=CreateMode.PERSISTENT)
             changes[:0] = [_Step(operation, creators) for operation in ensuring(self._client, parent)]
-        if self.withdrawal is not None:
-            changes.append(_Step(Set(self._path, self.withdrawal), []))
-        self._steps[:0] = [*(_Step(check, self.writers) for check in _checks(self._path, *self._expected)), *changes]
+        checks = [_Step(check, self.writers) for check in checks_of(self._path, *self._expected)]
+        self._steps[:0] = [*checks, *changes]
         return [step.operation for step in self._steps]
 
     def mark(self, *, is_sent: bool) -> None:
@@ -157,7 +161,8 @@ class Batch:
         return _Zxids(moment.pzxid if self._is_listed else ANY_ZXID, mzxids)
 
 
-def _checks(path: str, pzxid: int, mzxids: dict[str, int]) -> Iterator[Extension]:
+def checks_of(path: str, pzxid: int, mzxids: dict[str, int]) -> Iterator[Extension]:
+    """Yield the operations that raise `BadVersion` unless the mapping and these keys have these zxids."""
     names, zxids = [escape(key) for key in mzxids], list(mzxids.values())
     for start in range(0, max(1, len(names)), MAX_CHECKED_CHILDREN):
         part = slice(start, start + MAX_CHECKED_CHILDREN)

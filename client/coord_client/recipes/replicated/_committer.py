@@ -1,4 +1,4 @@
-"""The one task of a replica. It sends the commits and notices that the `Backlog` chooses, and applies the new changes.
+"""The one task of a replica. It sends the commits that the `Backlog` chooses, and applies the new changes.
 
 Each write is pipelined with a read of the changes. So one round trip gives the replica its own writes, or after a
 conflict the writes of the winner.
@@ -14,7 +14,7 @@ from typing import Final
 import anyio
 
 from coord_client._operations.base_client import BaseClient
-from coord_client._operations.transaction import Set, commit
+from coord_client._operations.transaction import commit
 from coord_client._runtime.blocks import on_behalf_of
 from coord_client._runtime.event_loop import current_clock, new_event
 from coord_client._runtime.logs import log
@@ -51,7 +51,9 @@ class Committer:
         self._changed: set[str] = set()
         """Keys that have changed in the current step."""
         self.replica = Replica(client, path, self._on_changed, self._wake)
-        self._backlog = Backlog(self.replica.writer_queue, current_clock())
+        self._backlog = Backlog(current_clock(), self._session.rng)
+        self.registered: dict[str, bytes] = {}
+        """The keys of `Replicated.register`, each with the latest data that this replica has committed for it."""
         self._woken = new_event()
         self.has_failed = False
         """Whether the latest step has ended with an error."""
@@ -67,8 +69,6 @@ class Committer:
             await update.done.wait()
         finally:
             self._backlog.updates.pop(update, None)
-            if update is self._backlog.turn_request.update:
-                self._wake()
 
     async def run(self) -> None:
         """Work until this task is cancelled, or the client is closed."""
@@ -110,9 +110,6 @@ class Committer:
         await self._session.wait_connected()
         if not replica.is_loaded:
             await replica.catch_up()
-        if (notice := backlog.take_notice()) is not None:
-            await self._write_notice(notice)
-            return
         batch = Batch(self._client, self._path, replica.moment)
         next_at = backlog.fill(batch)
         if batch.writers:
@@ -140,6 +137,9 @@ class Committer:
             backlog.on_refusal(batch, batch.suspects_of(error), error)
             await replica.catch_up(read=read)
             return
+        for key, data in batch.view.writes.items():
+            if key in self.registered and data is not None:
+                self.registered[key] = data
         try:
             await replica.catch_up(zxid, read)
         except CoordError as error:
@@ -152,7 +152,8 @@ class Committer:
 
     async def _send(self, batch: Batch, read: Request) -> int:
         """Commit a batch, and return its zxid. After an error, `is_sent` says whether it may have taken effect."""
-        send = partial(commit, self._session, self._client.default_acl, batch.build_operations(), then=[read])
+        operations = batch.build_operations(ephemeral=self.registered)
+        send = partial(commit, self._session, self._client.default_acl, operations, then=[read])
         blocks = tuple(block for update in batch.writers for block in update.blocks)
         batch.mark(is_sent=True)
         try:
@@ -172,18 +173,3 @@ class Committer:
             self.replica.unload()  # the history has not shown the change, so each further commit would fail too
         else:
             self._backlog.finish_readers(batch, self.replica.moment)
-
-    async def _write_notice(self, notice: bytes) -> None:
-        if self.replica.writer_queue.has_other_data:
-            self._give_up_notices("its znode has other data; remove that data")
-            return
-        read = self.replica.next_read()
-        try:
-            await commit(self._session, (), [Set(self._path, notice)], then=[read])
-        except ApiError as error:
-            self._give_up_notices(str(error))
-        await self.replica.catch_up(read=read)
-
-    def _give_up_notices(self, reason: str) -> None:
-        log.warning("%s: this replica loses conflicts, and cannot ask for its turn: %s", self._path, reason)
-        self._backlog.turn_request.give_up(anyio.current_time())

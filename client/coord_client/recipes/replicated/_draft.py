@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import json
 from collections.abc import Callable, Iterator, MutableMapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -15,8 +14,8 @@ from coord_client._operations.transaction import Extension, Op
 from coord_client._runtime.callbacks import CallbackArgument, call_application
 from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer
 from coord_client.recipes.replicated._moment import HIDDEN, Moment, Stored
-from coord_client.recipes.replicated._records import RecordType
-from coord_client.recipes.replicated._unknown_fields import Origin, UnknownFields
+from coord_client.recipes.replicated._record_type import RecordType
+from coord_client.recipes.replicated._unknown_fields import UnknownFields
 from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import InvalidRecord, LocalProtocolError, NoAuth
 from coord_protocol.paths import join
@@ -87,10 +86,13 @@ class Attempt:
 
 
 class _Decoded(NamedTuple):
-    """A record that a draft has decoded, and its `known` JSON at that time, which has no unknown fields."""
+    """A record that a draft has decoded."""
+
+    key: str
+    value: object
 
     known: bytes
-    origin: Origin
+    """The data that `value` had when it was decoded, without unknown fields."""
 
 
 class AnyQueue(Protocol[J]):
@@ -118,7 +120,9 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         self._assigned: set[str] = set()
         self._deleted: set[str] = set()
         self._decoded: dict[str, _Decoded] = {}
-        self._unknown = UnknownFields()
+        """The records that the function has got or replaced, and has not deleted."""
+        self._with_unknown: dict[int, tuple[_Decoded, UnknownFields]] = {}
+        """All decoded records that have unknown fields, by the `id` of their objects."""
 
     def put(self, queue: AnyQueue[J], value: J, priority: int = DEFAULT_PRIORITY, *, delay: float = 0.0) -> None:
         """Add an item with `value` to `queue`, in the transaction of this update.
@@ -198,10 +202,10 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         data = self._attempt.reads[key]
         assert data is not None, "only an existing record is decoded"
         value = self._type.decode(key, data)
-        known = self._type.encode(key, value)
-        # Usually both are equal, and the objects in the record need no origins.
-        plains = (None, None) if known == data else (json.loads(known), json.loads(data))
-        self._decoded[key] = _Decoded(known, self._unknown.collect(value, *plains))
+        path = self._type.path_of(key)
+        decoded = self._decoded[key] = _Decoded(key, value, self._type.codec.encode_unchecked(path, value))
+        if decoded.known != data and (unknown := UnknownFields(path, data, decoded.known)):
+            self._with_unknown[id(value)] = decoded, unknown
         return value
 
     def _is_stored(self, key: str) -> bool:
@@ -218,18 +222,29 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
     def _writes(self) -> Writes:
         """Return the records that the function has changed. Raises `InvalidRecord`."""
         writes: Writes = dict.fromkeys(sorted(self._deleted))
-        ids = {id(value) for value in self._values.values()}
         for key, value in self._values.items():
             data, decoded = self._type.encode(key, value), self._decoded.get(key)
-            self._type.require_round_trip(key, value, data)
-            if decoded is not None and data == decoded.known and self._is_stored(key):
-                continue
-            if self._unknown.names:
-                fits = partial(self._type.is_decoded_to, value)
-                data = self._unknown.added_to(data, value, decoded and decoded.origin, ids, fits)
-                self._type.require_round_trip(key, value, data)
-            writes[key] = data
+            if decoded is None or data != decoded.known or not self._is_stored(key):
+                writes[key] = data
+        if self._with_unknown:
+            self._keep_unknown_fields(writes)
         return {key: data for key, data in writes.items() if data != self._attempt.reads[key]}
+
+    def _keep_unknown_fields(self, writes: Writes) -> None:
+        """Add the unknown fields of the records to `writes`. Raises `InvalidRecord` if a nested field would be lost."""
+        ids = {id(value) for value in self._values.values()}
+        stored = {key: data for key, data in writes.items() if data is not None}
+        for key, data in stored.items():
+            value, old = self._values[key], self._decoded.get(key)
+            found = self._with_unknown.get(id(value))  # a record takes its fields along to another key
+            if found is None and old is not None and type(old.value) is type(value) and id(old.value) not in ids:
+                found = self._with_unknown.get(id(old.value))  # a frozen record can be changed only by a copy
+            if found is not None:
+                writes[key] = found[1].added_to(data, partial(self._type.is_decoded_to, value))
+        for decoded, unknown in self._with_unknown.values():
+            # The function may have moved a nested object of a deleted record into another record.
+            if stored and unknown.nested and decoded.key in self._deleted and id(decoded.value) not in ids:
+                raise unknown.refusal(min(unknown.nested.values()))
 
 
 def run(function: Callable[[Draft[V]], Any], client: BaseClient, record_type: RecordType[V], view: View) -> Attempt:

@@ -6,27 +6,33 @@ from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, KeysVi
 from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
-from typing import Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 import anyio
-from cattrs import Converter
 
 from coord_client._operations.base_client import BaseClient
 from coord_client._operations.transaction import Check, fencing
-from coord_client._runtime.blocks import current_blocks
+from coord_client._runtime.blocks import current_blocks, on_behalf_of
 from coord_client._runtime.event_loop import Mailbox, new_event
 from coord_client._runtime.misuse import scope_function
+from coord_client._runtime.retry import repeat_until_closed, retry_forever
 from coord_client._runtime.streams import Stream
-from coord_client._runtime.timeouts import waiting, within
+from coord_client._runtime.timeouts import within
 from coord_client._session.session_state import SessionState
+from coord_client.recipes._codec import codec_for
 from coord_client.recipes._common.background import running
+from coord_client.recipes._common.recovery import clean_up
 from coord_client.recipes.replicated._batch import Update
 from coord_client.recipes.replicated._committer import Committer
 from coord_client.recipes.replicated._draft import Attempt, Draft, View, run
 from coord_client.recipes.replicated._moment import Snapshot, Stored, decode
-from coord_client.recipes.replicated._records import RecordType
+from coord_client.recipes.replicated._record_type import RecordType
+from coord_client.recipes.replicated._registration import Registration
 from coord_protocol.arguments import require_type, wrong_type
-from coord_protocol.errors import ClientClosed, LocalProtocolError, OperationTimeout, SessionExpired
+from coord_protocol.errors import ClientClosed, LocalProtocolError, OperationTimeout, SessionExpired, WaitTimeout
+
+if TYPE_CHECKING:
+    from cattrs import Converter
 
 V = TypeVar("V")
 R = TypeVar("R")
@@ -42,8 +48,10 @@ class Replicated(Generic[V]):
     iteration. These reads come from memory. Each read of a value returns a new object, so changing that object has no
     effect. It raises `InvalidRecord` if the record cannot be decoded, and `NoAuth` if the client may not read it.
 
-    Two reads may show different moments, if there is an `await` between them or if a thread makes them. `snapshot`,
-    `keys`, `values` and `items` show one moment.
+    Two reads may show different moments, unless one task makes them without a pause. `snapshot`, `keys`, `values` and
+    `items` show one moment.
+
+    The async client's replica raises `RuntimeError` in other threads. Give such a thread a `snapshot`.
     """
 
     def __init__(self, client: BaseClient, record_type: RecordType[V]) -> None:
@@ -102,9 +110,12 @@ class Replicated(Generic[V]):
 
     @property
     def is_live(self) -> bool:
-        """Whether the replica follows the changes. Without a connection, and during a reload, it keeps its moment."""
+        """Whether the replica gets each change as soon as its server has that change.
+
+        This is False without a connection, and until the replica has all changes that it has missed.
+        """
         committer, is_connected = self._committer, self._client.state is SessionState.CONNECTED
-        return is_connected and committer.replica.is_loaded and not committer.has_failed
+        return is_connected and committer.replica.is_caught_up and not committer.has_failed
 
     async def sync(self, *, timeout: float | None = None) -> None:
         """Wait until the replica shows all writes that were committed before this call, by any client.
@@ -116,15 +127,24 @@ class Replicated(Generic[V]):
     async def wait(self, condition: Callable[[Snapshot[V]], object], *, timeout: float | None = None) -> Snapshot[V]:
         """Wait until `condition` is true for a snapshot, and return that snapshot. Moments may be skipped.
 
-        Raises `WaitTimeout` after `timeout` seconds.
+        Each snapshot has all writes that were committed before this call. The call continues through lost connections.
+
+        Raises `WaitTimeout` after `timeout` seconds, or `OperationTimeout` if the replica is not live then.
         """
         async with self.changes() as changes:
-            with waiting(timeout, f"{self.path}: the condition has not become true", is_local=True):
-                if condition(snapshot := self.snapshot()):  # before the first checkpoint, for a timeout of 0
-                    return snapshot
+            is_synced = False
+            with within(timeout) as scope:
+                await retry_forever(self.sync)
+                is_synced = True
                 async for _ in changes:
                     if condition(snapshot := self.snapshot()):
                         return snapshot
+                    if timeout == 0:
+                        scope.cancel()
+        if scope.cancelled_caught and is_synced and self.is_live:
+            raise WaitTimeout(f"{self.path}: the condition has not become true in {timeout:g} s")
+        if scope.cancelled_caught:
+            raise OperationTimeout(f"{self.path}: no server has sent the records in {timeout:g} s", definite=True)
         self._records()  # raises an error if the scope was left
         raise ClientClosed(definite=True)
 
@@ -162,7 +182,6 @@ class Replicated(Generic[V]):
         without a server, and `OperationTimeout` after `timeout` seconds. An update takes effect once or not at all
         after a cancellation, and after an error that is not `definite`.
         """
-        self._client.session.require_own_loop()
         self._records()
         if not callable(function):
             raise wrong_type("function", function, "a function that takes a draft")
@@ -196,11 +215,42 @@ class Replicated(Generic[V]):
 
         return await self.update(delete, fence=fence, timeout=timeout)
 
+    @scope_function
+    async def register(self, key: str, value: V, *, fence: Check | None = None) -> AsyncIterator[None]:
+        """`async with servers.register(name, Server(…)): …`: keep `value` as the record of `key` during the block.
+
+        The record is an ephemeral znode. If the process dies, the servers delete the record when its session expires.
+        A living process creates a deleted record again, with the latest value that this replica has written to `key`.
+        The block is never cancelled, because a registration excludes no other process.
+
+        The call replaces another process's registration of `key`, which is usually from before a restart. Raises
+        `NodeExists` if `key` has an ordinary record, and `ValueError` if this replica has registered `key` already.
+
+        With a `fence` (see `Held.fence`), the record is created only while that grant holds.
+        """
+        require_type("key", key, str)
+        self._records()
+        registered = self._committer.registered
+        if key in registered:
+            raise ValueError(f"{self.path}: this replica has registered {key!r} already; change the record with `set`")
+        registration = Registration(self._client, self.path, key, lambda: registered[key], fencing(fence))
+        registered[key] = self._type.encode(key, value)
+        try:
+            await registration.begin()
+            await self.sync()
+            keep = partial(on_behalf_of, current_blocks(), registration.keep)
+            async with running(self._client, partial(repeat_until_closed, keep)):
+                yield
+        finally:
+            del registered[key]
+            await clean_up(self._client, registration.end)
+
     def __repr__(self) -> str:
         return f"<replica of {self.path}>"
 
     def _records(self) -> dict[str, Stored]:
         """Return the records of the current moment. Raises `LocalProtocolError` if the caller may not use them."""
+        self._client.session.require_own_loop()  # another thread would see a part of an update
         if not self._is_open:
             raise LocalProtocolError(f"{self.path}: the replica was used outside of its scope; open it again")
         if self._is_in_function:
@@ -232,7 +282,7 @@ async def replicated(
     client: BaseClient, path: str, kind: object, converter: Converter | None
 ) -> AsyncIterator[Replicated[Any]]:
     """Open a replica: see `Client.replicated`."""
-    mapping: Replicated[Any] = Replicated(client, RecordType(path, kind, converter))
+    mapping: Replicated[Any] = Replicated(client, RecordType(path, codec_for(path, kind, converter)))
     replica = mapping._committer.replica
     try:
         await replica.catch_up()

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from coord_client._runtime.logs import log
 from coord_client.recipes.replicated._keys import unescape
-from coord_client.recipes.replicated._records import RecordType
+from coord_client.recipes.replicated._record_type import RecordType
 from coord_protocol.errors import NoAuth
 from coord_protocol.extensions import HIDDEN_MZXID, ChangeRecord
 from coord_protocol.paths import join

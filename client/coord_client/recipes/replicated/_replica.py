@@ -3,6 +3,9 @@
 A load reads the znodes in pages, which show different moments. After each page, it applies the changes since the start
 of the load. So each record has its latest value when the load ends, and the load needs only the newest part of the
 servers' history. The old moment stays visible until the load is complete.
+
+A replica that has missed many changes stops reading them once they have cost as much as a load, and loads again. So the
+time to catch up depends on the size of the records, and not on the number of changes.
 """
 
 from __future__ import annotations
@@ -21,14 +24,13 @@ from coord_client._runtime.logs import log
 from coord_client._runtime.retry import RETRY_PAUSE, retry_forever
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client.recipes.replicated._moment import HIDDEN, Moment, Stored
-from coord_client.recipes.replicated._writer_queue import WriterQueue
 from coord_protocol.errors import (
     ClusterReset,
     HistoryCompacted,
     NoNode,
     SessionExpired,
 )
-from coord_protocol.extensions import HIDDEN_MZXID, ChangeRecord, ChildrenData, ReadChildrenRequest
+from coord_protocol.extensions import HIDDEN_MZXID, ChangeRecord, ChangesPage, ChildrenData, ReadChildrenRequest
 from coord_protocol.requests import OpCode, SyncRequest
 
 
@@ -36,8 +38,18 @@ class _IncompleteHistory(Exception):
     """The history may have left out changes, because of an ACL (`ChangesPage.is_partial`)."""
 
 
-_GAPS: Final = (ClusterReset, HistoryCompacted, _IncompleteHistory)
+class _FarBehind(Exception):
+    """The missed changes cost more than a new load."""
+
+
+_GAPS: Final = (ClusterReset, HistoryCompacted, _IncompleteHistory, _FarBehind)
 """Errors that require a new load."""
+
+ZNODE_BYTES: Final = 100
+"""Cost of reading a record or a change without its data, in bytes of data that take as long."""
+
+PAGE_BYTES: Final = 50_000
+"""Cost of the round trip for a page of changes, in the same unit. A page is empty if other znodes have changed."""
 
 
 class Replica:
@@ -59,14 +71,22 @@ class Replica:
         self.moment = Moment(self._full)
         self.lineage = session.lineage
         """The lineage to which `moment` belongs."""
-        self.writer_queue = WriterQueue(f"{client.name} {session.unique_name()[:8]}")
         self._reader: TransactionReader | None = None
         """Reads the changes after `moment`; None if a load is necessary."""
+        self._budget: int | None = None
+        """Bytes of changes that the replica still reads before it loads again; None unless it is behind."""
+        self._caught_up_on: int | None = None
+        """Number of the connection that has brought the latest page; None if further changes follow that page."""
 
     @property
     def is_loaded(self) -> bool:
         """Whether the replica can catch up without a new load, as far as it knows."""
         return self._reader is not None and not self.lineage.is_lost
+
+    @property
+    def is_caught_up(self) -> bool:
+        """Whether the latest page had all changes of the server, and came through the latest connection."""
+        return self.is_loaded and self._caught_up_on == self._session.states.connections
 
     @property
     def is_outdated(self) -> bool:
@@ -77,7 +97,7 @@ class Replica:
         """Stop following the changes. The next call of `catch_up` loads all records."""
         if self._reader is not None:
             self._reader.stop_watching()
-        self._reader = None
+        self._reader = self._budget = None
 
     def next_read(self) -> Request:
         """Return a read of the next changes. The caller sends it behind a write, and then passes it to `catch_up`."""
@@ -131,21 +151,28 @@ class Replica:
                 apply(changes)
             if reader.next_change is not None:
                 reader.next_change.add_callback(lambda _: self._on_outdated())
+                self._budget, self._caught_up_on = None, self._session.states.connections
+            else:
+                self._caught_up_on = None
+                if reader is self._reader:  # a load must not begin again
+                    self._spend(page)
             if reader.zxid >= zxid:
                 return
             if not page.has_more:
                 await retry_forever(partial(self._client.sync, self._path))  # a new session's server may lag behind
             read = None
 
-    def _apply(self, changes: list[ChangeRecord]) -> None:
-        if keys := self._apply_to(self.moment, changes):
-            self._on_changed(keys)
+    def _spend(self, page: ChangesPage) -> None:
+        """Subtract the cost of a page that further changes follow from the budget. Raises `_FarBehind`."""
+        if self._budget is None:
+            self._budget = 3 * PAGE_BYTES + sum(ZNODE_BYTES + len(each.data) for each in self.moment.records.values())
+        self._budget -= PAGE_BYTES + sum(ZNODE_BYTES + len(change.data or b"") for change in page.changes)
+        if self._budget <= 0:
+            raise _FarBehind
 
-    def _apply_to(self, moment: Moment, changes: list[ChangeRecord]) -> set[str]:
-        for change in changes:
-            if change.path == self._full:
-                self.writer_queue.on_written(change.data or b"")
-        return {key for change in changes if (key := moment.apply(change)) is not None}
+    def _apply(self, changes: list[ChangeRecord]) -> None:
+        if keys := _apply_to(self.moment, changes):
+            self._on_changed(keys)
 
     async def _load(self, *, is_strict: bool) -> None:
         """Replace `moment` by a moment after this call. Raises one of `_GAPS` or `SessionExpired` to start again."""
@@ -155,11 +182,12 @@ class Replica:
         await self._client.sync(self._path)
         reader = TransactionReader(session, self._full, session.last_zxid, is_recursive=True)
         try:
-            await self._read_parent(moment)
+            with suppress(NoNode):
+                moment.pzxid = (await self._client.get(self._path)).stat.pzxid
             before: str | None = ""
             while before is not None:
                 before = await self._read_page(moment, before)
-                await self._follow(reader, partial(self._apply_to, moment), session.last_zxid, is_strict=is_strict)
+                await self._follow(reader, partial(_apply_to, moment), session.last_zxid, is_strict=is_strict)
             if session.lifetime.expiries != expiries:
                 raise SessionExpired  # a page may be from a server that lagged behind
         except BaseException:
@@ -167,13 +195,6 @@ class Replica:
             raise
         old, self.moment, self.lineage, self._reader = self.moment, moment, lineage, reader
         self._on_changed(moment.differences(old))
-
-    async def _read_parent(self, moment: Moment) -> None:
-        data = b""
-        with suppress(NoNode):
-            data, stat = await self._client.get(self._path)
-            moment.pzxid = stat.pzxid
-        self.writer_queue.on_loaded(data)
 
     async def _read_page(self, moment: Moment, before: str) -> str | None:
         """Read the records whose names precede `before`. Return that name for the next page; None after the last."""
@@ -187,3 +208,8 @@ class Replica:
             if (key := moment.key_of(name)) is not None:
                 moment.records[key] = HIDDEN if mzxid == HIDDEN_MZXID else Stored(data or b"", mzxid)
         return page.names[-1] if page.has_more and page.names else None
+
+
+def _apply_to(moment: Moment, changes: list[ChangeRecord]) -> set[str]:
+    """Apply the changes of one transaction, and return the keys of the changed records."""
+    return {key for change in changes if (key := moment.apply(change)) is not None}

@@ -1,12 +1,12 @@
-"""Converts records to JSON and back with cattrs. Models of pydantic use their own methods. No I/O."""
+"""Converts values to JSON and back with cattrs. Models of pydantic use their own methods. No I/O."""
 
 from __future__ import annotations
 
 import json
 import reprlib
-from collections.abc import Callable, Mapping
-from dataclasses import is_dataclass
-from datetime import datetime, timedelta
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import fields, is_dataclass
+from datetime import datetime, time, timedelta
 from decimal import Decimal
 from functools import cache
 from typing import Any, Final, Generic, TypeVar
@@ -15,26 +15,23 @@ from uuid import UUID
 import cattrs
 from cattrs.preconf.json import make_converter
 
-from coord_client.recipes.replicated._keys import escape
 from coord_protocol.arguments import require_type
 from coord_protocol.errors import InvalidRecord
-from coord_protocol.paths import join
 
 V = TypeVar("V")
 
 _ENCODER: Final = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-_UNSUPPORTED: Final = "use a dataclass, an attrs class or a pydantic model, or pass a `converter` with hooks for it"
-_NO_FIELDS: Final = ("__dict__", "__weakref__", "__pydantic_fields_set__")
-_UNREADABLE: Final = "run a release that knows its values, or correct, overwrite or delete the record"
+_SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
+_UNSUPPORTED: Final = "use bytes, a dataclass, an attrs class or a pydantic model, or pass a `converter` with hooks"
+_UNREADABLE: Final = "run a release that knows its values, or correct, overwrite or delete the znode"
 _UNWRITABLE: Final = "give each field a value of its annotated type"
 
 
-class RecordType(Generic[V]):
-    """The class of the records below `path`. Raises `TypeError` if `converter` does not support that class."""
+class JsonCodec(Generic[V]):
+    """The `Codec` for the type `kind` of the recipe at `path`. Raises `TypeError` if `converter` lacks that type."""
 
     def __init__(self, path: str, kind: Any, converter: cattrs.Converter | None) -> None:
         require_type("converter", converter, cattrs.Converter, optional=True)
-        self.path = path
         self._kind = kind
         converter = converter or _default_converter()
         try:
@@ -43,52 +40,38 @@ class RecordType(Generic[V]):
         except Exception as error:  # such as a `NameError` for an annotation
             raise TypeError(f"{path}: cannot convert {kind!r} to JSON ({_reason(error)}); {_UNSUPPORTED}") from error
 
-    def path_of(self, key: str) -> str:
-        return join(self.path, escape(key))
-
-    def decode(self, key: str, data: bytes) -> V:
+    def decode(self, path: str, data: bytes) -> V:
         """Return a new object for the data of a znode. Raises `InvalidRecord`."""
         if not data:
-            raise self._invalid(key, "the znode has no data", f"write JSON to it, or move it out of {self.path}")
+            raise InvalidRecord(path, "the znode has no data; write JSON to it, or delete it")
         try:
             return self._from_json(data)
         except Exception as error:  # the application's validators may raise anything
-            raise self._invalid(key, f"it cannot be decoded ({_reason(error)})", _UNREADABLE) from error
+            raise InvalidRecord(path, f"it cannot be decoded ({_reason(error)}); {_UNREADABLE}") from error
 
-    def encode(self, key: str, value: V) -> bytes:
-        """Return the JSON of a value, without unknown fields. Raises `InvalidRecord`."""
+    def encode(self, path: str, value: V) -> bytes:
+        """Return the JSON of a value. Raises `InvalidRecord` unless `decode` would return an equal value."""
+        data = self.encode_unchecked(path, value)
+        try:
+            problem = _loss(value, self._from_json(data))
+        except Exception as error:
+            problem = f"it could not be read again ({_reason(error)})"
+            raise InvalidRecord(path, f"{problem}; store a value that its class accepts") from error
+        if problem:
+            raise InvalidRecord(path, problem)
+        return data
+
+    def encode_unchecked(self, path: str, value: V) -> bytes:
+        """Return the JSON of a value, without reading it again. Raises `InvalidRecord`."""
         try:
             return _ENCODER.encode(self._unstructure(value)).encode()
         except Exception as error:
             problem = f"{reprlib.repr(value)} cannot be encoded ({_reason(error)})"
-            raise self._invalid(key, problem, _UNWRITABLE) from error
-
-    def require_round_trip(self, key: str, value: V, data: bytes) -> None:
-        """Raise `InvalidRecord` unless `data` is decoded to an object that equals `value`."""
-        try:
-            difference = _difference(value, self._from_json(data))
-        except Exception as error:
-            problem = f"it could not be read again ({_reason(error)})"
-            raise self._invalid(key, problem, "store a value that its class accepts") from error
-        if difference is not None and type(value).__eq__ is object.__eq__:
-            raise self._invalid(key, difference, "give its class a method `__eq__`")
-        if difference is not None:
-            raise self._invalid(key, difference, f"{_UNWRITABLE}, and use no secret or private fields")
-
-    def is_decoded_to(self, value: V, data: bytes) -> bool:
-        """Return whether `require_round_trip` accepts `data`."""
-        try:
-            self.require_round_trip("", value, data)
-        except InvalidRecord:
-            return False
-        return True
+            raise InvalidRecord(path, f"{problem}; {_UNWRITABLE}") from error
 
     def _from_json(self, data: bytes) -> V:
         value: V = self._structure(json.loads(data.decode()), self._kind)
         return value
-
-    def _invalid(self, key: str, problem: str, remedy: str) -> InvalidRecord:
-        return InvalidRecord(self.path_of(key), key, f"{problem}; {remedy}")
 
 
 @cache
@@ -145,32 +128,54 @@ def _convert_without_loss(plain: Any, kind: type) -> Any:
     return value
 
 
-def _difference(old: Any, new: Any, place: str = "$") -> str | None:
-    """Describe the first difference between a value and its decoded copy. Return None if there is no difference."""
-    if old == new:
-        return None
-    # In the hour that daylight saving time repeats, `==` is false for the same instant in another zone (PEP 495).
-    if _has_zone(old) and _has_zone(new) and old.timestamp() == new.timestamp():
-        return None
+def _loss(value: object, copy: object) -> str:
+    """Describe what the decoded `copy` of a value has lost, with the remedy. Return "" if it has lost nothing."""
+    # Times are equal if they are the same instant. But a day after 9:00 in Berlin is not always 24 hours later.
+    if (zones := set(_named_zones(value))) and (lost := zones - set(_named_zones(copy))):
+        remedy = "store the time in UTC, and the name of its zone in another field"
+        return f"a time in the zone {min(lost)} would be read again with a fixed offset; {remedy}"
+    if value == copy:
+        return ""
+    if type(value).__eq__ is object.__eq__:
+        return f"{_difference(value, copy)}; give its class a method `__eq__`"
+    return f"{_difference(value, copy)}; {_UNWRITABLE}, and use no secret or private fields"
+
+
+def _named_zones(value: object) -> Iterator[str]:
+    """Yield the time zone of each time in a value, unless that zone has only one offset."""
+    seen, parts = set(), [value]
+    for part in parts:
+        if type(part) in _SCALARS or id(part) in seen:
+            continue
+        seen.add(id(part))
+        if isinstance(part, datetime | time):
+            if part.tzinfo is not None and part.tzinfo.utcoffset(None) is None:
+                yield str(part.tzinfo)
+        else:
+            parts += part if isinstance(part, Collection) and not isinstance(part, str) else ()
+            parts += _fields_of(part).values()
+
+
+def _difference(old: Any, new: Any, place: str = "$") -> str:
+    """Describe the first difference between two values that are not equal."""
     olds, news = _fields_of(old), _fields_of(new)
-    if type(old) is type(new) and olds.keys() == news.keys() and olds != news:
-        return next(filter(None, (_difference(olds[name], news[name], f"{place}.{name}") for name in olds)), None)
+    if type(old) is type(new) and olds.keys() == news.keys():
+        for name in olds:
+            if olds[name] != news[name]:
+                return _difference(olds[name], news[name], f"{place}.{name}")
     return f"{old!r:.200} would be read again as {new!r:.200} @ {place}"
 
 
-def _has_zone(value: object) -> bool:
-    return isinstance(value, datetime) and value.tzinfo is not None
-
-
 def _fields_of(value: Any) -> Mapping[Any, Any]:
+    """Return the parts of a value that have a key, an index or a name."""
     if isinstance(value, Mapping):
         return value
     if isinstance(value, list | tuple):
         return dict(enumerate(value))
-    slots = {
-        name: getattr(value, name, None) for kind in type(value).__mro__ for name in getattr(kind, "__slots__", ())
-    }
-    return {name: part for name, part in (slots | getattr(value, "__dict__", {})).items() if name not in _NO_FIELDS}
+    if _is_model(value):
+        return vars(value) | (value.model_extra or {})
+    named = fields(value) if is_dataclass(value) else getattr(value, "__attrs_attrs__", ())
+    return {each.name: getattr(value, each.name, None) for each in named}
 
 
 def _reason(error: BaseException) -> str:
