@@ -29,7 +29,6 @@ from coord_client._session.session import Session
 from coord_client.renewal import Auth, Identities, Renewable, Tls, TlsContext
 from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type, wrong_type
 from coord_protocol.dns import LOOK_UP_TIMEOUT
-from coord_protocol.errors import LocalProtocolError
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 
@@ -207,7 +206,7 @@ def _choose_target(
     profile = str(profile.absolute()) if isinstance(profile, Path) else profile
     require_type("profile", profile, str, optional=True)
     if profile == "":  # it must not select the servers of the variables
-        raise LocalProtocolError("profile is empty; pass the name of a profile, or None")
+        raise ValueError("profile is empty; pass the name of a profile, or None")
     acl: tuple[ACL, ...] = OPEN_ACL_UNSAFE
     context = None
     renewable = auth if isinstance(auth, Renewable) else None
@@ -225,9 +224,7 @@ def _choose_target(
         renewable = renewable or settings.renewable_auth
     acl = acl if default_acl is None else tuple(default_acl)
     if not acl or not all(isinstance(entry, ACL) for entry in acl):
-        raise LocalProtocolError(
-            f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}"
-        )
+        raise ValueError(f"default_acl: expected a sequence of ACL such as CREATOR_ALL_ACL, not {default_acl!r}")
     credentials = [*map(credentials_of, auth)]
     for scheme, data in credentials:
         if scheme in SASL_SCHEMES:
@@ -249,9 +246,9 @@ def _check_options(options: SessionOptions) -> None:
     require_type("max_request_bytes", options.max_request_bytes, int)
     require_seconds(grace_period=options.grace_period)
     if not 0 <= options.grace_period < inf:
-        raise LocalProtocolError(f"grace_period must be a finite number of seconds, not {options.grace_period}")
+        raise ValueError(f"grace_period must be a finite number of seconds, not {options.grace_period}")
     if options.tls is not None and options.dial is not dial_tcp:
-        raise LocalProtocolError("`dial` replaces the TCP connection, and cannot be used with TLS")
+        raise ValueError("`dial` replaces the TCP connection, and cannot be used with TLS")
 
 
 def _check_times(session_timeout: float, drift: float, **timeouts: float | None) -> None:
@@ -259,11 +256,9 @@ def _check_times(session_timeout: float, drift: float, **timeouts: float | None)
     require_optional_seconds(**timeouts)
     require_type("drift", drift, float, int)
     if not 0 < session_timeout <= MAX_SESSION_TIMEOUT:
-        raise LocalProtocolError(
-            f"session_timeout must be above 0 and at most {MAX_SESSION_TIMEOUT} s, not {session_timeout}"
-        )
+        raise ValueError(f"session_timeout must be above 0 and at most {MAX_SESSION_TIMEOUT} s, not {session_timeout}")
     if not 0 <= drift < 1:
-        raise LocalProtocolError(f"drift must be a fraction, at least 0 and below 1, not {drift}")
+        raise ValueError(f"drift must be a fraction, at least 0 and below 1, not {drift}")
     for option, seconds in timeouts.items():
         if seconds is not None and not seconds >= 0:
-            raise LocalProtocolError(f"{option} must be a number of seconds, not {seconds}")
+            raise ValueError(f"{option} must be a number of seconds, not {seconds}")

@@ -18,7 +18,6 @@ from coord_client._runtime.logs import log
 from coord_client._runtime.misuse import scope_function
 from coord_client._runtime.validity import ValidityScope
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import LocalProtocolError
 
 
 @scope_function
@@ -33,7 +32,7 @@ async def stop_on_signals(client: Client, *others: Client) -> AsyncIterator[None
     second Ctrl-C ends that period, and a second SIGTERM does nothing.
 
     The scope replaces the handlers of both signals, and restores them at its end. Do not use it under a server that
-    handles signals itself, such as uvicorn. Raises `LocalProtocolError` outside of the main thread.
+    handles signals itself, such as uvicorn. Raises `RuntimeError` outside of the main thread.
     """
     block = ValidityScope("stop_on_signals", anyio.current_time() + NEVER)  # stops like the block of a grant
 
@@ -111,7 +110,7 @@ class Shutdown:
 def handling_signals(handle: Callable[[signal.Signals], object]) -> Iterator[None]:
     """Within the `with` block, call `handle` for SIGTERM and SIGINT. It runs in the main thread, at any point."""
     if threading.current_thread() is not threading.main_thread():
-        raise LocalProtocolError("only the main thread gets signals; use stop_on_signals in the main thread")
+        raise RuntimeError("only the main thread gets signals; use stop_on_signals in the main thread")
     process = os.getpid()
 
     def on_signal(number: int, _: object) -> None:

@@ -36,7 +36,6 @@ from coord_protocol.errors import (
     ClientClosed,
     ClusterReset,
     ConnectionLost,
-    LocalProtocolError,
     NoNode,
     SessionExpired,
 )
@@ -241,7 +240,7 @@ class CrdtSet:
         require_type("element", element, str)
         shown = self._session.chroot.to_client(self._full)
         if not element or "/" in element:
-            raise LocalProtocolError(f"{shown}: an element is the name of a znode, without a slash, not {element!r}")
+            raise ValueError(f"{shown}: an element is the name of a znode, without a slash, not {element!r}")
         validate_path(join(shown, element))
         return join(self._full, element)
 

@@ -27,7 +27,7 @@ from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
 from coord_client._runtime.platform import lock_file, sync_file
-from coord_protocol.errors import LocalProtocolError, StaleToken
+from coord_protocol.errors import StaleToken
 
 __all__ = ["FENCES_TABLE", "FileFence", "admit_in_sql", "token_of"]
 
@@ -104,7 +104,7 @@ class Headers(Protocol):
 
 
 def token_of(headers: Headers) -> int:
-    """Return the token in the `headers` of an HTTP request. Raises `LocalProtocolError` if it is missing or invalid.
+    """Return the token in the `headers` of an HTTP request. Raises `ValueError` if it is missing or invalid.
 
     Answer that error with status 400, and `StaleToken` with status 409.
 
@@ -113,5 +113,5 @@ def token_of(headers: Headers) -> int:
     """
     found = [value for name, value in headers.items() if name.lower() == HEADER.lower()]
     if len(found) != 1 or not (found[0].isascii() and found[0].isdecimal()):
-        raise LocalProtocolError(f"expected one header {HEADER}: NUMBER, the token of the lock's holder; got {found}")
+        raise ValueError(f"expected one header {HEADER}: NUMBER, the token of the lock's holder; got {found}")
     return int(found[0])

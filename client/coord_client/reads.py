@@ -25,7 +25,7 @@ from coord_client._session.session import Session
 from coord_client._znode import Znode
 from coord_protocol.address import Address
 from coord_protocol.arguments import require_optional_seconds
-from coord_protocol.errors import LocalProtocolError, NoNode, NotLeader, RemoteProtocolError
+from coord_protocol.errors import NoNode, NotLeader, ProtocolError
 from coord_protocol.extensions import ConsistencyCheck, Freshness, FreshnessRequest, StatusResponse
 from coord_protocol.records import Stat
 from coord_protocol.requests import (
@@ -80,12 +80,12 @@ class Reads:
     def __init__(self, session: Session, consistency: ReadConsistency, max_age: float | None) -> None:
         """`max_age`: highest accepted age of the server's state in seconds, or None for any age."""
         if consistency not in get_args(ReadConsistency):
-            raise LocalProtocolError(
+            raise ValueError(
                 f"{consistency!r} is not a read consistency: use one of {', '.join(get_args(ReadConsistency))}"
             )
         require_optional_seconds(max_age=max_age)
         if max_age is not None and not max_age >= 0:
-            raise LocalProtocolError(f"max_age must be a number of seconds, not {max_age!r}")
+            raise ValueError(f"max_age must be a number of seconds, not {max_age!r}")
         self._session = session
         session.needs_leader |= consistency == "leader"
         self._check = FreshnessRequest(
@@ -141,7 +141,10 @@ class Reads:
         `left_members`: ids of the members that this read has left so far. This method adds to the list.
         """
         session, listed = self._session, self._session.connector.host_provider.addresses
-        leader = Address.parse(error.leader_hint) if error.leader_hint else None
+        try:
+            leader = Address.parse(error.leader_hint)
+        except ValueError:  # the server knows no leader, or no usable address
+            leader = None
         if leader is not None and (leader in listed or not session.handshake.credentials):
             await session.move_to(leader)
             return
@@ -162,4 +165,4 @@ async def _identify_server(session: Session) -> tuple[int, str | None]:
         member = int(status["member"])
         return member, status["members"].get(str(member), {}).get("client")
     except (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError) as error:
-        raise RemoteProtocolError(f"the server sent an invalid status: {error!r}") from error
+        raise ProtocolError(f"the server sent an invalid status: {error!r}") from error

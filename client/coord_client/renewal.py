@@ -22,7 +22,6 @@ import anyio
 
 from coord_client._runtime.logs import log
 from coord_protocol.dns import POLL, in_daemon_thread
-from coord_protocol.errors import LocalProtocolError
 from coord_protocol.renewable import File, Renewable
 
 __all__ = ["Auth", "Renewable", "Tls", "tls_files"]
@@ -54,7 +53,7 @@ def tls_files(ca: File | None = None, cert: File | None = None, key: File | None
     """Return the argument `tls` of `connect` for PEM files. It verifies the servers' certificates and names.
 
     `ca` has the trusted CAs; the default is the system's CAs. `cert` is the client's certificate, and `key` its private
-    key if `cert` does not contain it. Raises `LocalProtocolError` if a file cannot be used now.
+    key if `cert` does not contain it. Raises `ValueError` if a file cannot be used now.
     """
     return read_tls_files(ca, cert, key, spell=lambda option: option.removeprefix("tls_"), warn=log.warning)
 
@@ -65,7 +64,7 @@ def read_tls_files(
     """Like `tls_files`. `spell` converts the key of an option, such as `tls_ca`, to its name in messages. `warn` gets
     the warnings about unusable new files."""
     if cert is None and key is not None:
-        raise LocalProtocolError(f"{spell('tls_key')} {key}: its certificate is missing; give {spell('tls_cert')}")
+        raise ValueError(f"{spell('tls_key')} {key}: its certificate is missing; give {spell('tls_cert')}")
     paths = {file: os.path.abspath(file) for file in (ca, cert, key) if file}  # the program may change its directory
     return Renewable("the TLS files", partial(_context_of, ca, cert, key, paths, spell), [*paths.values()], warn=warn)
 
@@ -97,4 +96,4 @@ def _reading(option: str, file: File | None, expected: str) -> Iterator[None]:
         yield
     except OSError as error:
         cause = "" if isinstance(error, ssl.SSLError) else f"{error.strerror}; "
-        raise LocalProtocolError(f"{option} {file or 'is missing'}: {cause}expected {expected}") from None
+        raise ValueError(f"{option} {file or 'is missing'}: {cause}expected {expected}") from None

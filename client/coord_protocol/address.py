@@ -6,8 +6,6 @@ import re
 from ipaddress import IPv6Address
 from typing import Final, NamedTuple
 
-from coord_protocol.errors import LocalProtocolError
-
 MAX_PORT: Final = 65535
 
 _split: Final = re.compile(r"(?:\[(?P<ip>[^\[\]]+)\]|(?P<host>[^\[\]]+?))(?::(?P<port>[0-9]{1,5}))?").fullmatch
@@ -25,7 +23,7 @@ class Address(NamedTuple):
 
     @classmethod
     def parse(cls, text: str, default_port: int | None = None, lowest_port: int = 1) -> Address:
-        """Parse HOST:PORT. Raises `LocalProtocolError`.
+        """Parse HOST:PORT. Raises `ValueError`.
 
         `default_port` is used if `text` has no port. Pass 0 as `lowest_port` for an address to listen on, where port 0
         lets the kernel choose a port. An IPv6 address needs brackets if the port may be omitted: `::1:5` would be
@@ -41,7 +39,7 @@ class Address(NamedTuple):
             is_valid = _is_ipv6(host) if is_ipv6 else _is_name(host)
             if is_valid and port is not None and lowest_port <= port <= MAX_PORT:
                 return cls(host, port)
-        raise LocalProtocolError(
+        raise ValueError(
             f"{text!r}: expected HOST:PORT with a port from {lowest_port} to {MAX_PORT},"
             " such as 127.0.0.1:2181 or [::1]:2181"
         )

@@ -33,10 +33,8 @@
     ├── LeaseLost                       the lease ended, and the body was cancelled
     ├── StaleToken                      a resource has seen the token of a newer holder
     ├── InvalidRecord                   a ValueError: a record, configuration or item cannot be converted
-    └── ProtocolError                   a bug on one side
-        ├── LocalProtocolError          on this side: the call was invalid
-        └── RemoteProtocolError         on the other side: invalid bytes
-            └── FrameTooLarge           a length that is negative or above the limit
+    └── ProtocolError                   the peer sent invalid bytes
+        └── FrameTooLarge               a length that is negative or above the limit
 
 Each error whose name ends with `Timeout` is also a built-in `TimeoutError`, and therefore an `OSError`.
 
@@ -158,7 +156,7 @@ class DataInconsistency(ApiError):
 class MarshallingError(ApiError):
     """The bytes are not a valid record.
 
-    Raised by every decoder, and by encoders for values out of range.
+    Raised by every decoder.
     """
 
     code = Code.MARSHALLING_ERROR
@@ -558,22 +556,12 @@ class InvalidRecord(CoordError, ValueError):
 
 
 class ProtocolError(CoordError):
-    """The client or the server has violated the protocol, which indicates a bug."""
+    """The peer sent invalid bytes; the connection cannot be used any more."""
 
     code = Code.MARSHALLING_ERROR
 
 
-class LocalProtocolError(ProtocolError):
-    """The call was invalid; nothing was sent."""
-
-    definite = True
-
-
-class RemoteProtocolError(ProtocolError):
-    """The peer sent invalid bytes; the connection cannot be used any more."""
-
-
-class FrameTooLarge(RemoteProtocolError):
+class FrameTooLarge(ProtocolError):
     """The `length` of a frame is negative or above the `limit`. Both are in bytes."""
 
     def __init__(self, length: int, limit: int) -> None:

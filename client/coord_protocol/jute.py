@@ -138,7 +138,7 @@ class Record(metaclass=_RecordType):
         type(self).__init__(self, *values, **named)
 
     def encode(self) -> bytes:
-        """Return the record's bytes. Raises `TypeError`, or `MarshallingError` for a number out of range."""
+        """Return the record's bytes. Raises `TypeError`, or `ValueError` for a number out of range."""
         compile_codec(type(self))
         return self.encode()
 
@@ -226,7 +226,7 @@ def _refuse_values(record: Record, error: Exception) -> NoReturn:
                 if not isinstance(item, element):
                     raise wrong_type(f"each item of {name}", item, element.__name__) from None
     if isinstance(error, struct_error):
-        raise MarshallingError(detail=f"{type(record).__name__}: a number does not fit its field")
+        raise ValueError(f"{type(record).__name__}: a number does not fit its field: {error}") from None
     raise error
 
 

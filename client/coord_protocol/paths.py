@@ -9,7 +9,6 @@ import re
 from typing import Final
 
 from coord_protocol.arguments import wrong_type
-from coord_protocol.errors import BadArguments
 
 _FORBIDDEN: Final = "\x00-\x1f\x7f-\x9f\ud800-\uf8ff\ufff0-\U0010ffff"
 # Without possessive quantifiers: in Python 3.11.2, `(?:…++)++` matches "/a/" by mistake.
@@ -42,15 +41,15 @@ def is_valid_path(path: str) -> bool:
 
 
 def validate_path(path: str) -> None:
-    """Raise `BadArguments` with the reason if `path` is invalid.
+    """Raise `ValueError` with the reason if `path` is invalid.
 
     >>> validate_path("/a//b")
     Traceback (most recent call last):
-    coord_protocol.errors.BadArguments: /a//b: bad arguments: an empty component
+    ValueError: invalid path '/a//b': an empty component
     """
     try:
         if _VALID(path) is None:
-            raise BadArguments(path, _what_is_wrong(path))
+            raise ValueError(f"invalid path {path!r}: {_what_is_wrong(path)}")
     except TypeError:
         raise wrong_type("path", path, "str") from None
 

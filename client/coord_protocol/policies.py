@@ -19,7 +19,7 @@ writes (`coord_client._operations.policies`).
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from coord_protocol.errors import Code, LocalProtocolError
+from coord_protocol.errors import Code
 
 POLICY_PATH: Final = "/zookeeper/policy"
 
@@ -113,7 +113,7 @@ _KNOWN: Final = {
 
 
 def parse_policy(text: str) -> Policy:
-    """Parse the data of a policy znode. Raises `LocalProtocolError`.
+    """Parse the data of a policy znode. Raises `ValueError`.
 
     >>> parse_policy("reads=linearizable").reads
     <SubtreeConsistency.LINEARIZABLE: 'linearizable'>
@@ -122,7 +122,7 @@ def parse_policy(text: str) -> Policy:
     """
     policy = _KNOWN.get(tuple(sorted(text.split())))
     if policy is None:
-        raise LocalProtocolError(f"{text[:100]!r} is not a policy: use one of {', '.join(map(str, _OPEN))}")
+        raise ValueError(f"{text[:100]!r} is not a policy: use one of {', '.join(map(str, _OPEN))}")
     return policy
 
 

@@ -6,8 +6,6 @@ import threading
 from collections.abc import Callable, Sequence
 from typing import Generic, TypeAlias, TypeVar
 
-from coord_protocol.errors import LocalProtocolError
-
 _client_log = logging.getLogger("coord_client")
 
 T_co = TypeVar("T_co", covariant=True)
@@ -25,7 +23,7 @@ class Renewable(Generic[T_co]):
         files: Sequence[File] = (),
         *,
         warn: Callable[[str], None] = _client_log.warning,
-        errors: tuple[type[Exception], ...] = (OSError, ValueError, LocalProtocolError),
+        errors: tuple[type[Exception], ...] = (OSError, ValueError),
     ) -> None:
         """`what` names the value in log messages. `read` returns the value, and may block. It is called at once, and
         later in other threads. With `files`, it is called again only if one of them has changed.

@@ -32,7 +32,6 @@ from coord_protocol.errors import (
     BadArguments,
     BadVersion,
     CoordError,
-    LocalProtocolError,
     NoAuth,
     NodeExists,
     NoNode,
@@ -79,7 +78,7 @@ async def set_policy(
     require_type("policy", policy, str, Policy)
     new = parse_policy(str(policy))
     if full == "/":
-        raise LocalProtocolError("the root has no policy: set one for each subtree below it")
+        raise ValueError("the root has no policy: set one for each subtree below it")
     with _changing(client, full, timeout) as deadline:
         await require_policies(client.session, full)
         path = client.session.chroot.to_client(full)

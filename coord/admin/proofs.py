@@ -12,7 +12,7 @@ from __future__ import annotations
 from coord.core.proofs import HASH_BYTES, Batch, LogHead, is_extension, is_included
 from coord_client._operations.base_client import BaseClient
 from coord_client._session.request import ANSWER_OFFSET, Request
-from coord_protocol.errors import ClusterReset, RemoteProtocolError
+from coord_protocol.errors import ClusterReset, ProtocolError
 from coord_protocol.extensions import LogProof, ProveRequest
 from coord_protocol.requests import OpCode
 
@@ -28,7 +28,7 @@ async def prove(client: BaseClient, old: LogHead | None, zxid: int) -> LogHead:
     proof = LogProof.decode(answer.frame, ANSWER_OFFSET)
     head = LogHead(proof.zxid, proof.tree_size, proof.root or b"")
     if not 0 < head.size <= head.zxid or len(head.hash) != HASH_BYTES:
-        raise RemoteProtocolError(f"the server sent an invalid head of its log: {head}")
+        raise ProtocolError(f"the server sent an invalid head of its log: {head}")
     if old is not None:
         _check_extension(old, head, _hashes(proof.consistency))
     if zxid:

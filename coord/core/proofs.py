@@ -15,8 +15,6 @@ from collections.abc import Sequence
 from struct import Struct
 from typing import Final, NamedTuple
 
-from coord_protocol.errors import LocalProtocolError
-
 HASH_BYTES: Final = 32
 _LEAF: Final = Struct(">QQQ32s")
 _PARTS: Final = 3
@@ -57,7 +55,7 @@ class LogHead(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> LogHead:
-        """Read a head from its text. Raises `LocalProtocolError`.
+        """Read a head from its text. Raises `ValueError`.
 
         `text` is the result of `str(head)`.
         """
@@ -68,7 +66,7 @@ class LogHead(NamedTuple):
             zxid = size = 0
             root = b""
         if len(parts) != _PARTS or len(root) != HASH_BYTES or not 0 < size <= zxid < 1 << 63:
-            raise LocalProtocolError(f"{text[:120]!r} is not a head of the log: expected ZXID:SIZE:HASH")
+            raise ValueError(f"{text[:120]!r} is not a head of the log: expected ZXID:SIZE:HASH")
         return cls(zxid, size, root)
 
 

@@ -7,7 +7,6 @@ import pytest
 from coord.admin.four_letter_words import ask, monitor
 from coord_client.sync import connect
 from coord_protocol.address import Address
-from coord_protocol.errors import LocalProtocolError
 
 
 def test_server_answers_words(coord_address: str) -> None:
@@ -30,5 +29,5 @@ def test_refused_connection_raises() -> None:
 
 
 def test_invalid_address_is_refused() -> None:
-    with pytest.raises(LocalProtocolError, match="expected HOST:PORT"):
+    with pytest.raises(ValueError, match="expected HOST:PORT"):
         ask("localhost", "ruok")

@@ -7,7 +7,6 @@ from coord.admin import Admin
 from coord_client import OPEN_ACL_UNSAFE, Check, Create, Delete, EventType, Set
 from coord_client._session.watches import WatchStream
 from coord_protocol.errors import (
-    BadArguments,
     BadVersion,
     Code,
     ConnectionLost,
@@ -61,7 +60,7 @@ async def test_invalid_path_is_refused_before_sending() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         for operation in (client.get("a"), client.create("/a/"), client.transaction(Create("/a/"))):
-            with pytest.raises(BadArguments):
+            with pytest.raises(ValueError, match="invalid path"):
                 await operation
 
         assert server.seen == []

@@ -15,7 +15,7 @@ from coord_client import Create, connect, sync
 from coord_client._connecting import open_client
 from coord_client._session.dialing import ByteStream
 from coord_protocol.address import Address
-from coord_protocol.errors import LocalProtocolError, OperationTimeout
+from coord_protocol.errors import OperationTimeout
 from tests.client.backends import JumpingLoop, on_both_backends
 from tests.client.inline_server import InlineServer, Link
 from tests.client.opening import calm, client_of
@@ -93,7 +93,7 @@ async def test_connect_timeout_does_not_depend_on_other_timeouts() -> None:
 @pytest.mark.parametrize("option", ["session_timeout", "connect_timeout", "retry_timeout"])
 async def test_invalid_timeout_is_refused(option: str) -> None:
     options: dict[str, Any] = {option: float("nan")}
-    with pytest.raises(LocalProtocolError, match=option):
+    with pytest.raises(ValueError, match=option):
         await connect("a", **options).__aenter__()
 
 

@@ -18,7 +18,6 @@ from coord_client import (
     Client,
     ExtensionError,
     ExtensionUnavailable,
-    LocalProtocolError,
     NotEmpty,
     WaitTimeout,
     connect,
@@ -126,7 +125,7 @@ async def test_objects_refuse_other_subtrees(client: Client) -> None:
     with pytest.raises(ExtensionError, match=r"the ordinary counter is `coord_client\.recipes\.Counter`"):
         await client.crdt.counter("/plain").add()
     for element in ("", "a/b"):
-        with pytest.raises(LocalProtocolError, match="an element is the name of a znode"):
+        with pytest.raises(ValueError, match="an element is the name of a znode"):
             await client.crdt.grow_only_set("/set").add(element)
 
 
@@ -345,7 +344,7 @@ def test_policy_is_relative_to_the_chroot(coord_address: str) -> None:
         assert operate(outside, Admin.get_policy, "/totals") is None
         with pytest.raises(BadArguments, match=r"^/totals/a: is inside /totals "):
             operate(tenant, Admin.set_policy, "/totals/a", "kind=chain")
-        with pytest.raises(BadArguments, match=r"^/totals/\.\.: "):
+        with pytest.raises(ValueError, match=r"^invalid path '/totals/\.\.': "):
             tenant.crdt.grow_only_set("/totals").add("..")
         assert operate(tenant, Admin.clear_policy, "/totals")
         assert operate(outside, Admin.get_policy, "/crdt-tenant/totals") is None

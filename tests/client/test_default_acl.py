@@ -19,7 +19,7 @@ from coord_client import (
     connect,
 )
 from coord_client._connecting import open_client
-from coord_protocol.errors import InvalidAcl, LocalProtocolError, NoAuth
+from coord_protocol.errors import InvalidAcl, NoAuth
 from coord_protocol.paths import join, parent_of
 from tests.client.backends import on_both_backends
 from tests.client.every_recipe import NEED_COORD, READERS, USES, VALUES
@@ -189,5 +189,5 @@ async def test_missing_chroot_that_the_client_may_not_create_is_named() -> None:
 
 @pytest.mark.parametrize("acl", [(), ACL(31, "auth", ""), ["auth::cdrwa"]])
 def test_invalid_default_acl_is_refused_at_once(acl: Any) -> None:
-    with pytest.raises(LocalProtocolError, match="expected a sequence of ACL"):
+    with pytest.raises(ValueError, match="expected a sequence of ACL"):
         anyio.run(lambda: entered(connect("127.0.0.1:1", default_acl=acl)))

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from coord_client.fencing import FENCES_TABLE, HEADER, FileFence, admit_in_sql, token_of
-from coord_protocol.errors import LocalProtocolError, StaleToken
+from coord_protocol.errors import StaleToken
 
 
 def test_file_fence_accepts_newest_token_and_refuses_older(tmp_path: Path) -> None:
@@ -124,7 +124,7 @@ def http_service(fence: FileFence) -> Iterator[int]:
                     status = 204
             except StaleToken:
                 status = 409
-            except LocalProtocolError:
+            except ValueError:
                 status = 400
             self.send_response(status)
             self.end_headers()

@@ -84,6 +84,6 @@ def test_client_works_beside_a_trio_without_newer_names(removed: str, coord_addr
 async def test_client_refuses_to_run_on_a_trio_that_anyio_does_not_support(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("trio.__version__", "0.28.0")
 
-    with pytest.raises(errors.LocalProtocolError, match=r"trio 0\.28\.0"):
+    with pytest.raises(RuntimeError, match=r"trio 0\.28\.0"):
         async with coord_client.connect("127.0.0.1:1", connect_timeout=0.1):
             pass

@@ -9,7 +9,7 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client import BadArguments, Create, LocalProtocolError, NoNode, connect, sync
+from coord_client import Create, NoNode, connect, sync
 from coord_client._session.host_provider import parse_hosts
 from coord_client.recipes import ConfigCache, TreeCache
 from tests.client.inline_server import InlineServer
@@ -35,9 +35,9 @@ async def test_cache_refuses_reads_before_and_after_its_scope() -> None:
             cache = make(client)
             for _ in ("before the first entry", "after the exit"):
                 for read in reads:
-                    with pytest.raises(LocalProtocolError, match="enter it with `async with`"):
+                    with pytest.raises(RuntimeError, match="enter it with `async with`"):
                         read(cache)
-                with pytest.raises(LocalProtocolError, match="enter it with `async with`"):
+                with pytest.raises(RuntimeError, match="enter it with `async with`"):
                     await cache.changes().__aenter__()
                 async with cache:
                     for read in reads:
@@ -68,22 +68,22 @@ async def test_replicas_refuse_calls_after_their_scopes() -> None:
                 read()
 
         for call in *calls, lambda: totals.changes().__aenter__(), lambda: totals.register("a", Total()).__aenter__():
-            with pytest.raises(LocalProtocolError, match="open it again"):
+            with pytest.raises(RuntimeError, match="open it again"):
                 await call()
         for read in reads:
-            with pytest.raises(LocalProtocolError, match="open it again"):
+            with pytest.raises(RuntimeError, match="open it again"):
                 read()
 
 
 async def test_replicas_refuse_a_relative_path() -> None:
     async with client_of(InlineServer()) as client:
-        with pytest.raises(BadArguments):
+        with pytest.raises(ValueError, match="invalid path"):
             await client.replicated("app", Total).__aenter__()
 
 
 async def test_cache_refuses_a_relative_path() -> None:
     async with client_of(InlineServer()) as client, TreeCache(client, "/app") as cache:
-        with pytest.raises(BadArguments):
+        with pytest.raises(ValueError, match="invalid path"):
             cache.get("limits")
 
 
@@ -114,7 +114,7 @@ async def test_scope_is_not_its_value_and_is_entered_once() -> None:
         scope.get("/")
     async with scope:
         pass
-    with pytest.raises(LocalProtocolError, match="only once"):
+    with pytest.raises(RuntimeError, match="only once"):
         await scope.__aenter__()
 
 
@@ -151,7 +151,7 @@ async def test_loop_over_a_stream_after_its_scope_is_refused() -> None:
             async with scope as stream:
                 streams.append(stream)
         for stream in streams:
-            with pytest.raises(LocalProtocolError, match="inside of the block"):
+            with pytest.raises(RuntimeError, match="inside of the block"):
                 aiter(stream)
 
 
@@ -165,7 +165,7 @@ async def test_states_of_a_closed_client_end() -> None:
 def test_client_refuses_calls_from_another_event_loop() -> None:
     async def main() -> None:
         async with client_of(InlineServer()) as client:
-            with ThreadPoolExecutor(1) as pool, pytest.raises(LocalProtocolError, match="another event loop"):
+            with ThreadPoolExecutor(1) as pool, pytest.raises(RuntimeError, match="another event loop"):
                 pool.submit(asyncio.run, asyncio.wait_for(client.exists("/"), 1)).result()
 
     asyncio.run(main())
@@ -173,7 +173,7 @@ def test_client_refuses_calls_from_another_event_loop() -> None:
 
 @pytest.mark.parametrize("hosts", ["a:1/app,b:1/app", "a/app,b", "a:1/app;b:1/app", "a:1/app b:1", "a/app:2181"])
 def test_server_in_the_chroot_is_refused(hosts: str) -> None:
-    with pytest.raises(LocalProtocolError, match="write the chroot once"):
+    with pytest.raises(ValueError, match="write the chroot once"):
         parse_hosts(hosts)
 
 
@@ -181,7 +181,7 @@ def test_server_in_the_chroot_is_refused(hosts: str) -> None:
 def test_url_is_refused_with_the_form_of_a_server_list(hosts: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COORD_SERVERS", hosts)
 
-    with pytest.raises(LocalProtocolError, match=r"COORD_SERVERS: .* remove '\w*://', .* zk1:2181,zk2:2181"):
+    with pytest.raises(ValueError, match=r"COORD_SERVERS: .* remove '\w*://', .* zk1:2181,zk2:2181"):
         sync.connect()
 
 
@@ -211,7 +211,7 @@ async def test_object_in_a_plain_with_names_the_remedy() -> None:
 
 async def test_cancelled_watch_does_not_wait_forever() -> None:
     async def wait() -> None:
-        with anyio.fail_after(1), pytest.raises(LocalProtocolError, match="was cancelled"):
+        with anyio.fail_after(1), pytest.raises(RuntimeError, match="was cancelled"):
             await change.wait()
 
     async with client_of(InlineServer()) as client, anyio.create_task_group() as tasks:
@@ -231,7 +231,7 @@ async def test_release_in_another_thread_is_refused_and_changes_nothing() -> Non
         await queue.put(b"")
         async with queue.take() as item:
             for release in (held.release, item.give_back, lambda: asyncio.run(lock.release())):
-                with ThreadPoolExecutor(1) as pool, pytest.raises(LocalProtocolError, match="another event loop"):
+                with ThreadPoolExecutor(1) as pool, pytest.raises(RuntimeError, match="another event loop"):
                     pool.submit(release).result()
 
         await lock.release()
@@ -240,5 +240,5 @@ async def test_release_in_another_thread_is_refused_and_changes_nothing() -> Non
 
 
 async def test_empty_profile_is_refused() -> None:
-    with pytest.raises(LocalProtocolError, match="profile is empty"):
+    with pytest.raises(ValueError, match="profile is empty"):
         await connect(profile="").__aenter__()

@@ -6,7 +6,7 @@ from typing import Any
 import anyio
 import pytest
 
-from coord_client import CREATOR_ALL_ACL, LocalProtocolError
+from coord_client import CREATOR_ALL_ACL
 from coord_client._connecting import open_client
 from tests.client.inline_server import InlineServer
 from tests.client.opening import open_sync_client
@@ -80,5 +80,5 @@ async def test_invalid_source_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
         ({"hosts": "", "profile": "other"}, "expected host:port"),
         ({"hosts": "a", "tls": True, "dial": InlineServer().dial}, "cannot be used with TLS"),
     ):
-        with pytest.raises(LocalProtocolError, match=message):
+        with pytest.raises(ValueError, match=message):
             await open_client(**options).__aenter__()

@@ -12,10 +12,8 @@ from coord_client import CREATOR_ALL_ACL, Check, Client, Create, Delete, EventTy
 from coord_client._session.dialing import ByteStream
 from coord_protocol.address import Address
 from coord_protocol.errors import (
-    BadArguments,
     BadVersion,
     ExtensionUnavailable,
-    LocalProtocolError,
     NoAuth,
     NodeExists,
     NoNode,
@@ -54,7 +52,7 @@ async def test_client_reads_at_least_what_another_one_has_seen(world: ClientWorl
         await reader.sync(at_least=token)
         assert reader.position() >= token
         assert (await reader.get("/a")).data == b"1"
-        with pytest.raises(LocalProtocolError, match="does not belong to this cluster"):
+        with pytest.raises(ValueError, match="does not belong to this cluster"):
             await reader.sync(at_least=1 << 60)
 
 
@@ -66,14 +64,14 @@ async def test_container_and_ttl_znodes(world: ClientWorld) -> None:
         path, stat = await client.create("/c/t-", b"2", sequence=True, ttl=3600, include_stat=True)
         assert (path, stat.ephemeral_owner, stat.data_length) == ("/c/t-0000000000", 0, 1)
         assert await client.create(f"{path}/deep/t", ttl=0.5, make_parents=True) == f"{path}/deep/t"
-        with pytest.raises(BadArguments):
+        with pytest.raises(ValueError, match="ttl must be"):
             await client.create("/t", ttl=0)
         for odd in (
             {"ephemeral": True, "ttl": 1},
             {"container": True, "ttl": 1},
             {"container": True, "sequence": True},
         ):
-            with pytest.raises(LocalProtocolError, match="/t: pass at most one of"):
+            with pytest.raises(ValueError, match="/t: pass at most one of"):
                 await client.create("/t", **odd)
 
 

@@ -18,7 +18,6 @@ import pytest
 import trio
 
 import coord_client
-from coord_client import LocalProtocolError
 from coord_client.sync import Client, Item, connect, stop_on_signals
 from tests.waiting import WAIT_TIMEOUT, until
 
@@ -328,7 +327,7 @@ def test_handlers_exist_only_within_the_scope(coord_address: str) -> None:
             assert handlers() != before
         assert handlers() == before
 
-        with ThreadPoolExecutor() as pool, pytest.raises(LocalProtocolError, match="in the main thread"):
+        with ThreadPoolExecutor() as pool, pytest.raises(RuntimeError, match="in the main thread"):
             pool.submit(stop_on_signals(worker).__enter__).result()
 
 

@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from coord_protocol.errors import LocalProtocolError
 from coord_protocol.policies import Policy, parse_policy
 from tests.conformance.exemptions import Exemption
 from tests.conformance.kinds import KINDS
@@ -14,7 +13,7 @@ SUITE = Path(__file__).parent
 
 
 def test_each_policy_has_a_kind() -> None:
-    with pytest.raises(LocalProtocolError) as refusal:
+    with pytest.raises(ValueError, match="is not a policy") as refusal:
         parse_policy("unknown")
     offered = str(refusal.value).partition("use one of ")[2].split(", ")
 

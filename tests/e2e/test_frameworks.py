@@ -259,7 +259,7 @@ def test_sigterm_hands_over_the_leadership_at_once_and_finishes_the_job(
 
 USES_COORD_BEFORE_THE_FORK = """
 from contextlib import ExitStack
-from coord_client.sync import LocalProtocolError, connect
+from coord_client.sync import connect
 
 of_master = connect()
 stack = ExitStack()
@@ -271,7 +271,7 @@ def application(environment, start_response):
     connect().create("/worker", ephemeral=True)
     try:
         of_master.exists("/")
-    except LocalProtocolError as error:
+    except RuntimeError as error:
         return [str(error).encode()]
 """
 

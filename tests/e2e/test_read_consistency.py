@@ -7,7 +7,7 @@ import trio
 
 from coord.testing.local.cluster import running
 from coord_client import connect
-from coord_protocol.errors import LocalProtocolError, NoNode, StaleState
+from coord_protocol.errors import NoNode, StaleState
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120), pytest.mark.ci]
 
@@ -29,7 +29,7 @@ async def test_read_consistency(tmp_path: Path) -> None:
             found = await client.reads("leader").get("/a")  # the follower names the leader, and the client goes there
             assert found.server == leader
             assert (await client.reads().get("/a")).server == leader
-            with pytest.raises(LocalProtocolError, match="'strict' is not a read consistency"):
+            with pytest.raises(ValueError, match="'strict' is not a read consistency"):
                 client.reads("strict")  # type: ignore[arg-type]
 
         cluster.network.isolate(follower)

@@ -9,7 +9,6 @@ from time import thread_time
 from typing import Any, Final, get_args, get_origin
 
 from coord.core.state.acl import OPEN
-from coord_protocol.errors import MarshallingError
 from coord_protocol.extensions import EXTENSIONS_VERSION, EnsurePathRequest, OptionalAcls, OptionalDataType
 from coord_protocol.frames import MAX_FRAME_BYTES
 from coord_protocol.jute import Counted, Fixed, Record
@@ -64,7 +63,7 @@ def record_of(hostile: Hostile, record: type[Record]) -> Record:
 
 
 def body_of(hostile: Hostile, opcode: OpCode) -> bytes:
-    """Encode a request body. Raises `MarshallingError` if the values do not fit."""
+    """Encode a request body. Raises `ValueError` if the values do not fit."""
     if opcode in (OpCode.MULTI, OpCode.MULTI_READ):
         parts = IN_MULTI if opcode is OpCode.MULTI else (OpCode.GET_DATA, OpCode.GET_CHILDREN)
         part = hostile.pick(parts)
@@ -93,7 +92,7 @@ def serve_hostile_requests(seed: int) -> int:
         opcode = hostile.pick(_OPCODES)
         try:
             body = body_of(hostile, opcode)
-        except MarshallingError:
+        except ValueError:
             continue
         xid = hostile.pick([1, FIRST_NUMBERED_XID])
         if xid >= FIRST_NUMBERED_XID and opcode in NUMBERED_WRITES:

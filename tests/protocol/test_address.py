@@ -3,7 +3,6 @@
 import pytest
 
 from coord_protocol.address import Address
-from coord_protocol.errors import LocalProtocolError
 
 
 @pytest.mark.parametrize(
@@ -44,7 +43,7 @@ def test_address_is_parsed_and_formatted(text: str, host: str, port: int) -> Non
     ],
 )
 def test_error_names_the_text_and_the_form(text: str) -> None:
-    with pytest.raises(LocalProtocolError) as refused:
+    with pytest.raises(ValueError, match="expected HOST:PORT") as refused:
         Address.parse(text)
 
     assert str(refused.value).startswith(f"{text!r}: expected HOST:PORT with a port from 1 to 65535, such as ")
@@ -59,7 +58,7 @@ def test_port_may_be_omitted_if_there_is_a_default() -> None:
 @pytest.mark.parametrize("text", ["::1", "::", "::1:5", "host:", ""])
 def test_default_port_makes_no_address_ambiguous(text: str) -> None:
     """`::1:5` could be port 5 of ::1, or another host with the default port."""
-    with pytest.raises(LocalProtocolError, match=r"such as .* or \[::1\]:2181"):
+    with pytest.raises(ValueError, match=r"such as .* or \[::1\]:2181"):
         Address.parse(text, default_port=2181)
 
 

@@ -175,7 +175,7 @@ def test_lone_surrogate_is_encoded() -> None:
 
 @pytest.mark.parametrize("version", [2**31, -(2**31) - 1])
 def test_number_out_of_range_is_refused(version: int) -> None:
-    with pytest.raises(MarshallingError, match="SetDataRequest"):
+    with pytest.raises(ValueError, match="SetDataRequest"):
         SetDataRequest("/a", b"", version).encode()
 
 

@@ -4,7 +4,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from coord_protocol.errors import BadArguments
 from coord_protocol.paths import (
     is_valid_path,
     join,
@@ -50,7 +49,7 @@ def test_valid_paths_are_accepted(path: str) -> None:
 )
 def test_invalid_paths_are_refused_with_the_reason(path: str, reason: str) -> None:
     assert not is_valid_path(path)
-    with pytest.raises(BadArguments, match=reason):
+    with pytest.raises(ValueError, match=reason):
         validate_path(path)
 
 
@@ -78,7 +77,7 @@ def valid_by_the_letter(path: str) -> bool:
 def test_regular_expression_matches_the_rules(path: str) -> None:
     assert is_valid_path(path) == valid_by_the_letter(path)
     if not is_valid_path(path):
-        with pytest.raises(BadArguments):
+        with pytest.raises(ValueError, match="invalid path"):
             validate_path(path)
 
 

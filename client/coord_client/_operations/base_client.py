@@ -40,7 +40,6 @@ from coord_protocol.arguments import require_type, wrong_type
 from coord_protocol.errors import (
     BadArguments,
     ClusterReset,
-    LocalProtocolError,
     NoAuth,
     NodeExists,
     NoNode,
@@ -181,7 +180,7 @@ class BaseClient:
         - `ttl`: after that many seconds without children and without writes.
         """
         if sum((ephemeral, lease is not None, container, ttl is not None)) > 1 or (container and sequence):
-            raise LocalProtocolError(
+            raise ValueError(
                 f"{path}: pass at most one of ephemeral, lease, container and ttl; a container cannot be sequential"
             )
         entries = self._acl(acl)
@@ -426,7 +425,7 @@ class BaseClient:
                 f"{path}: the position {at_least} is from another cluster, or from before a restore or a loss"
                 " of data; discard it, and read the data again"
             )
-        raise LocalProtocolError(
+        raise ValueError(
             f"zxid {at_least} does not belong to this cluster, whose last zxid is {self.session.last_zxid}; check the"
             " zxid and the servers"
         )
@@ -449,7 +448,7 @@ class BaseClient:
         Raises `AuthFailed`; the server then closes the connection, and the client reconnects without the identity.
         """
         if scheme in SASL_SCHEMES:
-            raise LocalProtocolError(f"a SASL login precedes all requests: pass the {scheme} credentials to connect()")
+            raise ValueError(f"a SASL login precedes all requests: pass the {scheme} credentials to connect()")
         data = auth.encode() if isinstance(auth, str) else auth
         await self.session.call(Request(OpCode.AUTH, AuthPacket(0, scheme, data).encode(), is_repeatable=True))
         self.session.handshake.credentials.append((scheme, data))
@@ -513,7 +512,7 @@ class BaseClient:
             if not isinstance(after, int):
                 raise wrong_type("after", after, 'a zxid (an int) or "now"')
             if after < 0:
-                raise LocalProtocolError(f'{path}: after is {after}; pass a zxid, or "now"')
+                raise ValueError(f'{path}: after is {after}; pass a zxid, or "now"')
             await self.sync(path, at_least=after)  # raises an error for a zxid that this cluster has not reached
         async with open_changes(self.session, path, self.session.lineage.zxid_of(after), recursive=recursive) as stream:
             yield stream

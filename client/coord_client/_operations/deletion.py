@@ -6,7 +6,7 @@ from typing import Final, Protocol
 from coord_client._operations.transaction import Check, Delete, Op, OpResult
 from coord_client._runtime.concurrency import for_each
 from coord_client._session.session import Session
-from coord_protocol.errors import ApiError, BadArguments, CoordError, NoNode, NotEmpty, RequestTooLarge
+from coord_protocol.errors import ApiError, CoordError, NoNode, NotEmpty, RequestTooLarge
 from coord_protocol.paths import join
 from coord_protocol.requests import ANY_VERSION
 
@@ -27,7 +27,7 @@ class ListingClient(Protocol):
 async def delete_subtree(client: ListingClient, path: str, version: int, deleted: list[str]) -> None:
     """Implement `Client.delete` with `recursive`. The deleted paths are appended to `deleted`, also before an error."""
     if client.session.chroot.to_server(path) == "/":
-        raise BadArguments(path, summary="the root cannot be deleted; name the znodes below it")
+        raise ValueError("the root cannot be deleted; name the znodes below it")
     checks: list[Op] = [] if version == ANY_VERSION else [Check(path, version)]
     deleted_before = len(deleted)
     found = await _list_subtree(client, path)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from coord_protocol.errors import LocalProtocolError
 from coord_protocol.extensions import LEASE_SECRET_BYTES
 
 
@@ -26,14 +25,14 @@ class LeaseKey:
 
     @classmethod
     def parse(cls, text: str) -> LeaseKey:
-        """Read a key from `text`. Raises `LocalProtocolError` if the text is invalid; the message hides the text."""
+        """Read a key from `text`. Raises `ValueError` if the text is invalid; the message hides the text."""
         number, _, secret = text.strip().partition("-")
         try:
             key = cls(int(number, 16), bytes.fromhex(secret))
         except ValueError:
             key = cls(0, b"")
         if key.id <= 0 or len(key.secret) != LEASE_SECRET_BYTES:
-            raise LocalProtocolError(f"a lease's key is its id, '-' and {2 * LEASE_SECRET_BYTES} hex digits")
+            raise ValueError(f"a lease's key is its id, '-' and {2 * LEASE_SECRET_BYTES} hex digits")
         return key
 
     def __str__(self) -> str:

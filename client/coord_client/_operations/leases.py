@@ -55,7 +55,6 @@ from coord_protocol.errors import (
     ConnectionLost,
     CoordError,
     LeaseLost,
-    LocalProtocolError,
     NoAuth,
     NoLease,
     SessionExpired,
@@ -185,7 +184,7 @@ class Lease:
         The znode must have been created with `sequence`. At any other path, another client could create a new znode.
         """
         if sequence_of(path) is None:
-            raise LocalProtocolError(f"{path}: cannot be fenced, as others may create it again; use sequence=True")
+            raise ValueError(f"{path}: cannot be fenced, as others may create it again; use sequence=True")
         return Check(path)
 
     def __repr__(self) -> str:
@@ -261,7 +260,7 @@ class LeaseKeeper:
 
     async def _granted(self, ttl: float, name: str, meta: bytes) -> Lease:
         if not 0 < ttl < float("inf"):
-            raise LocalProtocolError(f"a lease's ttl must be a number of seconds, not {ttl}")
+            raise ValueError(f"a lease's ttl must be a number of seconds, not {ttl}")
         body = LeaseGrantRequest(round(ttl * 1000), name, meta, 0).encode()
         while True:
             await self._session.wait_connected()

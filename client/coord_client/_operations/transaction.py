@@ -8,6 +8,7 @@ The operations are values. `held.fence()` is a `Check`, so the transaction is re
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Final, NamedTuple
 
 from coord_client._operations.lease_key import LeaseKey
@@ -71,6 +72,8 @@ def creation(
         return OpCode.CREATE_CONTAINER, CreateRequest(path, data, acl, CreateMode.CONTAINER)
     if ttl is not None:
         require_seconds(ttl=ttl)
+        if not 0 < ttl < inf:
+            raise ValueError(f"{path}: ttl must be a finite number of seconds above 0, not {ttl}")
         mode = CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL if sequence else CreateMode.PERSISTENT_WITH_TTL
         return OpCode.CREATE_TTL, CreateTTLRequest(path, data, acl, mode, round(ttl * 1000))
     mode = create_mode(ephemeral=ephemeral, sequence=sequence)

@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord_client._profiles.values import FILE_KEYS, KEYS, LIST_KEYS, parse_option
-from coord_protocol.errors import LocalProtocolError
 
 DEFAULT_PROFILE: Final = "default"
 
@@ -29,7 +28,7 @@ def is_file_name(name: str) -> bool:
 
 
 def read_profile(name: str | None, warn: Callable[[str], None]) -> dict[str, Any]:
-    """Return the parsed values of a profile. Raises `LocalProtocolError`.
+    """Return the parsed values of a profile. Raises `ValueError`.
 
     Without a `name`, return the default profile, which need not exist. If `name` is the path of a file, return that
     file's default profile.
@@ -41,7 +40,7 @@ def read_profile(name: str | None, warn: Callable[[str], None]) -> dict[str, Any
         return {}
     profiles = _read_file(file)
     if name is not None and name not in profiles:
-        raise LocalProtocolError(f"{file}: no profile [{name}]; it has: {', '.join(profiles) or 'none'}")
+        raise ValueError(f"{file}: no profile [{name}]; it has: {', '.join(profiles) or 'none'}")
     name = name or DEFAULT_PROFILE
     values = {key: _parse(file, name, key, value) for key, value in profiles.get(name, {}).items()}
     # Windows reports each file as readable and writable by all users, whatever its ACL is.
@@ -54,14 +53,12 @@ def _read_file(file: Path) -> dict[str, dict[str, object]]:
     try:
         profiles = tomllib.loads(file.read_text(encoding="utf-8"))
     except OSError as error:
-        raise LocalProtocolError(f"{file}: {error.strerror}; profiles are read from this file") from None
+        raise ValueError(f"{file}: {error.strerror}; profiles are read from this file") from None
     except ValueError as error:
-        raise LocalProtocolError(f"{file}: invalid TOML: {error}") from None
+        raise ValueError(f"{file}: invalid TOML: {error}") from None
     for name, profile in profiles.items():
         if not isinstance(profile, dict):
-            raise LocalProtocolError(
-                f"{file}: {name} is outside of a profile; put it below a line such as [{DEFAULT_PROFILE}]"
-            )
+            raise ValueError(f"{file}: {name} is outside of a profile; put it below a line such as [{DEFAULT_PROFILE}]")
     return profiles
 
 
@@ -69,10 +66,10 @@ def _parse(file: Path, name: str, key: str, value: Any) -> Any:
     """Parse one value of the profile `name`. A relative file name is resolved against the directory of `file`."""
     source = f"{file}: {name}.{key}"
     if key not in KEYS:
-        raise LocalProtocolError(f"{source}: unknown key; expected one of {', '.join(KEYS)}")
+        raise ValueError(f"{source}: unknown key; expected one of {', '.join(KEYS)}")
     texts = value if key in LIST_KEYS and isinstance(value, list) else [value]
     if not all(isinstance(text, str) and text and "\0" not in text for text in texts):
-        raise LocalProtocolError(f"{source}: expected a quoted string")
+        raise ValueError(f"{source}: expected a quoted string")
     if key in FILE_KEYS:
         return file.parent / os.path.expanduser(value)
     return parse_option(key, texts, source)

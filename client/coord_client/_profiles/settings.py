@@ -16,7 +16,6 @@ from coord_client._profiles.file import is_file_name, read_profile
 from coord_client._profiles.values import FILE_KEYS, KEYS, LIST_KEYS, parse_option
 from coord_client._session.host_provider import parse_hosts
 from coord_client.renewal import Renewable, read_tls_files
-from coord_protocol.errors import LocalProtocolError
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 
 if TYPE_CHECKING:
@@ -49,7 +48,7 @@ def choose_settings(
     spell: Callable[[str], str] = str,
     has_tls: bool = False,
 ) -> ConnectSettings:
-    """Complete the `explicit` options, which are parsed values of `OPTIONS`. Raises `LocalProtocolError`.
+    """Complete the `explicit` options, which are parsed values of `OPTIONS`. Raises `ValueError`.
 
     `warn` is called with the text of each warning. `spell` converts an option's key to its name in messages. `has_tls`:
     the caller uses TLS even without TLS files.
@@ -94,10 +93,10 @@ def choose_settings(
 
 
 def _read_auth(name: str | None, servers: str | None) -> tuple[tuple[str, str], ...]:
-    """Return the current credentials of a profile that had `servers`. Raises `LocalProtocolError`."""
+    """Return the current credentials of a profile that had `servers`. Raises `ValueError`."""
     profile = read_profile(name, lambda warning: None)  # `choose_settings` has shown the warnings
     if not profile.get("auth") or profile.get("servers") != servers:
-        raise LocalProtocolError("the profile now has other servers, or no credentials; restart this program to use it")
+        raise ValueError("the profile now has other servers, or no credentials; restart this program to use it")
     return tuple(profile["auth"])
 
 
@@ -140,7 +139,7 @@ def _is_elsewhere(servers: str | None, meant: str | None) -> bool:
         return False
     try:
         return not set(parse_hosts(servers)[0]) <= set(parse_hosts(meant)[0])
-    except LocalProtocolError:  # COORD_SERVERS is invalid, and was not checked because the caller has given servers
+    except ValueError:  # COORD_SERVERS is invalid, and was not checked because the caller has given servers
         return True
 
 
@@ -148,7 +147,7 @@ def _refuse_downgrade(given: Mapping[str, Any], profile: Mapping[str, Any], spel
     """Raise an error if credentials would leave this machine as plain text because the profile is not used."""
     loses_tls = profile.keys() & FILE_KEYS and not given.keys() & FILE_KEYS
     if loses_tls and "auth" in given and any(host not in LOCAL_HOSTS for host, _ in parse_hosts(given["servers"])[0]):
-        raise LocalProtocolError(
+        raise ValueError(
             f"{given['servers']} is not in the profile [default], and would get the credentials without TLS;"
             f" give {spell('tls_ca')}, or {spell('profile')} with the name of a profile for it"
         )

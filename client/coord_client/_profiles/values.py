@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from coord_client._session.host_provider import parse_hosts
-from coord_protocol.errors import LocalProtocolError
+from coord_client._session.sasl import SASL_SCHEMES, check_login
 from coord_protocol.records import ACL
 
 FILE_KEYS: Final = ("tls_ca", "tls_cert", "tls_key")
@@ -54,6 +54,8 @@ def parse_credentials(text: str) -> tuple[str, str]:
         raise ValueError(
             "expected SCHEME:CREDENTIALS, such as digest:USER:PASSWORD, sasl:USER:PASSWORD or kerberos:zookeeper"
         )
+    if scheme in SASL_SCHEMES:
+        check_login(scheme, credentials.encode(errors="surrogateescape"))
     return scheme, credentials
 
 
@@ -69,10 +71,10 @@ _PARSERS: Final[dict[str, Callable[[str], Any]]] = {
 def parse_option(key: str, texts: list[str], source: str) -> Any:
     """Return the value of an option; a tuple for `LIST_KEYS`. Other options have one text.
 
-    Raises `LocalProtocolError`, whose message begins with `source`.
+    Raises `ValueError`, whose message begins with `source`.
     """
     try:
         values = tuple(map(_PARSERS[key], texts))
-    except (ValueError, LocalProtocolError) as error:
-        raise LocalProtocolError(f"{source}: {error}") from None
+    except ValueError as error:
+        raise ValueError(f"{source}: {error}") from None
     return values if key in LIST_KEYS else values[0]

@@ -29,7 +29,7 @@ import anyio.lowlevel
 from coord_client._runtime.event_loop import current_task, is_cancelled_by_asyncio
 from coord_client._runtime.platform import call_in_forked_children
 from coord_client._runtime.validity import ScopeEnded, ValidityScope
-from coord_protocol.errors import CoordError, LocalProtocolError
+from coord_protocol.errors import CoordError
 
 LONGEST_CLEAN_UP: Final = 1.0  # seconds that a caller waits for a clean-up; then it continues in the background
 SHORTEST_CLEAN_UP: Final = 0.1  # the same for a caller that is cancelled, or whose timeout has passed
@@ -217,15 +217,15 @@ E = TypeVar("E", bound=Entered)
 
 
 def entry_to_leave(entries: Sequence[E], holder: object, subject: str) -> E:
-    """Return the latest entry of `holder`, or else the only entry. Raises `LocalProtocolError`."""
+    """Return the latest entry of `holder`, or else the only entry. Raises `RuntimeError`."""
     for entry in reversed(entries):
         if entry.holder is holder:
             return entry
     if len(entries) == 1:
         return entries[0]
     if not entries:
-        raise LocalProtocolError(f"{subject} has no matching `acquire`: pair `acquire` with `release`, or use `with`")
-    raise LocalProtocolError(
+        raise RuntimeError(f"{subject} has no matching `acquire`: pair `acquire` with `release`, or use `with`")
+    raise RuntimeError(
         f"{subject} is held by {len(entries)} other tasks or threads, so it is unclear which of them is meant; "
         "pass the result of `acquire` to `release`, or use one object for each holder"
     )

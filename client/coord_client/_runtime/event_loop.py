@@ -12,7 +12,7 @@ from typing import Final, Protocol, Self, TypeVar
 import anyio
 
 from coord_client._runtime.streams import NO_ITEM, Stream, stream_left
-from coord_protocol.errors import LocalProtocolError, WaitTimeout
+from coord_protocol.errors import WaitTimeout
 
 T = TypeVar("T")
 
@@ -48,11 +48,11 @@ def running_trio() -> ModuleType | None:
 
 
 def check_event_loop() -> None:
-    """Raise `LocalProtocolError` if the running event loop is a trio that anyio does not support."""
+    """Raise `RuntimeError` if the running event loop is a trio that anyio does not support."""
     trio = running_trio()
     if trio is not None and tuple(map(int, trio.__version__.split(".")[:2])) < OLDEST_TRIO:
         oldest = ".".join(map(str, OLDEST_TRIO))
-        raise LocalProtocolError(
+        raise RuntimeError(
             f"the client cannot run on trio {trio.__version__}; upgrade it with `pip install 'trio>={oldest}'`"
         )
 
@@ -150,7 +150,7 @@ class Mailbox(Stream[T]):
             self._arrived.set()
 
     def leave(self) -> None:
-        """Close the mailbox at the end of its scope. A loop that begins later raises `LocalProtocolError`."""
+        """Close the mailbox at the end of its scope. A loop that begins later raises `RuntimeError`."""
         self._is_left = True
         self.close()
 

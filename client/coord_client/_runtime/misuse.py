@@ -9,8 +9,6 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from types import TracebackType
 from typing import Any, Generic, NoReturn, ParamSpec, TypeVar
 
-from coord_protocol.errors import LocalProtocolError
-
 P = ParamSpec("P")
 T = TypeVar("T")
 C = TypeVar("C", bound=type)
@@ -111,7 +109,7 @@ class _Scope(Generic[T]):
 
     def __aenter__(self) -> Coroutine[Any, Any, T]:
         if self._is_entered:
-            raise LocalProtocolError(f"the result of {self._name} can be entered only once; call the function again")
+            raise RuntimeError(f"the result of {self._name} can be entered only once; call the function again")
         self._is_entered = self._is_used = True
         return self._manager.__aenter__()
 

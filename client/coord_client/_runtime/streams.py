@@ -7,16 +7,15 @@ from contextlib import asynccontextmanager
 from typing import Generic, Self, TypeVar
 
 from coord_client._runtime.timeouts import waiting
-from coord_protocol.errors import LocalProtocolError
 
 T = TypeVar("T")
 
 NO_ITEM = "the stream has delivered no item"
 
 
-def stream_left() -> LocalProtocolError:
+def stream_left() -> RuntimeError:
     """Return the error for a loop over a stream that begins after the stream's scope. It would end without an item."""
-    return LocalProtocolError("this stream has ended with its `with` block; iterate over it inside of the block")
+    return RuntimeError("this stream has ended with its `with` block; iterate over it inside of the block")
 
 
 class Stream(Generic[T]):
@@ -28,15 +27,13 @@ class Stream(Generic[T]):
         Raises `WaitTimeout` after `timeout` seconds. The stream stays usable, and loses no item. A stream that reads
         its items from the server needs a timeout that is longer than these reads; with 0, they get one second.
 
-        Raises `LocalProtocolError` if the stream has ended.
+        Raises `RuntimeError` if the stream has ended.
         """
         try:
             with waiting(timeout, NO_ITEM):
                 return await self.__anext__()
         except StopAsyncIteration:
-            raise LocalProtocolError(
-                "this stream has ended with its `with` block or its client; open it again"
-            ) from None
+            raise RuntimeError("this stream has ended with its `with` block or its client; open it again") from None
 
     def __aiter__(self) -> Self:
         return self

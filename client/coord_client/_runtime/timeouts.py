@@ -16,7 +16,7 @@ from typing import Final
 import anyio
 
 from coord_protocol.arguments import require_optional_seconds
-from coord_protocol.errors import LocalProtocolError, WaitTimeout
+from coord_protocol.errors import WaitTimeout
 
 REPLY_TIMEOUT: Final = 1.0
 """Seconds for the replies to one attempt. This is far more than a few round trips, and usually enough for the
@@ -26,7 +26,7 @@ servers to elect a new leader."""
 def seconds_of(timeout: float | None, name: str = "timeout") -> float:
     """Return the seconds that a call with this timeout may take. `name`: the argument's name, for errors.
 
-    Raises `LocalProtocolError` for a negative number, which means "no limit" in `threading`, and for NaN.
+    Raises `ValueError` for a negative number, which means "no limit" in `threading`, and for NaN.
 
     >>> seconds_of(None), seconds_of(0.25), seconds_of(0)
     (inf, 0.25, 1.0)
@@ -35,7 +35,7 @@ def seconds_of(timeout: float | None, name: str = "timeout") -> float:
     if timeout is None:
         return inf
     if not timeout >= 0:
-        raise LocalProtocolError(f"{name} is {timeout}; pass a non-negative number of seconds, or None")
+        raise ValueError(f"{name} is {timeout}; pass a non-negative number of seconds, or None")
     return timeout or REPLY_TIMEOUT
 
 

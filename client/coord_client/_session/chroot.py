@@ -20,7 +20,7 @@ class Chroot:
     """Path of that znode on the server; "" if the client sees the whole tree."""
 
     def to_server(self, path: str, is_sequence: bool = False) -> str:
-        """Return the server's path for a path of the client. Raises `BadArguments` if `path` is invalid.
+        """Return the server's path for a path of the client. Raises `ValueError` if `path` is invalid.
 
         `is_sequence`: `path` is the prefix of a sequential znode. It may end with a slash, because the server appends
         a number.

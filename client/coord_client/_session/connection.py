@@ -29,7 +29,7 @@ from typing import NamedTuple
 
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
 from coord_client._session.writes import WriteNumbers
-from coord_protocol.errors import Code, MarshallingError, RemoteProtocolError
+from coord_protocol.errors import Code, MarshallingError, ProtocolError
 from coord_protocol.extensions import EXTENSIONS_VERSION, STATUS_ONLY_VERSION, ConnectExtension
 from coord_protocol.frames import (
     AUTH_XID,
@@ -228,7 +228,7 @@ class Connection:
                     self._on_packet(body, events)
                 elif self.phase is Phase.HANDSHAKE:
                     self._on_handshake(body, events)
-        except (RemoteProtocolError, MarshallingError, struct_error) as error:
+        except (ProtocolError, MarshallingError, struct_error) as error:
             remedy = "; check that this is a client port" if self.phase is Phase.HANDSHAKE else ""
             self.close(f"the server's answer is invalid: {error}{remedy}", ServerFault.INVALID_BYTES)
         return events
@@ -251,7 +251,7 @@ class Connection:
             return
         if not self._pending or self._pending[0].xid != xid:
             expected = self._pending[0].xid if self._pending else "none"
-            raise RemoteProtocolError(f"answer to request {xid}, expected {expected}")
+            raise ProtocolError(f"answer to request {xid}, expected {expected}")
         if err == Code.CONNECTION_LOSS:
             # The request stays pending, so it is lost like any other, and may be sent again.
             self.close("the server cannot serve a request now, and sends its client to another server")
@@ -264,7 +264,7 @@ class Connection:
         response = ConnectResponse.decode(body)
         password = response.password or b""
         if len(password) != PASSWORD_BYTES:  # the bytes of another service must not be taken for a session expiry
-            raise RemoteProtocolError(f"the session password has an invalid length of {len(password)} bytes")
+            raise ProtocolError(f"the session password has an invalid length of {len(password)} bytes")
         extensions = response.protocol_version if response.protocol_version >= EXTENSIONS_VERSION else 0
         rest = body[len(response.encode()) :]
         server = ConnectExtension.decode(rest) if extensions and rest else None

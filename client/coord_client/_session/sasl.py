@@ -21,7 +21,7 @@ import anyio
 from coord_protocol import digest_md5
 from coord_protocol.arguments import wrong_type
 from coord_protocol.dns import POLL, in_daemon_thread
-from coord_protocol.errors import AuthFailed, LocalProtocolError
+from coord_protocol.errors import AuthFailed
 
 SASL_SCHEMES: Final = ("sasl", "kerberos")
 DEFAULT_SERVICE: Final = "zookeeper"
@@ -45,7 +45,7 @@ class NoTicket(Exception):
 
 
 def credentials_of(identity: object) -> tuple[str, bytes]:
-    """Return the scheme and the encoded credentials of an item of `auth`. Raises `LocalProtocolError`."""
+    """Return the scheme and the encoded credentials of an item of `auth`. Raises `TypeError`."""
     match identity:
         case (str(scheme), str(text)):
             return scheme, text.encode()
@@ -55,15 +55,15 @@ def credentials_of(identity: object) -> tuple[str, bytes]:
 
 
 def check_login(scheme: str, data: bytes) -> None:
-    """Raise `LocalProtocolError` if a login cannot succeed at any server."""
+    """Raise `ValueError` if a login cannot succeed at any server."""
     try:
         name, colon, _ = data.decode().partition(":")
     except UnicodeDecodeError:
-        raise LocalProtocolError(f"the credentials of the scheme {scheme} must be text in UTF-8") from None
+        raise ValueError(f"the credentials of the scheme {scheme} must be text in UTF-8") from None
     if scheme == "sasl" and not (name and colon):
-        raise LocalProtocolError("the credentials of the scheme sasl have the form USER:PASSWORD")
+        raise ValueError("the credentials of the scheme sasl have the form USER:PASSWORD")
     if scheme == "kerberos" and find_spec("gssapi") is None:
-        raise LocalProtocolError("the scheme kerberos needs the package gssapi; install the extra `kerberos`")
+        raise ValueError("the scheme kerberos needs the package gssapi; install the extra `kerberos`")
 
 
 async def log_in(scheme: str, data: bytes, host: str, exchange: Exchange) -> None:

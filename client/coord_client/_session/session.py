@@ -70,7 +70,6 @@ from coord_protocol.errors import (
     ConnectTimeout,
     CoordError,
     ExtensionUnavailable,
-    LocalProtocolError,
     MarshallingError,
     NoWatcher,
     RequestTooLarge,
@@ -227,13 +226,13 @@ class Session:
     # For callers.
 
     def require_own_loop(self) -> None:
-        """Raise `LocalProtocolError` if the client is open, and the caller does not run in the client's event loop."""
+        """Raise `RuntimeError` if the client is open, and the caller does not run in the client's event loop."""
         try:
             is_own = self._running_loop() is self._loop
         except RuntimeError:  # this thread runs no event loop, or a loop of the other library
             is_own = False
         if not is_own and not self.is_closed:
-            raise LocalProtocolError(
+            raise RuntimeError(
                 "this client belongs to another event loop, thread or process; call connect() again here, or share a"
                 " client of coord_client.sync between threads"
             )

@@ -22,7 +22,7 @@ from coord_client._runtime.event_loop import Mailbox, new_event
 from coord_client._runtime.streams import Stream
 from coord_client._runtime.timeouts import waiting
 from coord_client._session.chroot import Chroot
-from coord_protocol.errors import LocalProtocolError, RequestTooLarge, WatchOverflow
+from coord_protocol.errors import RequestTooLarge, WatchOverflow
 from coord_protocol.frames import LENGTH
 from coord_protocol.paths import parent_of
 from coord_protocol.records import EventType
@@ -81,7 +81,7 @@ class Watch:
     async def wait(self, timeout: float | None = None) -> WatchEvent:
         """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
 
-        Raises `WaitTimeout` after `timeout` seconds; the watch then stays set. Raises `LocalProtocolError` if `cancel`
+        Raises `WaitTimeout` after `timeout` seconds; the watch then stays set. Raises `RuntimeError` if `cancel`
         is called before the event.
         """
         is_over = self._event is not None or self._failure is not None or self._is_cancelled
@@ -90,7 +90,7 @@ class Watch:
         if self._failure is not None:
             raise self._failure
         if self._event is None:
-            raise LocalProtocolError("this watch was cancelled, and gets no event; read the znode with a new watch")
+            raise RuntimeError("this watch was cancelled, and gets no event; read the znode with a new watch")
         return self._event
 
     @property
@@ -203,7 +203,7 @@ class Watches:
         """End and remove a stream. Return True if the server's watch can be removed, too.
 
         The watch can be removed if no other stream of the same mode is left on `path`. A loop over the stream that
-        begins later raises `LocalProtocolError`.
+        begins later raises `RuntimeError`.
         """
         stream._box.leave()
         by_path = self._streams[stream._mode]

@@ -80,7 +80,7 @@ class ConfigCache(Generic[T]):
     value is the data as bytes. `parse` may raise any exception.
 
     Without a `default`, the znode must have a valid value when the scope is entered. Outside of the scope, each read
-    raises `LocalProtocolError`.
+    raises `RuntimeError`.
     """
 
     @overload

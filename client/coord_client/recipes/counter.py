@@ -26,7 +26,7 @@ from coord_client._operations.policies import crdt_type
 from coord_client._operations.transaction import Check, Extension, fencing
 from coord_client._runtime.misuse import made_by
 from coord_protocol.arguments import require_optional_seconds, require_type
-from coord_protocol.errors import BadArguments, ExtensionError, LocalProtocolError, MarshallingError, NoNode
+from coord_protocol.errors import ExtensionError, MarshallingError, NoNode
 from coord_protocol.extensions import MAX_NUMBER_LENGTH, AddRequest
 from coord_protocol.requests import CreateMode, OpCode
 
@@ -63,9 +63,10 @@ class Counter(Generic[Number]):
         """
         try:
             data, _ = await self._client.get(self.path)
-            return self._kind(data) if data else self.default
         except NoNode:
             return self.default
+        try:
+            return self._kind(data) if data else self.default
         except ValueError:
             raise MarshallingError(self.path, f"{data[:MAX_NUMBER_LENGTH]!r} is not {self._kind.__name__}") from None
 
@@ -78,7 +79,7 @@ class Counter(Generic[Number]):
         amount = self._number(amount)
         texts = repr(amount), repr(self.default)
         if max(map(len, texts)) > MAX_NUMBER_LENGTH:
-            raise BadArguments(self.path, f"a number has at most {MAX_NUMBER_LENGTH} characters")
+            raise ValueError(f"{self.path}: a number has at most {MAX_NUMBER_LENGTH} characters")
         addition = Extension(self.path, OpCode.ADD, lambda full: AddRequest(full, *texts, self._kind is float))
         await self._client.session.require_extensions(f"{self.path}: a counter needs coord's servers")
         try:
@@ -95,7 +96,5 @@ class Counter(Generic[Number]):
 
     def _number(self, number: int | float) -> Number:
         if self._kind is int and not isinstance(number, int):
-            raise LocalProtocolError(
-                f"{self.path}: the counter holds integers; to use {number!r}, pass a float as its default"
-            )
+            raise ValueError(f"{self.path}: the counter holds integers; to use {number!r}, pass a float as its default")
         return self._kind(number)

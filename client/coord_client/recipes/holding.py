@@ -185,7 +185,7 @@ class Lockable(Generic[T]):
     raises `LockLost`. `coord_client._runtime.blocks` has the exact rule.
 
     Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
-    through the same client, with any object, gets `LocalProtocolError`.
+    through the same client, with any object, gets `RuntimeError`.
     """
 
     def __init__(
@@ -234,7 +234,7 @@ class Lockable(Generic[T]):
         """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
 
         `held`: the result of `acquire`. It is needed only if other tasks or threads hold several permits through this
-        object. Raises `LocalProtocolError` if there is nothing to release. But with `held`, the call does nothing if
+        object. Raises `RuntimeError` if there is nothing to release. But with `held`, the call does nothing if
         the grant was released before, for example by `held.release()` or `resign()`.
         """
         entries = [each for each in self._entries if each.block is None and (held is None or each.held is held)]

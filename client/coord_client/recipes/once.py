@@ -53,7 +53,7 @@ from coord_client.recipes._common.marks import CLOCK_DATA, JOB_MARK
 from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes.holding import Held
 from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import BadVersion, LocalProtocolError, MarshallingError, NoNode
+from coord_protocol.errors import BadVersion, MarshallingError, NoNode
 from coord_protocol.paths import join, validate_path
 from coord_protocol.printable import printable_time
 
@@ -71,12 +71,12 @@ async def once_per(
     """Yield a `Held` if this worker gets the run of the current period, and otherwise None; see the module docstring.
 
     Raises `LockLost`. Without `wait`, also raises `ConnectionLost` and `SessionExpired`. A call from the block of a run
-    of the same job raises `LocalProtocolError`.
+    of the same job raises `RuntimeError`.
     """
     validate_path(path)
     require_seconds(interval=interval)
     if not SHORTEST_INTERVAL <= interval <= LONGEST_INTERVAL:
-        raise LocalProtocolError(
+        raise ValueError(
             f"{path}: the interval must be from {SHORTEST_INTERVAL:g} to {LONGEST_INTERVAL:g} seconds, not {interval}"
         )
     worker = _Worker(client, path, round(interval * 1000), waits=wait)

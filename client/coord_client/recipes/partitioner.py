@@ -60,7 +60,7 @@ from coord_client.recipes._common.queueing import LOCK_RULES, ContenderQueue
 from coord_client.recipes._common.recovery import children_and_watch
 from coord_client.recipes.holding import Held, Lockable
 from coord_protocol.arguments import wrong_type
-from coord_protocol.errors import BadVersion, LocalProtocolError, NodeExists, NoNode, RequestTooLarge
+from coord_protocol.errors import BadVersion, NodeExists, NoNode, RequestTooLarge
 from coord_protocol.paths import is_valid_path, join, split, validate_path
 
 Id = TypeVar("Id", int, str)
@@ -308,8 +308,8 @@ def _checked(path: str, partitions: Iterable[Id]) -> dict[str, Id]:
     by_name: dict[str, Id] = {}
     for partition in partitions:
         if not _is_partition(partition):
-            raise LocalProtocolError(f"{path}: the partition {partition!r} must be an int, or a valid name of a znode")
+            raise ValueError(f"{path}: the partition {partition!r} must be an int, or a valid name of a znode")
         if str(partition) in by_name:
-            raise LocalProtocolError(f"{path}: the partition {partition!r} is listed twice; list each partition once")
+            raise ValueError(f"{path}: the partition {partition!r} is listed twice; list each partition once")
         by_name[str(partition)] = partition
     return by_name

@@ -68,7 +68,6 @@ from coord_protocol.errors import (
     ClusterReset,
     CoordError,
     ExtensionUnavailable,
-    LocalProtocolError,
     NoAuth,
     NoNode,
     SessionExpired,
@@ -91,7 +90,7 @@ class TreeCache:
     """An in-memory copy of a subtree; see the module docstring.
 
     A cache can be entered repeatedly, but not while it is already entered. Outside of its scope, each read raises
-    `LocalProtocolError`. A lookup of an invalid path, such as a relative path, raises `BadArguments`.
+    `RuntimeError`. A lookup of an invalid path, such as a relative path, raises `ValueError`.
 
     `client` is an open client, and `path` is the root of the subtree. `depth`: number of levels below `path` to
     include; None: all. `on_change` is called for each change before the readers of `changes` receive it. `on_change`
@@ -109,6 +108,7 @@ class TreeCache:
         on_close: Callable[[], None] | None = None,
     ) -> None:
         require_type("depth", depth, int, optional=True)
+        validate_path(path)
         self.path = path
         self.depth = depth
         self._client = client
@@ -200,7 +200,7 @@ class TreeCache:
             raise ClientClosed(definite=True)
         for path in paths:
             if not self._covers(path):
-                raise LocalProtocolError(f"{path}: not in the cache of {self.path}")
+                raise ValueError(f"{path}: not in the cache of {self.path}")
             # A znode is only stored if its parent is. So missing ancestors have to be read first.
             for ancestor in self._missing_ancestors(path):
                 await self._readings.request(ancestor).outcome().wait()
@@ -212,7 +212,7 @@ class TreeCache:
     async def __aenter__(self) -> TreeCache:
         """Return when everything is read. Raises `ConnectionLost` if no server is reached."""
         if self._scope is not None:
-            raise LocalProtocolError(f"{self.path}: this cache is in use")
+            raise RuntimeError(f"{self.path}: this cache is in use")
         self._failure = self._history = None
         opened = self._opened = new_event()
         self._scope = running(self._client, self._run)
@@ -256,7 +256,7 @@ class TreeCache:
             self._set_live(is_live=False)
             self._feed.close()
             if self._readings is not None:
-                self._readings.fail(LocalProtocolError(f"{self.path}: the cache's scope was left"))
+                self._readings.fail(RuntimeError(f"{self.path}: the cache's scope was left"))
                 self._readings = None
             self._finish_entry(ClientClosed())
             if on_close := self._on_close:
@@ -453,8 +453,8 @@ class TreeCache:
 
 
 def require_open(cache: TreeCache) -> None:
-    """Raise `LocalProtocolError` unless the cache's scope is open."""
+    """Raise `RuntimeError` unless the cache's scope is open."""
     if cache._scope is None:
-        raise LocalProtocolError(
+        raise RuntimeError(
             f"{cache.path}: the cache was used outside of its scope; enter it with `async with` (threads: `with`)"
         )

@@ -41,17 +41,17 @@ A planned stop is no loss, and calls continue to work. The thread sees it in `he
 None of these checks stops a request that was sent already, but a fencing token does: `held.fence()` in transactions,
 `held.token` for resources outside of coord. Elections and leases work in the same way.
 
-Fork: a client belongs to the process that created it. In a child process, every call raises `LocalProtocolError`, and
+Fork: a client belongs to the process that created it. In a child process, every call raises `RuntimeError`, and
 nothing is sent on the connection; call `connect` again there. A server that forks its workers (gunicorn with
 `preload_app`) must open its client in the worker. `coordination()` above opens it there, unless it is called before the
 fork. If that can happen, make `os.getpid()` the key of its cache.
 
 Exit: threads may use a client after the main thread has ended, and so may each atexit handler that was registered after
 the import of this module. Then the functions of `running` get a planned stop, and the open clients are closed. In code
-that runs even later, such as a `__del__`, `close()` does nothing, and other calls raise `LocalProtocolError`.
+that runs even later, such as a `__del__`, `close()` does nothing, and other calls raise `RuntimeError`.
 
 Ctrl-C interrupts a blocking call, and cancels it. Callbacks that the client calls in its event loop's thread cannot
-make calls: these raise `LocalProtocolError`. In a coroutine of another event loop, a call works, but blocks that loop.
+make calls: these raise `RuntimeError`. In a coroutine of another event loop, a call works, but blocks that loop.
 
 No exception in a function of the application ends the event loop's thread. `SystemExit` in a codec or a callback counts
 as an ordinary error of that function. At worst, an exception closes the function's own client.

@@ -46,7 +46,6 @@ from coord_client import (
     LeaseInfo,
     LeaseKey,
     LeaseLost,
-    LocalProtocolError,
     LockError,
     LockLost,
     LockTimeout,
@@ -72,7 +71,6 @@ from coord_client import (
     QuotaExceeded,
     ReconfigDisabled,
     ReconfigInProgress,
-    RemoteProtocolError,
     RequestTimeout,
     RequestTooLarge,
     RuntimeInconsistency,
@@ -158,7 +156,6 @@ __all__ = [
     "LeaseKey",
     "LeaseLost",
     "Leases",
-    "LocalProtocolError",
     "Lock",
     "LockError",
     "LockLost",
@@ -188,7 +185,6 @@ __all__ = [
     "QuotaExceeded",
     "ReconfigDisabled",
     "ReconfigInProgress",
-    "RemoteProtocolError",
     "RequestTimeout",
     "RequestTooLarge",
     "RuntimeInconsistency",
@@ -777,7 +773,7 @@ class Queue(Generic[V]):
     def put(self, value: V, priority: int = ..., *, delay: float = 0.0, fence: Check | None = None) -> None:
         """Add an item with `value`. Returns when it is committed. Creates missing parents.
 
-        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `delay`: seconds before the
+        `priority`: 0 is taken first, 999 last. Raises `ValueError` for another number. `delay`: seconds before the
         item is due. Time without a leader does not count. `fence`: see `Held.fence`."""
 
     def put_all(
@@ -830,7 +826,7 @@ class Stream(Generic[T]):
         Raises `WaitTimeout` after `timeout` seconds. The stream stays usable, and loses no item. A stream that reads
         its items from the server needs a timeout that is longer than these reads; with 0, they get one second.
 
-        Raises `LocalProtocolError` if the stream has ended."""
+        Raises `RuntimeError` if the stream has ended."""
 
     def __iter__(self) -> Self: ...
     def __next__(self) -> T: ...
@@ -842,7 +838,7 @@ class Watch:
     def wait(self, timeout: float | None = None) -> WatchEvent:
         """Wait for the event. Raises `SessionExpired` or `ClientClosed` if the watch has ended.
 
-        Raises `WaitTimeout` after `timeout` seconds; the watch then stays set. Raises `LocalProtocolError` if `cancel`
+        Raises `WaitTimeout` after `timeout` seconds; the watch then stays set. Raises `RuntimeError` if `cancel`
         is called before the event."""
 
     @property

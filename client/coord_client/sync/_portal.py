@@ -14,7 +14,7 @@ cleaned up. A second exception is raised at once. The call may succeed all the s
 must give it back after any exception (`Call.undo`).
 
 Fork: a child process has a copy of its parent's memory, but not the thread with the loop; the sockets are shared. So
-the child does not use the parent's portal at all, nor its file descriptors: all calls raise `LocalProtocolError`, and
+the child does not use the parent's portal at all, nor its file descriptors: all calls raise `RuntimeError`, and
 the next `connect` in the child starts a new portal. A child is recognized by its process id, because uWSGI forks
 without Python's hooks.
 """
@@ -42,7 +42,6 @@ from coord_client._runtime.timeouts import REPLY_TIMEOUT
 from coord_client._runtime.validity import ScopeEnded
 from coord_client.sync._loop import AsyncioLoop, Loop
 from coord_client.sync._threads import ThreadLatch
-from coord_protocol.errors import LocalProtocolError
 
 STOP_TIMEOUT: Final = 3.0  # seconds to close all clients at the interpreter's exit; more than `CLOSE_TIMEOUT`
 _FORKED: Final = (
@@ -284,18 +283,18 @@ class Portal:
             self.loop.post(function)
 
     def check(self) -> None:
-        """Raise `LocalProtocolError` if this thread cannot use the portal.
+        """Raise `RuntimeError` if this thread cannot use the portal.
 
         At the interpreter's exit, daemon threads may still run: these threads get `SystemExit`, which ends them without
         a message.
         """
         if os.getpid() != self._process:
-            raise LocalProtocolError(_FORKED.format(self._process))
+            raise RuntimeError(_FORKED.format(self._process))
         if self._is_stopped:
             is_main = threading.current_thread() is threading.main_thread()
-            raise LocalProtocolError(_STOPPED) if is_main else SystemExit(_STOPPED)
+            raise RuntimeError(_STOPPED) if is_main else SystemExit(_STOPPED)
         if self.loop.is_current():
-            raise LocalProtocolError(_INSIDE)
+            raise RuntimeError(_INSIDE)
 
     @property
     def is_usable(self) -> bool:
@@ -406,7 +405,7 @@ def the_portal() -> Portal:
     with process.starting:
         if process.portal is None:
             if sys.is_finalizing():  # a new thread would never run
-                raise LocalProtocolError(_STOPPED)
+                raise RuntimeError(_STOPPED)
             inherited = {block for each in _processes.values() if each.portal for block in each.portal.blocks}
             process.loop = AsyncioLoop()
             process.portal = Portal(process.loop, inherited)

@@ -15,8 +15,6 @@ from functools import partial
 from importlib import import_module
 from typing import Any, Final
 
-from coord_protocol.errors import LocalProtocolError
-
 # A blocked thread gets no exception that another thread has set for it, and on Windows no Ctrl-C.
 WAKE_INTERVAL: Final = 0.1  # seconds after which the waiting main thread lets Python raise these exceptions
 WAKE_INTERVAL_OF_OTHERS: Final = 2.0  # the threads of hundreds of partitions would otherwise starve the event loop
@@ -50,10 +48,10 @@ class ThreadLatch:
 def start_native_thread(function: Callable[[Callable[[], None]], None], name: str) -> None:
     """Start a native daemon thread, and wait until `function` has called its argument. No greenlet runs meanwhile.
 
-    Raises `LocalProtocolError` if eventlet has replaced the threads.
+    Raises `RuntimeError` if eventlet has replaced the threads.
     """
     if (eventlet := sys.modules.get("eventlet.patcher")) is not None and eventlet.is_monkey_patched("thread"):
-        raise LocalProtocolError(_EVENTLET)
+        raise RuntimeError(_EVENTLET)
     if _has_gevent():
         started = _original("allocate_lock")()
         started.acquire()

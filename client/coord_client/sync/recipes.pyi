@@ -36,7 +36,7 @@ class ConfigCache(Generic[T]):
     value is the data as bytes. `parse` may raise any exception.
 
     Without a `default`, the znode must have a valid value when the scope is entered. Outside of the scope, each read
-    raises `LocalProtocolError`."""
+    raises `RuntimeError`."""
 
     path: str
 
@@ -186,7 +186,7 @@ class TreeCache:
     """An in-memory copy of a subtree; see the module docstring.
 
     A cache can be entered repeatedly, but not while it is already entered. Outside of its scope, each read raises
-    `LocalProtocolError`. A lookup of an invalid path, such as a relative path, raises `BadArguments`.
+    `RuntimeError`. A lookup of an invalid path, such as a relative path, raises `ValueError`.
 
     `client` is an open client, and `path` is the root of the subtree. `depth`: number of levels below `path` to
     include; None: all. `on_change` is called for each change before the readers of `changes` receive it. `on_change`
@@ -253,7 +253,7 @@ class _Lockable(Generic[T]):
     raises `LockLost`. `coord_client._runtime.blocks` has the exact rule.
 
     Tasks and threads may share the object, and then wait for each other. A task or thread that already holds the grant
-    through the same client, with any object, gets `LocalProtocolError`."""
+    through the same client, with any object, gets `RuntimeError`."""
 
     path: str
     name: str
@@ -274,7 +274,7 @@ class _Lockable(Generic[T]):
         """Release the grant after `acquire`, and delete our znode. Raises `LockLost` if the grant was lost before.
 
         `held`: the result of `acquire`. It is needed only if other tasks or threads hold several permits through this
-        object. Raises `LocalProtocolError` if there is nothing to release. But with `held`, the call does nothing if
+        object. Raises `RuntimeError` if there is nothing to release. But with `held`, the call does nothing if
         the grant was released before, for example by `held.release()` or `resign()`."""
 
     def run(self, work: Callable[[T], R]) -> R:

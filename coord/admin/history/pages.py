@@ -17,7 +17,7 @@ from coord_client._session.chroot import Chroot
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_client._session.session import Session
 from coord_protocol.arguments import wrong_type
-from coord_protocol.errors import ExtensionUnavailable, LocalProtocolError
+from coord_protocol.errors import ExtensionUnavailable
 from coord_protocol.extensions import (
     DROPPED_ACL,
     DeletionReason,
@@ -92,10 +92,10 @@ class HistoryReader:
         return self._session.last_zxid
 
     async def bound(self, path: str, name: str, moment: Moment, *, may_be_future: bool = False) -> Bound:
-        """Convert the argument `name`. Raises `LocalProtocolError` for a moment in the future."""
+        """Convert the argument `name`. Raises `ValueError` for a moment in the future."""
         if isinstance(moment, int):
             if moment < 0:
-                raise LocalProtocolError(f"{path}: {name} is {moment}; pass a zxid, a datetime or a timedelta")
+                raise ValueError(f"{path}: {name} is {moment}; pass a zxid, a datetime or a timedelta")
             await self.client.sync(path, at_least=moment)  # raises an error for a zxid that the cluster has not reached
             return Bound(zxid=self._session.lineage.zxid_of(moment))
         if not isinstance(moment, datetime | timedelta):
@@ -105,9 +105,9 @@ class HistoryReader:
         try:
             time = now - moment if isinstance(moment, timedelta) else moment.astimezone(UTC)
         except (OverflowError, ValueError):
-            raise LocalProtocolError(f"{path}: {name} is out of range: {moment}; pass a recent time") from None
+            raise ValueError(f"{path}: {name} is out of range: {moment}; pass a recent time") from None
         if time > now + CLOCK_TOLERANCE and not may_be_future:
-            raise LocalProtocolError(
+            raise ValueError(
                 f"{path}: {time.isoformat(timespec='seconds')} is in the future, because the cluster's time is"
                 f" {now.isoformat(timespec='seconds')}; pass an earlier time, or check the time zone"
             )

@@ -10,7 +10,6 @@ from coord.admin.history.tenures import HolderQuery
 from coord.admin.history.undoing import read_children, read_znodes
 from coord_client._operations.base_client import BaseClient
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import LocalProtocolError
 from coord_protocol.extensions import HistoryScope
 
 
@@ -18,7 +17,7 @@ class ClusterHistory:
     """The past of the cluster's znodes. `Client.history` is this object.
 
     A *moment* is a zxid (`int`), a time (`datetime`; local if it has no time zone), or a distance into the past
-    (`timedelta`). A moment in the future raises `LocalProtocolError`, except for a time as `until`.
+    (`timedelta`). A moment in the future raises `ValueError`, except for a time as `until`.
 
     Times are the cluster's time, which follows the leader's clock. After that clock was set, a query with a time has a
     gap before this step. Zxids still reach the earlier changes.
@@ -56,7 +55,7 @@ class ClusterHistory:
         for name, number, least in (("limit", limit, 1), ("max_data_bytes", max_data_bytes, 0)):
             require_type(name, number, int, optional=True)
             if number is not None and not least <= number < 2**31:
-                raise LocalProtocolError(f"{path}: {name} must be from {least} to {2**31 - 1}, not {number}")
+                raise ValueError(f"{path}: {name} must be from {least} to {2**31 - 1}, not {number}")
         scope = HistoryScope.SUBTREE if recursive else HistoryScope.ZNODE
         selection = Selection(path, scope, only_ephemeral, ALL_DATA if max_data_bytes is None else max_data_bytes)
         items: list[PastChange] = []

@@ -12,7 +12,7 @@ from coord.cli.bench.workloads import parse_mix
 from coord.cli.common.cluster import ClusterOptions, connection_options
 from coord.cli.common.parameters import Duration, Parsed
 from coord.cli.common.tables import print_table
-from coord_protocol.errors import Code, LocalProtocolError
+from coord_protocol.errors import Code
 from coord_protocol.policies import Policy, parse_policy
 
 
@@ -44,7 +44,7 @@ from coord_protocol.policies import Policy, parse_policy
 )
 @click.option(
     "--policy",
-    type=Parsed("POLICY", parse_policy, LocalProtocolError),
+    type=Parsed("POLICY", parse_policy),
     help="Policy of the znodes, such as reads=linearizable or kind=chain; only for coord servers.",
 )
 @click.option("--duration", type=Duration(0.1, 3600), default=5.0, show_default=True, help="Seconds to measure.")

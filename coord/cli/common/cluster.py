@@ -30,7 +30,7 @@ from coord.admin import Admin
 from coord.admin.four_letter_words import monitor
 from coord.admin.operators import as_operator
 from coord.cli.common.acl_option import acl_entry
-from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes, first_leaf
+from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments, errors_as_exit_codes, first_leaf
 from coord.cli.common.parameters import Duration, Parsed
 from coord.cli.common.suggestions import similar_path
 from coord.cli.common.unfiltered import read_unfiltered
@@ -45,7 +45,7 @@ from coord_client._session.sasl import SASL_SCHEMES
 from coord_client.renewal import Renewable
 from coord_protocol.address import Address
 from coord_protocol.dns import LOOK_UP_TIMEOUT
-from coord_protocol.errors import AuthFailed, CoordError, LocalProtocolError, NoNode, OperationTimeout
+from coord_protocol.errors import AuthFailed, CoordError, NoNode, OperationTimeout
 
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
@@ -63,7 +63,7 @@ T = TypeVar("T")
 _FILE: Final = click.Path(dir_okay=False, readable=False, path_type=Path)
 _OPTIONS: Final = (
     click.option(
-        "--servers", "--hosts", type=Parsed("HOST:PORT,…[/ROOT]", check_servers, LocalProtocolError),
+        "--servers", "--hosts", type=Parsed("HOST:PORT,…[/ROOT]", check_servers),
         envvar="COORD_SERVERS", show_envvar=True,
         help=f"Servers to connect to, by default {DEFAULT_SERVERS}; paths are relative to ROOT, if given.",
     ),
@@ -338,14 +338,12 @@ def cluster_of(context: click.Context) -> ClusterOptions:
                 f"the shell has one session: give {_option_of(typed[0])} to `coord shell` itself", ExitCode.USAGE
             )
         return shell
-    try:
+    with checking_arguments():
         settings = choose_settings(
             {name: context.params[name] for name in typed if name in context.params},
             warn=lambda text: click.echo(f"warning: {text}", err=True),
             spell=_option_of,
         )
-    except LocalProtocolError as error:
-        raise Failure(str(error), ExitCode.USAGE) from None
     return ClusterOptions(
         settings.servers,
         settings.auth,

@@ -64,7 +64,7 @@ _KINDS: Final[dict[ExitCode, tuple[type[CoordError], ...]]] = {
         *(errors.ClusterReset, errors.HistoryCompacted, errors.ProofUnavailable),
     ),
     ExitCode.LOST: (errors.LockError,),
-    ExitCode.USAGE: (errors.BadArguments, errors.InvalidAcl, errors.MarshallingError, errors.LocalProtocolError),
+    ExitCode.USAGE: (errors.BadArguments, errors.InvalidAcl, errors.MarshallingError),
     ExitCode.UNREACHABLE: (
         *(errors.ConnectionLost, errors.OperationTimeout, errors.RequestTimeout, errors.ClientClosed),
         *(errors.SessionExpired, errors.SessionMoved, errors.NotReadOnly, errors.ThrottledOp),
@@ -127,6 +127,18 @@ def errors_as_exit_codes(*others: type[Exception], writes: bool = False) -> Iter
         if isinstance(cause, click.ClickException):
             raise cause from None
         raise  # an unexpected error: the traceback shows all exceptions of the group
+
+
+@contextmanager
+def checking_arguments() -> Iterator[None]:
+    """Turn a `ValueError` into a `Failure` with exit code 2.
+
+    Use it only around a call that checks the user's input. Any other `ValueError` is a bug, and keeps its traceback.
+    """
+    try:
+        yield
+    except ValueError as error:
+        raise Failure(str(error), ExitCode.USAGE) from None
 
 
 def first_leaf(error: BaseException) -> BaseException:

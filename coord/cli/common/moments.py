@@ -11,7 +11,7 @@ from coord.admin import Admin, PastZnode
 from coord.admin.history.pages import CLOCK_TOLERANCE, HistoryReader
 from coord.admin.history.results import time_of
 from coord.admin.history.undoing import read_znodes
-from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments
 from coord.cli.common.formatting import duration
 from coord.cli.common.parameters import Parsed, is_zxid, parse_zxid
 from coord.cli.common.znode_documents import local_time, ms_of
@@ -69,16 +69,24 @@ at_option: Final = click.option("--at", type=moment_type, help=f"Read the past, 
 
 
 @overload
-async def resolve(client: Client, option: str, moment: TypedMoment) -> int | datetime: ...
+async def resolve(client: Client, path: str, option: str, moment: TypedMoment) -> int | datetime: ...
 @overload
-async def resolve(client: Client, option: str, moment: TypedMoment | None) -> int | datetime | None: ...
-async def resolve(client: Client, option: str, moment: TypedMoment | None) -> int | datetime | None:
+async def resolve(client: Client, path: str, option: str, moment: TypedMoment | None) -> int | datetime | None: ...
+async def resolve(client: Client, path: str, option: str, moment: TypedMoment | None) -> int | datetime | None:
     """Return the zxid or the time for the value of an option. Print it on stderr if the user may have meant another.
 
-    The present is the cluster's time, because the clock of this machine may differ from the printed times.
+    Raises `Failure` for a moment in the future. `path`: the znode whose past the command reads.
     """
     if moment is None:
         return None
+    found = await _zxid_or_time(client, option, moment)
+    with checking_arguments():
+        await HistoryReader(client).bound(path, option, found, may_be_future=option == "--until")
+    return found
+
+
+async def _zxid_or_time(client: Client, option: str, moment: TypedMoment) -> int | datetime:
+    """The present is the cluster's time, because the clock of this machine may differ from the printed times."""
     if isinstance(moment, int):
         click.echo(f"note: {option} is zxid {moment}", err=True)
         return moment
@@ -102,7 +110,7 @@ async def read_past(
     client: Client, path: str, at: TypedMoment, *, recursive: bool = False, needs_data: bool = False
 ) -> dict[str, PastZnode]:
     """Return a znode or a subtree as it was at a moment. Raises `Failure` if `path` did not exist."""
-    moment = await resolve(client, "--at", at)
+    moment = await resolve(client, path, "--at", at)
     znodes = await read_znodes(
         HistoryReader(client), path, moment, recursive=recursive, with_acls=False, needs_data=needs_data
     )

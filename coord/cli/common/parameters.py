@@ -17,6 +17,9 @@ T = TypeVar("T")
 is_zxid: Final = re.compile(r"[0-9]+|0[xX][0-9a-fA-F]+").fullmatch
 _NEGATIVE_NUMBER: Final = re.compile(r"-[0-9]+(\.[0-9]+)?").fullmatch
 
+VERSION: Final = click.IntRange(0, 2**31 - 1)
+"""Type of a znode's version."""
+
 
 class TakesNegativeValue(click.Command):
     """A command whose last argument may be a negative number, which click would take for an option.

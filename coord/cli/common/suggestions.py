@@ -8,7 +8,7 @@ import anyio
 
 from coord_client import Client
 from coord_protocol.errors import CoordError
-from coord_protocol.paths import join, parent_of
+from coord_protocol.paths import is_valid_path, join, parent_of
 
 SUGGESTION_TIMEOUT: Final = 2.0  # seconds by which a suggestion may delay the error
 MAX_CHILDREN: Final = 1000  # a mistyped path must not make the server list a very large znode
@@ -17,6 +17,8 @@ MAX_COMPARED_LENGTH: Final = 100  # characters; comparing names takes at least q
 
 async def similar_path(client: Client, path: str) -> str | None:
     """Return an existing path that is similar to `path`, or to an ancestor of `path`; None if no name is similar."""
+    if not is_valid_path(path):  # such as the prefix of a sequential znode
+        return None
     similar = None
     with anyio.move_on_after(SUGGESTION_TIMEOUT), suppress(CoordError):
         parent = path

@@ -21,7 +21,6 @@ from coord_protocol.errors import (
     AuthFailed,
     CoordError,
     ExtensionUnavailable,
-    LocalProtocolError,
     OperationTimeout,
     SessionRequiresSasl,
 )
@@ -147,7 +146,7 @@ def member_addresses(statuses: Iterable[ServerStatus]) -> dict[int, Address]:
     addresses = {}
     for status in statuses:
         for member, known in status.members.items():
-            with suppress(LocalProtocolError):
+            with suppress(ValueError):
                 addresses[member] = Address.parse(known.client)
     return addresses
 

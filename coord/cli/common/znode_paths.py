@@ -17,8 +17,7 @@ from coord.cli.common.cluster import cluster_of
 from coord.cli.common.exit_codes import Failure
 from coord.cli.common.parameters import Parsed
 from coord_client import Client
-from coord_protocol.errors import BadArguments
-from coord_protocol.paths import join, validate_path
+from coord_protocol.paths import is_valid_path, join, validate_path
 
 COMPLETION_TIMEOUT: Final = 0.5  # seconds
 MAX_COMPLETIONS: Final = 1000  # a longer list of candidates is of no use in a shell
@@ -33,7 +32,7 @@ def parse_path(text: str) -> str:
 
 def znode_path(parse: Callable[[str], str] = parse_path) -> Parsed[str]:
     """Return the parameter type of a znode path, which the shell completes."""
-    return Parsed("PATH", lambda text: parse(_as_utf8(text)), BadArguments, complete=_complete)
+    return Parsed("PATH", lambda text: parse(_as_utf8(text)), complete=_complete)
 
 
 def _as_utf8(argument: str) -> str:
@@ -66,7 +65,9 @@ async def paths_like(client: Client, incomplete: str) -> list[str]:
     if not incomplete.startswith("/"):
         return [] if incomplete else ["/", *await _children(client, "/", "")]
     cut = incomplete.rfind("/")
-    matches = await _children(client, incomplete[:cut] or "/", incomplete[cut + 1 :])
+    if not is_valid_path(parent := incomplete[:cut] or "/"):
+        return []
+    matches = await _children(client, parent, incomplete[cut + 1 :])
     if len(matches) == 1:
         matches += await _children(client, matches[0], "")
     return matches[:MAX_COMPLETIONS]

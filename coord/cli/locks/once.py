@@ -8,12 +8,16 @@ from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.locks.lock import run_holding
 from coord.cli.locks.options import LockOptions, command_argument, lock_options
+from coord_client.recipes.once import LONGEST_INTERVAL, SHORTEST_INTERVAL
 
 
 @click.command()
 @path_argument
 @click.option(
-    "--every", type=Duration(min=0, min_open=True), required=True, help="Length of a period, such as 60s or 1h."
+    "--every",
+    type=Duration(SHORTEST_INTERVAL, LONGEST_INTERVAL),
+    required=True,
+    help="Length of a period, such as 60s or 1h.",
 )
 @click.option("--wait", is_flag=True, help="Wait until this machine gets a period, instead of skipping the command.")
 @click.option(

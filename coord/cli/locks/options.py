@@ -15,6 +15,7 @@ from coord.cli.common.parameters import Duration
 from coord.cli.common.znode_paths import path_variable
 from coord.cli.locks.command_guard import SLACK
 from coord_client import ACL, Client
+from coord_client._connecting import MAX_SESSION_TIMEOUT
 from coord_client._operations.base_client import process_name
 
 T = TypeVar("T")
@@ -93,7 +94,8 @@ def lock_options(command: Callable[..., T]) -> Callable[..., T]:
 
     @click.option("--name", help="Name of the holder that other clients see.  [default: host:pid]")
     @click.option(
-        "--session-timeout", type=Duration(min=0.1), default=DEFAULT_SESSION_TIMEOUT, show_default=True,
+        "--session-timeout", type=Duration(0.1, MAX_SESSION_TIMEOUT), default=DEFAULT_SESSION_TIMEOUT,
+        show_default=True,
         help="Seconds without contact after which the servers release the lock. Servers may grant another value.",
     )  # fmt: skip
     @click.option(

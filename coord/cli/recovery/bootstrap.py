@@ -31,7 +31,6 @@ from coord.server.configuration.settings import ConfigError
 from coord.server.storage.bootstrap import reserve_directory
 from coord.server.storage.files import RealFiles, StoppedFiles
 from coord_protocol.address import Address
-from coord_protocol.errors import LocalProtocolError
 from coord_protocol.printable import printable
 
 MAX_BOOTSTRAP_AGE_MS: Final = 24 * 3600 * 1000
@@ -205,7 +204,7 @@ def bootstrap_options(command: Callable[..., T]) -> Callable[..., T]:
         help="Id of the new member.",
     )
     @click.option(
-        "--members", type=Parsed("1=HOST:PEERPORT,…", parse_new_members, ConfigError, LocalProtocolError),
+        "--members", type=Parsed("1=HOST:PEERPORT,…", parse_new_members, ConfigError, ValueError),
         help="All members of the new cluster, as for `coord serve`.  [default: only this one]",
     )  # fmt: skip
     @click.option(

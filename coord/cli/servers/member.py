@@ -31,7 +31,7 @@ from coord.core.status import HistoryCopy, Part, ServerStatus, encode_json
 from coord_client import Client
 from coord_protocol.address import Address
 from coord_protocol.dns import describe
-from coord_protocol.errors import CoordError, LocalProtocolError
+from coord_protocol.errors import CoordError
 from coord_protocol.extensions import JoiningMember
 from coord_protocol.printable import printable
 
@@ -40,9 +40,7 @@ COPY_POLL_INTERVAL: Final = 0.5  # seconds; each request opens a connection
 CONNECT_TIMEOUT: Final = 2.0  # seconds to try a new peer address
 
 MEMBER: Final = click.IntRange(min=1, max=MAX_MEMBER_ID)
-address_argument = click.argument(
-    "address", type=Parsed("HOST:PEERPORT", lambda text: str(Address.parse(text)), LocalProtocolError)
-)
+address_argument = click.argument("address", type=Parsed("HOST:PEERPORT", lambda text: str(Address.parse(text))))
 wait_option = click.option(
     "--no-wait",
     is_flag=True,

@@ -6,11 +6,10 @@ from coord.admin import Admin
 from coord.cli.common.cluster import ClusterOptions, cluster_options
 from coord.cli.common.parameters import Parsed, parse_zxid
 from coord.core.proofs import LogHead
-from coord_protocol.errors import LocalProtocolError
 
 
 @click.command()
-@click.argument("head", type=Parsed("HEAD", LogHead.parse, LocalProtocolError), required=False)
+@click.argument("head", type=Parsed("HEAD", LogHead.parse), required=False)
 @click.option(
     "--zxid", type=Parsed("ZXID", parse_zxid), default="0", show_default=False,
     help="A write that the log must contain: the mzxid of `coord stat`.",

@@ -16,7 +16,7 @@ from typing import Final
 import click
 
 from coord.cli.common.cluster import ClusterOptions
-from coord.cli.common.exit_codes import ExitCode, Failure, errors_as_exit_codes
+from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments, errors_as_exit_codes
 from coord.cli.common.parameters import Duration, Parsed
 from coord.cli.setup.certificates import identity_in
 from coord.cli.setup.folder import (
@@ -38,7 +38,7 @@ from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Create
 from coord_client._profiles.values import check_servers, parse_acl
 from coord_client._runtime.concurrency import for_each
 from coord_client.renewal import tls_files
-from coord_protocol.errors import LocalProtocolError, NoNode
+from coord_protocol.errors import NoNode
 from coord_protocol.paths import join
 
 # The defaults leave room for several applications in the Helm chart's default limit of the state.
@@ -58,7 +58,7 @@ def parse_name(text: str) -> str:
 
 _name_argument: Final = click.argument("name", type=Parsed("NAME", parse_name))
 _via_option: Final = click.option(
-    "--via", type=Parsed("HOST:PORT", check_servers, LocalProtocolError),
+    "--via", type=Parsed("HOST:PORT", check_servers),
     help="Reach the cluster at this address, such as a forwarded port at localhost.",
 )  # fmt: skip
 _timeout_option: Final = click.option(
@@ -176,7 +176,8 @@ def _how_to_undo(root: str) -> str:
 def _cluster_in(folder: Path, via: str | None, timeout: float) -> tuple[str, ClusterOptions]:
     """Return the servers in the operator's profile, and the options with which this command connects."""
     profile = read_operator_profile(folder)
-    tls = tls_files(profile.get("tls_ca"), profile.get("tls_cert"), profile.get("tls_key"))
+    with checking_arguments():
+        tls = tls_files(profile.get("tls_ca"), profile.get("tls_cert"), profile.get("tls_key"))
     return profile["servers"], ClusterOptions(via or profile["servers"], profile["auth"], timeout=timeout, tls=tls)
 
 

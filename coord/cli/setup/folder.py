@@ -20,7 +20,7 @@ from typing import Any, Final, Literal
 
 import click
 
-from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments
 from coord.cli.setup.certificates import Authority, require_cryptography
 from coord.platform import IS_UNIX
 from coord.platform.files import sync_data, sync_directory, try_to_lock
@@ -62,8 +62,9 @@ def operator_profile(folder: Path) -> Path:
 
 
 def read_operator_profile(folder: Path) -> dict[str, Any]:
-    """Return the values of the operator's profile. Raises `Failure` or `LocalProtocolError`."""
-    profile = read_profile(str(operator_profile(folder)), lambda text: click.echo(f"warning: {text}", err=True))
+    """Return the values of the operator's profile. Raises `Failure`."""
+    with checking_arguments():
+        profile = read_profile(str(operator_profile(folder)), lambda text: click.echo(f"warning: {text}", err=True))
     if not profile.get("servers") or not profile.get("auth"):
         raise Failure(f"{operator_profile(folder)}: servers or auth is missing; restore the file", ExitCode.USAGE)
     return profile

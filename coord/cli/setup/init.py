@@ -32,7 +32,6 @@ from coord.core.raft.membership import MAX_MEMBER_ID
 from coord.core.state.acl import digest_of
 from coord.server.configuration.settings import DEFAULT_CLIENT_ADDRESS
 from coord_protocol.address import MAX_PORT, Address
-from coord_protocol.errors import LocalProtocolError
 
 # Distances from a member's client port to its other ports. Members on one host can have consecutive client ports.
 PEER_OFFSET: Final = 100
@@ -60,7 +59,7 @@ def parse_host(text: str) -> str:
 
 
 def parse_member(text: str) -> Address:
-    """Parse HOST or HOST:PORT. The port is 0 if it is missing. Raises `ValueError` or `LocalProtocolError`.
+    """Parse HOST or HOST:PORT. The port is 0 if it is missing. Raises `ValueError`.
 
     >>> [str(parse_member(text)) for text in ("zk1:2000", "fd00::1", "[fd00::1]", "[fd00::1]:2000")]
     ['zk1:2000', '[fd00::1]:0', '[fd00::1]:0', '[fd00::1]:2000']
@@ -79,7 +78,7 @@ def _parse_alias(text: str) -> str:
 
 @click.command()
 @click.argument(
-    "hosts", type=Parsed("HOST", parse_member, ValueError, LocalProtocolError), nargs=-1, required=True,
+    "hosts", type=Parsed("HOST", parse_member), nargs=-1, required=True,
     metavar="HOST[:PORT]…",
 )  # fmt: skip
 @folder_option
@@ -88,7 +87,7 @@ def _parse_alias(text: str) -> str:
     help="Further name or address for the members' certificates, such as a load balancer or *.DOMAIN; can be repeated.",
 )  # fmt: skip
 @click.option(
-    "--join", type=Parsed("HOST:PORT", Address.parse, LocalProtocolError),
+    "--join", type=Parsed("HOST:PORT", Address.parse),
     help="Write only the folder of a new member, for the cluster that has a member with this peer address.",
 )  # fmt: skip
 @click.option("--id", "member", type=click.IntRange(1, MAX_MEMBER_ID), help="With --join: the id of the new member.")

@@ -21,7 +21,7 @@ from coord.cli.subtrees.reading import StoredZnode, read_moment, read_subtree
 from coord.cli.subtrees.sequences import exported_contents, find_sequences
 from coord.cli.subtrees.writing import check_changes, check_creation, write_changes
 from coord_client import OPEN_ACL_UNSAFE, Client
-from coord_protocol.errors import BadArguments, NoNode
+from coord_protocol.errors import NoNode
 from coord_protocol.paths import is_within, parent_of, validate_path
 from coord_protocol.policies import DataType
 from coord_protocol.printable import printable
@@ -56,7 +56,7 @@ def export(cluster: ClusterOptions, *, path: str, at: TypedMoment | None, acls: 
     tally = Tally()
 
     async def read(client: Client) -> dict[str, StoredZnode]:
-        found = await read_moment(client, path, tally, with_acls=acls, at=await resolve(client, "--at", at))
+        found = await read_moment(client, path, tally, with_acls=acls, at=await resolve(client, path, "--at", at))
         if not found:
             raise NoNode(path) if at is None else did_not_exist(path)
         return found
@@ -191,7 +191,7 @@ def _read_file(file: IO[bytes], path: str | None, chroot: str, *, with_acls: boo
             full = root if relative == "/" else root.rstrip("/") + relative
             validate_path(full)  # it may have become too long
             wanted[full] = content if with_acls else content._replace(acl=None)
-    except (ValueError, BadArguments) as error:
+    except ValueError as error:
         message = f"{name}: {error}; `coord export` shows the form of this file"
         raise Failure(message, ExitCode.USAGE) from None
     if document.is_chroot and not (path or chroot):  # --prune would delete the data of all other applications

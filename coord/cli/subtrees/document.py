@@ -31,7 +31,6 @@ from coord.cli.common.acl_option import format_acl
 from coord.cli.common.znode_documents import data_document
 from coord_client import ACL
 from coord_client._profiles.values import parse_acl
-from coord_protocol.errors import BadArguments
 from coord_protocol.paths import MAX_SEQUENCE, parent_of, validate_path
 
 
@@ -129,7 +128,7 @@ def parse_document(text: bytes) -> Document:
     try:
         fields = msgspec.convert(json.loads(text, object_pairs_hook=_without_repeated_keys), _DocumentFields)
         validate_path(fields.path)
-    except (msgspec.ValidationError, BadArguments, RecursionError) as error:
+    except (msgspec.ValidationError, RecursionError) as error:
         raise ValueError(str(error)) from None
     if "/" not in fields.znodes:
         raise ValueError('the znode "/" is missing, which is the root of the subtree')
@@ -138,7 +137,7 @@ def parse_document(text: bytes) -> Document:
         try:
             validate_path(path)
             znodes[path] = _content_of(msgspec.convert(znode, _ZnodeFields))
-        except (ValueError, msgspec.ValidationError, BadArguments) as error:
+        except (ValueError, msgspec.ValidationError) as error:
             raise ValueError(f"znode {path!r}: {error}") from None
         if path != "/" and parent_of(path) not in fields.znodes:
             raise ValueError(f"znode {path!r}: its parent {parent_of(path)!r} is missing")

@@ -35,10 +35,16 @@ MAX_SHOWN_BYTES: Final = 16 * 1024  # of each version
 MAX_LINES: Final = 200  # of a value or of one change
 
 
+def _position(client: Client, zxid: int) -> int:
+    """Return a zxid as a position. After a reset of the cluster, a query then raises `ClusterReset`, which the view
+    shows, and not `ValueError`."""
+    return client.session.lineage.position(zxid)
+
+
 async def read_holders(client: Client, recipe: Recipe, since: int) -> History[Tenure]:
     """Return the holders of a recipe after a zxid."""
     is_nested = recipe.kind in (HoldingKind.GROUP, HoldingKind.JOB, Container.PARTITIONS)
-    return await Admin(client).history.holders(recipe.path, since=since, recursive=is_nested)
+    return await Admin(client).history.holders(recipe.path, since=_position(client, since), recursive=is_nested)
 
 
 async def read_timeline(client: Client, known: Timeline, kind: HoldingKind | Container) -> Timeline:
@@ -48,7 +54,12 @@ async def read_timeline(client: Client, known: Timeline, kind: HoldingKind | Con
         return replace(known, zxid=0)
     # `holders` has no limit, so the newest changes decide on its period.
     changed = await Admin(client).history.changes(
-        path, since=since, recursive=True, only_ephemeral=True, limit=MAX_LOCK_CHANGES, max_data_bytes=0
+        path,
+        since=None if since is None else _position(client, since),
+        recursive=True,
+        only_ephemeral=True,
+        limit=MAX_LOCK_CHANGES,
+        max_data_bytes=0,
     )
     if since is not None and not changed.items and not changed.gap:
         return replace(known, zxid=changed.zxid)

@@ -62,7 +62,7 @@ class _Report(NamedTuple):
 @click.option("-r", "--recursive", is_flag=True, help="Also show everything that is or was below PATH.")
 @click.option("-a", "--all", "lists_all", is_flag=True, help="List each change, also of the inner znodes of recipes.")
 @click.option(
-    "-n", "--max", "most", type=click.IntRange(min=1), default=1000, show_default=True,
+    "-n", "--max", "most", type=click.IntRange(1, 2**31 - 2), default=1000, show_default=True,
     help="Maximum number of listed holders, and of listed changes.",
 )  # fmt: skip
 @json_option
@@ -98,7 +98,7 @@ def history(
     """
 
     async def read(client: Client) -> tuple[_Query, _Report]:
-        period = await resolve(client, "--since", since), await resolve(client, "--until", until)
+        period = await resolve(client, path, "--since", since), await resolve(client, path, "--until", until)
         query = _Query(path, *period, recursive, most)
         if _is_later(query.since, query.until):  # the result would look like a period without changes
             message = "--since is later than --until; a time of day is the latest such time in the past"

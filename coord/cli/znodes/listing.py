@@ -40,7 +40,7 @@ def ls(cluster: ClusterOptions, *, path: str, is_long: bool, at: TypedMoment | N
     async def read_names(client: Client) -> list[str]:
         if at is None:
             return await client.get_children(path, in_pages=True)
-        return await Admin(client).history.children(path, at=await resolve(client, "--at", at))
+        return await Admin(client).history.children(path, at=await resolve(client, path, "--at", at))
 
     if not is_long:
         names = sorted(run(read_names))

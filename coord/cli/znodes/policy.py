@@ -10,7 +10,7 @@ from coord.cli.common.exit_codes import ExitCode, Failure
 from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_paths import path_argument
 from coord_client import Client
-from coord_protocol.errors import LocalProtocolError, NoNode
+from coord_protocol.errors import NoNode
 from coord_protocol.policies import POLICY_PATH, parse_policy, subtrees_containing
 
 
@@ -50,8 +50,11 @@ def set_(cluster: ClusterOptions, *, path: str, settings: tuple[str, ...]) -> No
     """
     try:
         new = parse_policy(" ".join(settings))
-    except LocalProtocolError as error:
+    except ValueError as error:
         raise click.BadParameter(str(error), param_hint="SETTINGS") from None
+
+    if path == "/" and not cluster.chroot:
+        raise Failure("the root has no policy: set one for each subtree below it", ExitCode.USAGE)
 
     async def write(client: Client) -> None:
         # The ACL is passed explicitly, because a session on the operator socket lacks the user's default ACL.

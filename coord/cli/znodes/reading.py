@@ -7,6 +7,7 @@ from typing import Final, get_args
 import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.exit_codes import checking_arguments
 from coord.cli.common.moments import TypedMoment, at_option, read_past
 from coord.cli.common.parameters import Duration, Parsed, parse_zxid
 from coord.cli.common.znode_documents import data_document, format_id, local_time, stat_document
@@ -61,7 +62,8 @@ def get(
             past = (await read_past(client, path, at, needs_data=True))[path]
             return Znode(past.data or b"", past.stat), {}
         if at_least is not None:
-            await client.sync(at_least=at_least)
+            with checking_arguments():
+                await client.sync(at_least=at_least)
         if consistency is None and max_age is None:
             return await client.get(path), {}
         answer = await client.reads(consistency or "session", max_age=max_age).get(path)

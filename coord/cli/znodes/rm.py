@@ -8,6 +8,7 @@ from contextlib import nullcontext
 import click
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
+from coord.cli.common.parameters import VERSION
 from coord.cli.common.progress import progress_bar
 from coord.cli.common.znode_paths import znode_path
 from coord_client import Client
@@ -23,9 +24,7 @@ from coord_protocol.requests import ANY_VERSION
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask; required for -r without a terminal.")
 @click.option("-f", "--force", is_flag=True, help="Ignore znodes that do not exist.")
-@click.option(
-    "--version", type=click.IntRange(min=0), help="Delete only if the znode has this version; else exit with 1."
-)
+@click.option("--version", type=VERSION, help="Delete only if the znode has this version; else exit with 1.")
 @json_option
 @cluster_options
 def rm(

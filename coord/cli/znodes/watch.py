@@ -14,9 +14,9 @@ import click
 import trio
 
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
-from coord.cli.common.exit_codes import ExitCode, Failure
+from coord.cli.common.exit_codes import ExitCode, Failure, checking_arguments
 from coord.cli.common.lines import print_lines
-from coord.cli.common.parameters import Parsed
+from coord.cli.common.parameters import Parsed, parse_zxid
 from coord.cli.common.signals import cancelled_by_signals
 from coord.cli.common.znode_documents import data_document, iso_time, local_time, stat_document
 from coord.cli.common.znode_paths import path_argument, path_variable
@@ -87,7 +87,7 @@ Report = Callable[[_Event], Awaitable[None]]
 
 def _parse_position(text: str) -> int | Literal["now"]:
     try:
-        return "now" if text == "now" else int(text, 0)
+        return "now" if text == "now" else parse_zxid(text)
     except ValueError:
         raise ValueError(f"{text!r}: give a zxid, such as the mzxid of `coord stat`, or now") from None
 
@@ -183,6 +183,9 @@ async def _follow_after(
     after: int | Literal["now"], client: Client, path: str, recursive: bool, initial: bool, left: float, report: Report
 ) -> None:
     """Like `_follow`, for the changes after a zxid. Only whole transactions are reported."""
+    if after != "now":
+        with checking_arguments():
+            await client.sync(path, at_least=after)
     async with client.watch(path, recursive=recursive, after=after) as changes:
         lineage = client.session.lineage
         start = changes.zxid if after == "now" else lineage.zxid_of(after)

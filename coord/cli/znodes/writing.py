@@ -10,7 +10,7 @@ import click
 from coord.cli.common.acl_option import acl_option
 from coord.cli.common.cluster import ClusterOptions, cluster_options, json_option
 from coord.cli.common.lines import print_lines
-from coord.cli.common.parameters import Duration, TakesNegativeValue
+from coord.cli.common.parameters import VERSION, Duration, TakesNegativeValue
 from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import path_argument, znode_path
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
@@ -86,9 +86,7 @@ def _create(cluster: ClusterOptions, create: Callable[[Client], Awaitable[T]]) -
 @path_argument
 @click.argument("value", required=False)
 @file_option
-@click.option(
-    "--version", type=click.IntRange(min=0), help="Write only if the znode has this version; else exit with 1."
-)
+@click.option("--version", type=VERSION, help="Write only if the znode has this version; else exit with 1.")
 @json_option
 @cluster_options
 def set_(

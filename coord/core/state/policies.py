@@ -18,7 +18,7 @@ from math import inf
 from typing import Final, TypeVar
 
 from coord.core.state.znode import Znode
-from coord_protocol.errors import Code, LocalProtocolError
+from coord_protocol.errors import Code
 from coord_protocol.paths import MAX_DEPTH, MAX_PATH_LENGTH, parent_of
 from coord_protocol.policies import POLICY_PATH, DataType, Policy, SubtreeConsistency, parse_policy, subtrees_containing
 from coord_protocol.queues import is_item_name
@@ -228,5 +228,5 @@ def policy_in(data: bytes | None) -> Policy | None:
     """Return the policy in the data of a policy znode; None if there is no data or no valid policy."""
     try:
         return parse_policy(data.decode(errors="replace")) if data and len(data) <= MAX_POLICY_BYTES else None
-    except LocalProtocolError:
+    except ValueError:
         return None

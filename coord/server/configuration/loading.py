@@ -22,7 +22,6 @@ from coord.server.configuration.settings import ConfigError, Settings, check, re
 from coord.server.configuration.sizes import EXPECTED_SIZE, parse_size
 from coord.server.configuration.zookeeper import refuse_zookeeper_file
 from coord_protocol.address import Address
-from coord_protocol.errors import LocalProtocolError
 
 
 def parse_members(text: str, key: str = "members") -> dict[str, str]:
@@ -154,7 +153,7 @@ def _explain(group: cattrs.ClassValidationError, kind: Any, raw: Any, prefix: st
         value = raw.get(name) if isinstance(raw, Mapping) else raw
         if isinstance(error, cattrs.ClassValidationError):
             sentences += _explain(error, types.get(name), value, f"{prefix}{name}.")
-        elif isinstance(error, LocalProtocolError):
+        elif isinstance(error, ValueError) and types.get(name) in (Address, Address | None, Mapping[int, Address]):
             sentences.append(f"{prefix}{name} = {error}")
         else:
             expected = EXPECTED_VALUES.get(types.get(name), str(error) or "another type")

@@ -54,7 +54,6 @@ from coord.server.peers.handshake import (
 from coord.server.peers.streams import causes, detach, host_of, reason
 from coord_protocol.address import Address
 from coord_protocol.dns import look_up
-from coord_protocol.errors import LocalProtocolError
 from coord_protocol.printable import printable
 
 log = logging.getLogger("coord.transport")
@@ -423,7 +422,7 @@ class Links:
         failures, each with a prefix that names its IP address."""
         try:
             host, port = Address.parse(address)
-        except LocalProtocolError as error:
+        except ValueError as error:
             return {"": _Failure(f"{error}; correct it with `coord member move {peer} HOST:PORT`", logging.WARNING)}
         ips, problem = await look_up(host).resolve(trio.sleep)
         remedy = "using its last known address" if ips else "check DNS and /etc/hosts"

@@ -20,7 +20,6 @@ from coord_client import (
     EventType,
     ExtensionUnavailable,
     HistoryCompacted,
-    LocalProtocolError,
     NoAuth,
     NoNode,
     NotOperator,
@@ -180,9 +179,9 @@ async def test_moment_in_the_future_is_refused() -> None:
     server = InlineServer()
     async with client_of(server) as client:
         for moment in server.zxid + 1000, timedelta(minutes=-1), datetime.now(UTC), -1, timedelta.max:
-            with pytest.raises(LocalProtocolError):
+            with pytest.raises(ValueError, match=r"does not belong|pass a|future"):
                 await Admin(client).history.read("/", at=moment)
-            with pytest.raises(LocalProtocolError):
+            with pytest.raises(ValueError, match=r"does not belong|pass a|future"):
                 await Admin(client).history.holders("/", since=moment)
 
 

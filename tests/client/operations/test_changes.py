@@ -13,7 +13,6 @@ from coord_client._operations.pages import ChildPages
 from coord_protocol.errors import (
     ExtensionUnavailable,
     HistoryCompacted,
-    LocalProtocolError,
     NoAuth,
     NoNode,
 )
@@ -251,8 +250,8 @@ async def test_end_of_the_scope_ends_the_iteration_of_another_task() -> None:
 async def test_invalid_positions_and_zookeeper_are_reported() -> None:
     async with scene() as (_, client, _), client_of(InlineServer(extensions=False)) as at_zookeeper:
         for who, after, error in (
-            (client, -1, LocalProtocolError),
-            (client, 10**9, LocalProtocolError),
+            (client, -1, ValueError),
+            (client, 10**9, ValueError),
             (client, "12", TypeError),
             (at_zookeeper, "now", ExtensionUnavailable),
         ):

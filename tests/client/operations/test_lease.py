@@ -10,7 +10,6 @@ from coord_protocol.errors import (
     Code,
     ExtensionError,
     ExtensionUnavailable,
-    LocalProtocolError,
     NodeExists,
     NoLease,
     NoNode,
@@ -94,7 +93,7 @@ async def test_invalid_ttl_is_refused_by_server() -> None:
     async with client_of(server) as client:
         with pytest.raises(ExtensionError):
             await client.lease(0.5).__aenter__()
-        with pytest.raises(LocalProtocolError, match="not inf"):
+        with pytest.raises(ValueError, match="not inf"):
             await client.lease(float("inf")).__aenter__()
 
 
@@ -126,7 +125,7 @@ async def test_znodes_of_a_lease_are_deleted_with_it() -> None:
         assert (path, stat.ephemeral_owner) == ("/a/d", lease.id)
         with pytest.raises(NodeExists):
             await lease.create("/a/d")
-        with pytest.raises(LocalProtocolError, match="at most one of"):
+        with pytest.raises(ValueError, match="at most one of"):
             await client.create("/a/e", ephemeral=True, lease=lease.key)
 
 
@@ -157,7 +156,7 @@ async def test_fence_refuses_writes_after_lease_has_ended() -> None:
             fence = lease.fence(await lease.create("/turn-", sequence=True))
             await client.set(fence.path, b"what its holder notes there is no matter")
             await client.transaction(fence, Set("/report", b"1"))
-            with pytest.raises(LocalProtocolError, match="others may create it"):
+            with pytest.raises(ValueError, match="others may create it"):
                 lease.fence("/turn")
 
         with pytest.raises(NoNode) as refused:
@@ -318,7 +317,7 @@ def test_lease_key_converts_to_text_and_hides_secret_in_repr() -> None:
     assert LeaseKey.parse(f"{key}\n") == key
     assert "0102" not in repr(key)
     for text in ("", "1a2b", "1a2b-00", f"-{key}", f"0-{key.secret.hex()}", str(key).replace("-", " ")):
-        with pytest.raises(LocalProtocolError, match="32 hex digits"):
+        with pytest.raises(ValueError, match="32 hex digits"):
             LeaseKey.parse(text)
 
 

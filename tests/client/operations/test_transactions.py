@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 
 from coord_client import (
-    BadArguments,
     BadVersion,
     Check,
     Create,
@@ -87,7 +86,7 @@ async def test_recursive_delete_removes_only_the_subtree() -> None:
 async def test_recursive_delete_refuses_the_root() -> None:
     async with client_of(InlineServer()) as client:
         await client.create("/a")
-        with pytest.raises(BadArguments, match="the root cannot be deleted"):
+        with pytest.raises(ValueError, match="the root cannot be deleted"):
             await client.delete("/", recursive=True)
         assert await client.exists("/a")
 

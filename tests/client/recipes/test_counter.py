@@ -5,7 +5,7 @@ import pytest
 
 import coord
 from coord_client import Counter
-from coord_protocol.errors import ExtensionUnavailable, LocalProtocolError, MarshallingError
+from coord_protocol.errors import ExtensionUnavailable, MarshallingError
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
@@ -26,7 +26,7 @@ async def test_add_returns_previous_and_new_value(world: ClientWorld) -> None:
         assert await counter.add(-2) == (3, 5)
         assert await counter.value() == 3
 
-        with pytest.raises(LocalProtocolError, match="holds integers"):
+        with pytest.raises(ValueError, match="holds integers"):
             await counter.add(0.5)  # type: ignore[arg-type]
 
 

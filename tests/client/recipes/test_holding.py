@@ -7,7 +7,7 @@ import anyio
 import pytest
 
 from coord_client import Held, Lock
-from coord_protocol.errors import LocalProtocolError, LockLost
+from coord_protocol.errors import LockLost
 from tests.client.backends import on_both_backends
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
@@ -146,6 +146,6 @@ async def test_healthy_session_allows_the_longest_margin() -> None:
 async def test_too_long_margin_is_refused() -> None:
     server = InlineServer()
     async with client_of(server, timeout=TIMEOUT) as client:
-        with pytest.raises(LocalProtocolError, match=r"margin of 5 s: .* from 0 to 4\.5 s"):
+        with pytest.raises(ValueError, match=r"margin of 5 s: .* from 0 to 4\.5 s"):
             await client.lock(PATH, margin=5.0).__aenter__()
         assert server.children(PATH) == []

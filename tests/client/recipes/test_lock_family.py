@@ -18,7 +18,6 @@ from coord_client import Client, Create
 from coord_client.recipes.holding import Lockable
 from coord_protocol.errors import (
     ConnectionLost,
-    LocalProtocolError,
     LockLost,
     LockTimeout,
     NoNode,
@@ -337,7 +336,7 @@ async def test_one_task_acquires_and_another_releases(server: InlineServer, case
         await lock.release()
 
         assert left_behind(server) == []
-        with pytest.raises(LocalProtocolError, match="no matching `acquire`"):
+        with pytest.raises(RuntimeError, match="no matching `acquire`"):
             await lock.release()
 
 
@@ -432,7 +431,7 @@ async def test_release_does_not_guess_among_the_permits_of_other_tasks() -> None
             tasks.start_soon(acquire)
             tasks.start_soon(acquire)
 
-        with pytest.raises(LocalProtocolError, match="held by 2 other tasks"):
+        with pytest.raises(RuntimeError, match="held by 2 other tasks"):
             await semaphore.release()
         await semaphore.release(permits[0])
 
@@ -444,7 +443,7 @@ async def test_holder_cannot_wait_for_itself(server: InlineServer, case: Case) -
     async def assert_refused() -> None:
         for second in (first, case.lock(client), case.other(client)):
             for take in (second.acquire, second.__aenter__):
-                with pytest.raises(LocalProtocolError, match="holds it already, and it is not re-entrant"):
+                with pytest.raises(RuntimeError, match="holds it already, and it is not re-entrant"):
                     await take()
 
     async with client_of(server) as client:
@@ -463,7 +462,7 @@ async def test_task_can_hold_all_permits_but_not_more() -> None:
     async with client_of(InlineServer()) as client:
         semaphore = client.lock(PATH, permits=2)
         async with semaphore, semaphore:
-            with pytest.raises(LocalProtocolError, match="not re-entrant"):
+            with pytest.raises(RuntimeError, match="not re-entrant"):
                 await semaphore.acquire()
 
 

@@ -13,7 +13,7 @@ import trio
 import coord
 from coord.core.replica import cluster_time
 from coord.testing.sim.timing.clock import MachineClock
-from coord_client import Client, ConnectionLost, LocalProtocolError, LockLost, MarshallingError, SessionExpired
+from coord_client import Client, ConnectionLost, LockLost, MarshallingError, SessionExpired
 from tests.client.inline_server import InlineServer
 from tests.client.lost_answers import at_every_write
 from tests.client.opening import client_of
@@ -221,7 +221,7 @@ async def test_record_has_the_time_and_the_worker_of_the_last_run(monkeypatch: p
 async def test_foreign_data_and_invalid_intervals_are_refused() -> None:
     async with client_of(InlineServer()) as client:
         for interval in (0, -1, float("nan"), float("inf")):
-            with pytest.raises(LocalProtocolError, match="the interval must be from"):
+            with pytest.raises(ValueError, match="the interval must be from"):
                 await gets_run(client, interval)
         for data in (b"\xff", b"7", b'{"period_start_ms": "7"}', b"[" * 100_000):
             await client.put(PATH, data, make_parents=True)

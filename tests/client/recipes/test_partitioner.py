@@ -11,7 +11,7 @@ import pytest
 
 import coord
 from coord.admin import Admin
-from coord_client import Client, LocalProtocolError, Partition
+from coord_client import Client, Partition
 from coord_protocol.errors import RequestTooLarge
 from coord_protocol.requests import OpCode
 from tests.client.backends import on_both_backends
@@ -305,7 +305,7 @@ async def test_failing_partition_is_retried_alone(autojump_clock: object, caplog
 async def test_worker_that_cannot_take_locks_leaves_the_group(autojump_clock: object) -> None:
     group = Group(server := InlineServer())
     async with client_of(server) as client:
-        with pytest.raises(LocalProtocolError, match="invalid margin"):
+        with pytest.raises(ValueError, match="invalid margin"):
             await client.partitions(PATH, range(2), margin=6).run(group.work)
 
         assert server.children(f"{PATH}/workers") == []
@@ -314,7 +314,7 @@ async def test_worker_that_cannot_take_locks_leaves_the_group(autojump_clock: ob
 @pytest.mark.parametrize("partitions", [[1, "1"], ["a/b"], [""], [1.5], [True], "abc", 4])
 async def test_invalid_partitions_are_refused(partitions: Any) -> None:
     async with client_of(InlineServer()) as client:
-        with pytest.raises((LocalProtocolError, TypeError), match=r"partition|ids"):
+        with pytest.raises((ValueError, TypeError), match=r"partition|ids"):
             client.partitions(PATH, partitions)
 
 
@@ -361,7 +361,7 @@ async def test_worker_with_an_invalid_margin_does_not_join() -> None:
     async with coord.simulated() as world:
         client = await world.connect(session_timeout=10)
 
-        with pytest.raises(LocalProtocolError, match="margin"):
+        with pytest.raises(ValueError, match="margin"):
             await client.partitions("/group", range(4), margin=6).run(work)
 
         assert not await client.exists("/group")

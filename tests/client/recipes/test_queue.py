@@ -13,11 +13,9 @@ from coord.core.state.leases import grace_ms
 from coord_client import ACL, Client, Create, Delete, Item, Queue, Set
 from coord_client.recipes.codec import JSON, STR
 from coord_protocol.errors import (
-    BadArguments,
     BadVersion,
     ConnectionLost,
     ExtensionUnavailable,
-    LocalProtocolError,
     LockLost,
     MarshallingError,
     NoAuth,
@@ -133,7 +131,7 @@ async def test_writes_in_consume_are_atomic_with_it(world: ClientWorld) -> None:
             assert refused.value.op_index == 1
             await item.consume(Create("/results/1", item.value))
             assert item.is_over
-            with pytest.raises(LocalProtocolError, match="already consumed"):
+            with pytest.raises(RuntimeError, match="already consumed"):
                 await item.consume()
 
         assert await client.get_children("/results") == ["1"]
@@ -203,10 +201,10 @@ async def test_invalid_arguments_add_no_item(autojump_clock: object) -> None:
     async with client_of(server) as client:
         queue = client.queue(PATH)
         for priority in (-1, 1000):
-            with pytest.raises(BadArguments):
+            with pytest.raises(ValueError, match="priority"):
                 await queue.put(b"", priority)
         for delay in (-1, float("nan"), float("inf")):
-            with pytest.raises(LocalProtocolError):
+            with pytest.raises(ValueError, match="number of seconds"):
                 await queue.put(b"", delay=delay)
         with pytest.raises(TypeError):
             await queue.put_all([b"bytes", "text"])  # type: ignore[list-item]

@@ -16,7 +16,6 @@ from coord_client import (
     ConnectTimeout,
     ExtensionUnavailable,
     InvalidRecord,
-    LocalProtocolError,
     LockLost,
     NoAuth,
     OperationTimeout,
@@ -89,14 +88,14 @@ async def test_mistakes_in_a_function_are_refused_with_their_remedy() -> None:
     async with open_bank(ann=1) as (server, client, accounts), client_of(server) as other:
         with pytest.raises(TypeError, match="a plain function"):
             await accounts.update(asynchronous)  # type: ignore[unused-coroutine]
-        with pytest.raises(LocalProtocolError, match="must use its draft"):
+        with pytest.raises(RuntimeError, match="must use its draft"):
             await accounts.update(lambda draft: draft.update(bob=accounts["ann"]))
-        with pytest.raises(LocalProtocolError, match="another client"):
+        with pytest.raises(ValueError, match="another client"):
             await accounts.update(lambda draft: draft.put(other.queue("/jobs"), b""))
-        with pytest.raises(LocalProtocolError, match="keep queues outside"):
+        with pytest.raises(ValueError, match="keep queues outside"):
             await accounts.update(lambda draft: draft.put(client.queue(f"{PATH}/jobs"), b""))
         kept = await accounts.update(lambda draft: draft)
-        with pytest.raises(LocalProtocolError, match="only while"):
+        with pytest.raises(RuntimeError, match="only while"):
             kept["ann"] = Account(2)
 
         assert balances(accounts) == {"ann": 1}
@@ -126,7 +125,7 @@ async def test_update_that_waits_for_a_connection_ends_if_its_scope_is_left() ->
 
         error, _ = await outcomes_of(partial(accounts.set, "ann", Account(), timeout=20), leave_and_reconnect)
 
-        assert isinstance(error, LocalProtocolError)
+        assert isinstance(error, RuntimeError)
 
 
 # Conflicts.

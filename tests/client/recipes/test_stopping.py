@@ -16,7 +16,6 @@ from coord_client import (
     Held,
     Item,
     Leadership,
-    LocalProtocolError,
     LockLost,
     Partition,
     Queue,
@@ -317,7 +316,7 @@ async def test_partition_that_comes_back_during_its_stop_waits_for_its_old_funct
 @on_both_backends
 async def test_run_refuses_a_lock_that_its_caller_holds() -> None:
     async with client_of(InlineServer()) as client, client.lock("/lock"):
-        with pytest.raises(LocalProtocolError, match="holds it already"):
+        with pytest.raises(RuntimeError, match="holds it already"):
             await client.lock("/lock").run(Held.wait_for_stop)
 
 
@@ -430,6 +429,6 @@ async def test_refusal_of_the_connection_for_the_close_is_no_error() -> None:
 
 @pytest.mark.parametrize("grace_period", [-1, float("inf"), float("nan")])
 async def test_invalid_grace_period_is_refused(grace_period: float) -> None:
-    with pytest.raises(LocalProtocolError, match="grace_period"):
+    with pytest.raises(ValueError, match="grace_period"):
         async with connect("a:1", grace_period=grace_period):
             pass

@@ -5,7 +5,6 @@ import pytest
 
 from coord_client import Create, Delete
 from coord_client.recipes import ChangeKind, TreeChange
-from coord_protocol.errors import BadArguments, LocalProtocolError
 from tests.client.ways import ClientWorld, in_every_way
 
 ADDED, CHANGED, REMOVED = ChangeKind.ADDED, ChangeKind.CHANGED, ChangeKind.REMOVED
@@ -93,7 +92,7 @@ async def test_cache_ignores_znodes_below_its_depth(world: ClientWorld) -> None:
             assert list(flat) == ["/app", "/app/a", "/app/y"]
             assert set(two) >= {"/", "/app", "/app/a", "/app/y"}
             assert "/app/a/x" not in two
-            with pytest.raises(LocalProtocolError, match="not in the cache"):
+            with pytest.raises(ValueError, match="not in the cache"):
                 await flat.refresh("/app/a/x")
 
 
@@ -172,10 +171,10 @@ async def test_cache_is_not_reentrant(world: ClientWorld) -> None:
         cache = world.recipes.TreeCache(client, "/app")
         for _ in range(2):
             async with cache:
-                with pytest.raises(LocalProtocolError, match="in use"):
+                with pytest.raises(RuntimeError, match="in use"):
                     await cache.__aenter__()
                 assert cache.is_live
-            with pytest.raises(LocalProtocolError, match="outside"):
+            with pytest.raises(RuntimeError, match="outside"):
                 await cache.refresh("/app")
-        with pytest.raises(BadArguments):
+        with pytest.raises(ValueError, match="invalid path"):
             await world.recipes.TreeCache(client, "/app/").__aenter__()

@@ -11,7 +11,7 @@ from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, EventType
 from coord_client._session.session_state import SessionState
 from coord_client.recipes import ChangeKind, TreeChange
 from coord_client.recipes.tree_cache import READS_AT_ONCE, TreeCache
-from coord_protocol.errors import ConnectionLost, LocalProtocolError, NodeExists, NoNode, NotEmpty, WatchOverflow
+from coord_protocol.errors import ConnectionLost, NodeExists, NoNode, NotEmpty, WatchOverflow
 from coord_protocol.jute import Record
 from coord_protocol.paths import parent_of
 from coord_protocol.requests import ANY_VERSION, GetDataRequest, OpCode, SetDataRequest
@@ -202,7 +202,7 @@ async def test_waiting_refresh_raises_when_cache_is_closed() -> None:
         await cache.__aenter__()
 
         async def refresh() -> None:
-            with pytest.raises(LocalProtocolError, match="left"):
+            with pytest.raises(RuntimeError, match="left"):
                 await cache.refresh("/app/a")
 
         async def read() -> None:

@@ -12,7 +12,7 @@ import trio.testing
 
 import coord
 from coord.admin import Admin
-from coord_client import Client, ConnectionLost, LocalProtocolError, OperationTimeout, Stream, WaitTimeout
+from coord_client import Client, ConnectionLost, OperationTimeout, Stream, WaitTimeout
 from coord_client._connecting import open_client
 from coord_client._runtime.timeouts import REPLY_TIMEOUT
 from coord_client.recipes import Replicated
@@ -79,7 +79,7 @@ async def test_timeout_of_zero_makes_one_attempt_and_a_negative_timeout_is_refus
     async with given() as it:
         for name, call in CALLS.items():
             for invalid in -1, float("nan"):
-                with pytest.raises(LocalProtocolError, match="timeout is"):
+                with pytest.raises(ValueError, match="timeout is"):
                     await call(it, invalid)
             assert await call(it, 0) or name in WITHOUT_RESULT, name
 
@@ -89,7 +89,7 @@ async def test_wait_for_a_true_condition_returns_at_once_and_refuses_a_negative_
     async with given() as it:
         assert await it.totals.wait(lambda _: True, timeout=0)
         for invalid in -1, float("nan"):
-            with pytest.raises(LocalProtocolError, match="timeout is"):
+            with pytest.raises(ValueError, match="timeout is"):
                 await it.totals.wait(lambda _: True, timeout=invalid)
 
 

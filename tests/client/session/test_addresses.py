@@ -4,7 +4,6 @@ import pytest
 
 from coord_client._session.host_provider import FIRST_PAUSE, LONGEST_PAUSE, SETTLED_AFTER, HostProvider, parse_hosts
 from coord_protocol.address import Address
-from coord_protocol.errors import LocalProtocolError
 
 
 @pytest.mark.parametrize(
@@ -25,11 +24,10 @@ def test_address_list_is_parsed_as_in_kazoo(hosts: str, addresses: list[tuple[st
     "hosts", ["", ",", "/a", "zk:port", "zk:70000", ":2181", "::1", "[::1", "[::1]2181", "zk/a//b", "zk/a/.."]
 )
 def test_invalid_address_list_is_refused_with_its_text(hosts: str) -> None:
-    with pytest.raises(LocalProtocolError) as refused:
+    with pytest.raises(ValueError, match=r"expected|path|chroot") as refused:
         parse_hosts(hosts)
 
     assert repr(hosts) in str(refused.value)
-    assert refused.value.definite
 
 
 def test_address_str_equals_its_input() -> None:

@@ -18,7 +18,7 @@ from typing import NoReturn
 import coord_client
 from coord_client.sync import Client, Held, SessionState, Set, connect
 from coord_client.sync.recipes import ConfigCache
-from coord_protocol.errors import LocalProtocolError, NodeExists
+from coord_protocol.errors import NodeExists
 
 WORKERS = 2
 TURNS = 10
@@ -149,7 +149,7 @@ def collects_a_client_in_its_own_thread(server: str) -> None:
 
 class _ConnectsWhenCollected:
     def __init__(self, server: str) -> None:
-        self.calls = functools.partial(connect, server), LocalProtocolError, os.write
+        self.calls = functools.partial(connect, server), RuntimeError, os.write
 
     def __del__(self) -> None:
         connect, refused, write = self.calls
@@ -202,7 +202,7 @@ def _use_in_child(client: Client, held: Held) -> None:
     for use in uses:
         try:
             use()
-        except LocalProtocolError as error:
+        except RuntimeError as error:
             assert "connect() again" in str(error)  # noqa: PT017  (not a test's process)
         else:
             raise AssertionError("a child has used what is its parent's")

@@ -22,7 +22,6 @@ from coord_protocol.errors import (
     AuthFailed,
     BadVersion,
     ClientClosed,
-    LocalProtocolError,
     LockLost,
     LockTimeout,
     NoNode,
@@ -230,7 +229,7 @@ def test_lock_is_not_reentrant_in_threads(client: Client) -> None:
     lock = client.lock("/lock", timeout=WAIT_TIMEOUT)
     with lock:
         for take in (lock.__enter__, lock.acquire, client.lock("/lock", timeout=WAIT_TIMEOUT).__enter__):
-            with pytest.raises(LocalProtocolError, match="not re-entrant"):
+            with pytest.raises(RuntimeError, match="not re-entrant"):
                 take()
         with ThreadPoolExecutor(1) as threads, pytest.raises(LockTimeout, match="held by 'one'"):
             threads.submit(copy_context().run, lock.acquire, timeout=0).result(WAIT_TIMEOUT)
@@ -286,7 +285,7 @@ def test_blocking_call_in_portal_callback_raises_error(server: str, client: Clie
     async def dial(address: Address) -> ByteStream:
         try:
             client.get("/")
-        except LocalProtocolError as refusal:
+        except RuntimeError as refusal:
             refusals.append(str(refusal))
         return await dial_tcp(address)
 

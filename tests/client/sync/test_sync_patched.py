@@ -40,4 +40,4 @@ def test_exit_under_gevent_finishes_the_job_and_closes_the_session(coord_server:
 def test_connect_refuses_the_threads_of_eventlet(coord_server: EmbeddedServer) -> None:
     ended = run(f"import eventlet; eventlet.monkey_patch(); {IMPORT}; programs.connect(sys.argv[1])", coord_server)
 
-    assert "LocalProtocolError: coord_client.sync does not support eventlet" in ended.stderr
+    assert "RuntimeError: coord_client.sync does not support eventlet" in ended.stderr

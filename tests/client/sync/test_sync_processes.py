@@ -138,5 +138,5 @@ def test_exit_handler_from_before_the_import_gets_an_error_with_the_remedy(serve
 
     ended = subprocess.run([sys.executable, "-c", script], capture_output=True, timeout=WAIT_TIMEOUT, check=True)
 
-    assert b"LocalProtocolError" in ended.stderr
+    assert b"RuntimeError" in ended.stderr
     assert b"import coord_client.sync" in ended.stderr

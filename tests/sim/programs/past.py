@@ -10,7 +10,7 @@ from coord.admin import Admin, Gap, Moment
 from coord.admin.history.results import MILLISECOND, time_of
 from coord.core.state.znode import Znode
 from coord.testing.sim.violation import Violation
-from coord_protocol.errors import HistoryCompacted, LocalProtocolError, NoAuth
+from coord_protocol.errors import HistoryCompacted, NoAuth
 from coord_protocol.records import OPEN_ACL_UNSAFE, EventType
 from tests.sim.checks.committed import Change, Committed, Stamp
 from tests.sim.programs.program import Program
@@ -58,7 +58,7 @@ class PastReader:
                 await self._query_at_time(root, committed.time_of(zxid) - rng.randrange(2), stamps)
             else:
                 await self._list_recent(root, rng.choice((timedelta(0), timedelta(minutes=10))), stamps[-1].ms)
-        except (Violation, LocalProtocolError) as error:
+        except (Violation, ValueError) as error:
             # After a step or a restore during the query, it is unknown which clock the time has referred to.
             if self._world.committed is committed and committed.stamps()[0] == stamps[0]:
                 raise Violation(BY_TIME, str(error)) from error

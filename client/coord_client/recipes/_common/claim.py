@@ -17,7 +17,7 @@ from coord_client._runtime.validity import ValidityScope, least_margin
 from coord_client.recipes._common.own_znode import Deletion, OwnZnode, loss_mark
 from coord_client.recipes._common.queueing import Contender
 from coord_protocol.arguments import require_seconds
-from coord_protocol.errors import LocalProtocolError, LockLost, NoAuth
+from coord_protocol.errors import LockLost, NoAuth
 from coord_protocol.paths import parent_of
 
 # A ping is sent every third of the session timeout, so a healthy session is confirmed for more than 0.6 of the timeout.
@@ -25,27 +25,25 @@ LONGEST_MARGIN: Final = 0.5  # fraction of the session timeout
 
 
 def require_margin(client: BaseClient, margin: float) -> None:
-    """Raise `LocalProtocolError` if the margin, in seconds, does not fit the client's session timeout."""
+    """Raise `ValueError` if the margin, in seconds, does not fit the client's session timeout."""
     require_seconds(margin=margin)
     if not 0 <= margin <= (longest := LONGEST_MARGIN * client.session.timeout):
-        raise LocalProtocolError(
+        raise ValueError(
             f"invalid margin of {margin:g} s: with this session timeout it must be from 0 to {longest:g} s"
         )
 
 
 def require_free_permit(client: BaseClient, path: str, node: OwnZnode, permits: int) -> None:
-    """Raise `LocalProtocolError` if the caller would wait for itself: it has all permits of the grant of `node`."""
+    """Raise `RuntimeError` if the caller would wait for itself: it has all permits of the grant of `node`."""
     if len(client.session.lifetime.claims.get((parent_of(node.prefix_path), current_holder()), ())) >= permits:
-        raise LocalProtocolError(
-            f"{path}: this task or thread holds it already, and it is not re-entrant; release it first"
-        )
+        raise RuntimeError(f"{path}: this task or thread holds it already, and it is not re-entrant; release it first")
 
 
 class Claim:
     """The request of one task or thread for a grant, from the start of its wait until its release.
 
     `margin`: seconds before the grant's deadline at which the work is stopped. `permits`: number of claims that can be
-    held at a time. Raises `LocalProtocolError` if the caller holds all of them, as it would wait for itself.
+    held at a time. Raises `RuntimeError` if the caller holds all of them, as it would wait for itself.
     """
 
     validity: ValidityScope

@@ -11,7 +11,7 @@ from coord_client._runtime.validity import ValidityScope, least_margin
 from coord_client._session.watches import WatchEvent
 from coord_client.recipes.queue._claims import ItemClaim, settlement
 from coord_client.recipes.queue._retries import Verdict
-from coord_protocol.errors import CoordError, LocalProtocolError, LockLost, NoNode, SessionExpired
+from coord_protocol.errors import CoordError, LockLost, NoNode, SessionExpired
 from coord_protocol.paths import parent_of
 from coord_protocol.queues import Settlement
 
@@ -65,7 +65,7 @@ class ItemGrant:
     async def settle(self, how: Settlement, operations: Sequence[Op]) -> None:
         """Remove the item from its directory, in one transaction with `operations`: see `Item.consume`."""
         if self.is_over:
-            raise LocalProtocolError(f"{self._item} was already consumed or given back")
+            raise RuntimeError(f"{self._item} was already consumed or given back")
         if self.validity.lost is not None:
             raise self.loss_error(self.validity.lost)
         # The settlement comes first, so that it makes room in a full quota. It deletes the claim, so a check of the

@@ -10,7 +10,6 @@ from coord_client._operations.parents import Parent, ensuring
 from coord_client._operations.transaction import Create, Extension, Op
 from coord_client.recipes.codec import Codec
 from coord_protocol.arguments import require_seconds, require_type
-from coord_protocol.errors import BadArguments, LocalProtocolError
 from coord_protocol.paths import join, parent_of
 from coord_protocol.queues import CreateDelayedRequest, item_prefix
 from coord_protocol.requests import CreateMode, OpCode
@@ -35,7 +34,7 @@ class Producer(Generic[V]):
         path = parent_of(self.directory)
         require_type("priority", priority, int)
         if not 0 <= priority <= LAST_PRIORITY:
-            raise BadArguments(path, f"the priority must be a number from 0 to {LAST_PRIORITY}, not {priority}")
+            raise ValueError(f"{path}: the priority must be a number from 0 to {LAST_PRIORITY}, not {priority}")
         prefix, delay_ms = join(self.directory, item_prefix(priority)), milliseconds(path, delay=delay)
         creates = [self._creation(prefix, self.codec.encode(value), delay_ms) for value in values]
         return [*ensuring(self.client, Parent(self.directory, mode=CreateMode.PERSISTENT)), *creates] if creates else []
@@ -52,7 +51,5 @@ def milliseconds(path: str, **argument: float) -> int:
     require_seconds(**argument)
     [(name, seconds)] = argument.items()
     if not 0 <= seconds <= LONGEST_DELAY:
-        raise LocalProtocolError(
-            f"{path}: {name} must be a number of seconds from 0 to {LONGEST_DELAY:g}, not {seconds}"
-        )
+        raise ValueError(f"{path}: {name} must be a number of seconds from 0 to {LONGEST_DELAY:g}, not {seconds}")
     return ceil(seconds * 1000)

@@ -29,7 +29,7 @@ from coord_client.recipes.queue._item import Item
 from coord_client.recipes.queue._producer import DEFAULT_PRIORITY, Producer, milliseconds
 from coord_client.recipes.queue._retries import ConsumerHealth, RetryPolicy, Verdict
 from coord_protocol.arguments import require_type
-from coord_protocol.errors import ApiError, LocalProtocolError, NoAuth, NoNode, WaitTimeout
+from coord_protocol.errors import ApiError, NoAuth, NoNode, WaitTimeout
 from coord_protocol.paths import join, parent_of, validate_path
 from coord_protocol.queues import DEAD, ITEMS, LONGEST_RETRY_DELAY_MS, Settlement
 
@@ -52,7 +52,7 @@ class Queue(Generic[V]):
         require_type("codec", codec, Codec)
         require_type("max_attempts", max_attempts, int, optional=True)
         if max_attempts is not None and max_attempts < 1:
-            raise LocalProtocolError(f"{path}: max_attempts must be at least 1, or None, not {max_attempts}")
+            raise ValueError(f"{path}: max_attempts must be at least 1, or None, not {max_attempts}")
         self.path = path
         """Path of the queue's znode."""
         self.max_attempts = max_attempts
@@ -84,7 +84,7 @@ class Queue(Generic[V]):
     ) -> None:
         """Add an item with `value`. Returns when it is committed. Creates missing parents.
 
-        `priority`: 0 is taken first, 999 last. Raises `BadArguments` for another number. `delay`: seconds before the
+        `priority`: 0 is taken first, 999 last. Raises `ValueError` for another number. `delay`: seconds before the
         item is due. Time without a leader does not count. `fence`: see `Held.fence`.
         """
         await self.put_all([value], priority, delay=delay, fence=fence)

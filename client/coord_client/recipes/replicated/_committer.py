@@ -31,7 +31,6 @@ from coord_protocol.errors import (
     ConnectionLost,
     CoordError,
     LeaseLost,
-    LocalProtocolError,
     LockLost,
     SessionExpired,
 )
@@ -91,10 +90,10 @@ class Committer:
             self._has_ended = True
             backlog.fail(backlog.updates, self._error_at_end())
 
-    def _error_at_end(self) -> CoordError:
+    def _error_at_end(self) -> Exception:
         if self._session.is_closed:
             return ClientClosed(definite=True)
-        return LocalProtocolError(f"{self._path}: the scope was left before the update had its result")
+        return RuntimeError(f"{self._path}: the scope was left before the update had its result")
 
     def _on_changed(self, keys: set[str]) -> None:
         self._changed |= keys

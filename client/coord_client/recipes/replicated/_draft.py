@@ -17,7 +17,7 @@ from coord_client.recipes.replicated._moment import HIDDEN, Moment, Stored
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.recipes.replicated._unknown_fields import UnknownFields
 from coord_protocol.arguments import require_type, wrong_type
-from coord_protocol.errors import InvalidRecord, LocalProtocolError, NoAuth
+from coord_protocol.errors import InvalidRecord, NoAuth
 from coord_protocol.paths import join
 
 V = TypeVar("V")
@@ -133,9 +133,9 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
         if not isinstance(producer := getattr(queue, "producer", None), Producer):
             raise wrong_type("queue", queue, "a Queue")
         if producer.client is not self._client:
-            raise LocalProtocolError(f"{producer.directory}: this queue belongs to another client than its update")
+            raise ValueError(f"{producer.directory}: this queue belongs to another client than its update")
         if producer.directory.startswith(join(self._type.path, "")):
-            raise LocalProtocolError(f"{producer.directory}: keep queues outside of the records' path")
+            raise ValueError(f"{producer.directory}: keep queues outside of the records' path")
         self._attempt.jobs += producer.operations([value], priority, delay)
 
     def __contains__(self, key: object) -> bool:
@@ -182,7 +182,7 @@ class Draft(CallbackArgument, MutableMapping[str, V]):
 
     def _current_view(self) -> View:
         if self._view is None:
-            raise LocalProtocolError(f"{self._type.path}: a draft is valid only while the update's function runs")
+            raise RuntimeError(f"{self._type.path}: a draft is valid only while the update's function runs")
         return self._view
 
     def _list(self) -> View:

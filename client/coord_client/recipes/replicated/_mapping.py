@@ -29,7 +29,7 @@ from coord_client.recipes.replicated._moment import Snapshot, Stored, decode
 from coord_client.recipes.replicated._record_type import RecordType
 from coord_client.recipes.replicated._registration import Registration
 from coord_protocol.arguments import require_type, wrong_type
-from coord_protocol.errors import ClientClosed, LocalProtocolError, OperationTimeout, SessionExpired, WaitTimeout
+from coord_protocol.errors import ClientClosed, OperationTimeout, SessionExpired, WaitTimeout
 
 if TYPE_CHECKING:
     from cattrs import Converter
@@ -249,12 +249,12 @@ class Replicated(Generic[V]):
         return f"<replica of {self.path}>"
 
     def _records(self) -> dict[str, Stored]:
-        """Return the records of the current moment. Raises `LocalProtocolError` if the caller may not use them."""
+        """Return the records of the current moment. Raises `RuntimeError` if the caller may not use them."""
         self._client.session.require_own_loop()  # another thread would see a part of an update
         if not self._is_open:
-            raise LocalProtocolError(f"{self.path}: the replica was used outside of its scope; open it again")
+            raise RuntimeError(f"{self.path}: the replica was used outside of its scope; open it again")
         if self._is_in_function:
-            raise LocalProtocolError(f"{self.path}: the function of an update must use its draft, not the replica")
+            raise RuntimeError(f"{self.path}: the function of an update must use its draft, not the replica")
         return self._committer.replica.moment.records
 
     def _run(self, context: Context, function: Callable[[Draft[V]], Any], view: View) -> Attempt:

@@ -13,7 +13,7 @@ import trio
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.servers.doctor.servers import check_servers, probe_cluster
 from coord.testing.local.cluster import running
-from coord_client import ACL, AuthFailed, LocalProtocolError, NoAuth, OperationTimeout, SessionRequiresSasl, connect
+from coord_client import ACL, AuthFailed, NoAuth, OperationTimeout, SessionRequiresSasl, connect
 from coord_protocol.address import Address
 from tests.e2e.clusters import TEST_TIMEOUT
 from tests.server.security.logins.programs import Server, coord_server, java_logins, sasl_users_of, zookeeper_server
@@ -114,7 +114,7 @@ async def test_sdk_refuses_a_server_without_sasl(coord_address: str) -> None:
 
 async def test_sdk_never_sends_a_sasl_password(coord: Server) -> None:
     async with connect(coord.address, auth=ANN) as client:
-        with pytest.raises(LocalProtocolError, match="pass the sasl credentials to connect"):
+        with pytest.raises(ValueError, match="pass the sasl credentials to connect"):
             await client.add_auth(*ANN[0])
 
 

@@ -8,7 +8,7 @@ import pytest
 from coord.server.configuration.principals import UserNames, parse_rules
 from coord.server.configuration.settings import ConfigError, KerberosSettings
 from coord.server.security.kerberos import check_keytab
-from coord_client import LocalProtocolError, connect
+from coord_client import connect
 
 
 @pytest.mark.parametrize(
@@ -44,6 +44,6 @@ async def test_missing_package_is_named(monkeypatch: pytest.MonkeyPatch) -> None
 
     with pytest.raises(ConfigError, match="install coord with the extra `kerberos`"):
         check_keytab(KerberosSettings(Path("keytab")))
-    with pytest.raises(LocalProtocolError, match="install the extra `kerberos`"):
+    with pytest.raises(ValueError, match="install the extra `kerberos`"):
         async with connect("127.0.0.1:1", auth=[("kerberos", "zookeeper")]):
             pass
