@@ -4,7 +4,7 @@
     coord.open_cluster()   three servers as processes, as in the pytest fixture `coord_cluster`
     coord.simulated()      a cluster and its clients in virtual time, see `coord.testing.sim.simulated`
 
-The client library is `coord_client`.
+`coord.admin` has the calls for operators. The client library is `coord_client`.
 """
 
 from importlib import import_module

@@ -108,8 +108,7 @@ from coord_protocol.errors import (
     WaitTimeout,
     WatchOverflow,
 )
-from coord_protocol.extensions import DeletionReason, LeaseInfo
-from coord_protocol.policies import DataType
+from coord_protocol.extensions import LeaseInfo
 from coord_protocol.records import (
     ACL,
     CREATOR_ALL_ACL,
@@ -147,9 +146,7 @@ __all__ = [
     "Crdts",
     "Create",
     "DataInconsistency",
-    "DataType",
     "Delete",
-    "DeletionReason",
     "Election",
     "EphemeralOnLocalSession",
     "EventType",

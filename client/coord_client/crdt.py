@@ -1,6 +1,6 @@
 """The data types of CRDT subtrees, in which every server accepts writes alone.
 
-    await client.admin.set_policy("/visits", "kind=crdt type=counter")
+    # once, in a shell: coord policy set /visits kind=crdt type=counter
     await client.crdt.counter("/visits/home").add(1)
 
     policy                     method of client.crdt   class

@@ -12,9 +12,7 @@ records     Stat, ACL, watch events
 requests    all opcodes and their records
 multi       encoding of transactions
 extensions  opcodes from 1000 on: status, leases, named sessions, requests of operators
-status      the JSON document about a server and its cluster
 frames      lengths, headers, special xids
 policies    policies of subtrees: read consistency, chain and CRDT
 digest_md5  the SASL mechanism DIGEST-MD5
-proofs      Merkle proofs about the log
 """

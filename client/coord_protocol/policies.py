@@ -138,7 +138,7 @@ def type_mismatch(expected: DataType | None, actual: DataType | None) -> str:
     needed = f"kind=crdt type={expected or '…'}"
     if actual is None:
         recipe = "; the ordinary counter is `coord_client.recipes.Counter`" if expected is DataType.COUNTER else ""
-        remedy = f"set {needed} with `client.admin.set_policy` or `coord policy set`, outside of chain subtrees"
+        remedy = f"set {needed} with `coord policy set` or `Admin.set_policy` of coord.admin, outside of chain subtrees"
         return f"not in a CRDT subtree: {remedy}{recipe}"
     if expected in (None, actual):
         return ""

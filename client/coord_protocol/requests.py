@@ -311,6 +311,10 @@ class AddWatchRequest(Record):
     mode: int32
 
 
+SASL_SCHEMES: Final = ("sasl", "kerberos")
+"""Schemes of the credentials that a client proves with a SASL login. Other credentials are sent in an `AuthPacket`."""
+
+
 class AuthPacket(Record):
     """Request for auth, with xid -4. `type` is 0."""
 

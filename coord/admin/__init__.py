@@ -1,4 +1,30 @@
-"""Calls for operators."""
+"""Calls for operators: a cluster's status, members, policies, history and proofs.
+
+    from coord.admin import Admin
+    from coord_client import connect
+
+    async with connect("127.0.0.1:2181") as client:
+        admin = Admin(client)
+        print((await admin.status()).leader)
+        print((await admin.history.holders("/locks/report")).items)
+
+The calls are async, on trio and on asyncio. A program with threads runs such a block with `anyio.run`.
+
+The public names are those in `__all__`. The modules are internal, and serve the commands of `coord`:
+
+    admin              the class `Admin`
+    history/           past changes, past holders, and the znodes at a past moment
+    recognition        the rules that recognize the recipes of coord, kazoo and Curator by their znodes
+    policies           sets and clears the policies of subtrees
+    proofs             verifies that the log was only appended to
+    operators          operator rights without a password, on a server's machine
+    server_status      the request for a server's status
+    requests           requests that the client's API does not offer
+    blocking_session   many requests at once on a blocking socket
+    four_letter_words  ZooKeeper's commands without a session
+
+The servers produce the status and the proofs, so their formats are in `coord.core.status` and `coord.core.proofs`.
+"""
 
 from typing import TYPE_CHECKING
 
@@ -7,8 +33,8 @@ from coord.admin.history.queries import ClusterHistory
 from coord.admin.history.results import Gap, History, Moment, PastChange, PastZnode, Tenure
 from coord.admin.recognition import HoldingKind
 from coord.core.proofs import LogHead
-from coord_protocol.extensions import Actor, JoiningMember, SnapshotResponse
-from coord_protocol.policies import Policy, SubtreeConsistency
+from coord_protocol.extensions import Actor, DeletionReason, JoiningMember, SnapshotResponse
+from coord_protocol.policies import DataType, Policy, SubtreeConsistency
 
 if TYPE_CHECKING:
     from coord.core.status import ServerStatus
@@ -26,6 +52,8 @@ __all__ = [
     "Actor",
     "Admin",
     "ClusterHistory",
+    "DataType",
+    "DeletionReason",
     "Gap",
     "History",
     "HoldingKind",

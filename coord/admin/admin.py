@@ -1,4 +1,4 @@
-"""The operations of `Client.admin`."""
+"""The class `Admin`, which has all public calls of this package."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from coord.admin.history.queries import ClusterHistory
 from coord.admin.operators import as_operator
 from coord.admin.policies import DEFAULT_POLICY_TIMEOUT, clear_policy, set_policy
 from coord.admin.proofs import prove
+from coord.admin.requests import call_extension
 from coord.admin.server_status import read_status
-from coord_client._operations.base_client import BaseClient
+from coord_client import Client
 from coord_client._operations.policies import get_policy
-from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.extensions import (
     ChangeMembersRequest,
     EndLeaseRequest,
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 
 class Admin:
-    """Calls that inspect and operate the cluster. `Client.admin` is this object.
+    """Calls that inspect and operate the cluster of a client: `await Admin(client).status()`.
 
     Some calls require operator rights. Operators are clients with the credentials of `super`, and processes on the
     server's machine that run as the server's user or as root. Other clients get `NotOperator`.
@@ -42,7 +42,13 @@ class Admin:
     All methods raise `ExtensionUnavailable` on ZooKeeper.
     """
 
-    def __init__(self, client: BaseClient) -> None:
+    def __init__(self, client: Client) -> None:
+        """Use the session of `client`. Raises `TypeError` for a client of `coord_client.sync`."""
+        if not isinstance(client, Client):
+            raise TypeError(
+                f"Admin needs an async client, not {type(client).__module__}.{type(client).__name__}; open one with"
+                " `async with coord_client.connect(…)`, and in a thread call that code with `anyio.run`"
+            )
         self._client = client
         self._session = client.session
         self.history: ClusterHistory = ClusterHistory(HistoryReader(client))
@@ -104,7 +110,7 @@ class Admin:
         their logs grow.
         """
         answer = await self._call_as_operator(OpCode.SNAPSHOT, SnapshotRequest(), is_repeatable=True)
-        return SnapshotResponse.decode(answer.frame, ANSWER_OFFSET)
+        return SnapshotResponse.decode(answer)
 
     async def change_members(
         self,
@@ -157,16 +163,14 @@ class Admin:
         return await prove(self._client, head, zxid)
 
     async def erase_history(self) -> None:
-        """Erase `Client.history` on all members, for example after a secret was stored by mistake.
+        """Erase the history of changes on all members, for example after a secret was stored by mistake.
 
         Requires operator rights. Watches can no longer resume from earlier positions.
         """
         await self._call_as_operator(OpCode.ERASE_HISTORY, EraseHistoryRequest())
 
-    async def _call_as_operator(self, opcode: OpCode, record: Record, *, is_repeatable: bool = False) -> Request:
-        # Each attempt has its own request, because a write belongs to the session that has numbered it.
-        async def call(client: BaseClient) -> Request:
-            request = Request(opcode, record.encode(), is_repeatable=is_repeatable)
-            return await client.session.call_extension(request)
+    async def _call_as_operator(self, opcode: OpCode, record: Record, *, is_repeatable: bool = False) -> bytes:
+        async def call(client: Client) -> bytes:
+            return await call_extension(client.session, opcode, record.encode(), is_repeatable=is_repeatable)
 
         return await as_operator(self._client, call)

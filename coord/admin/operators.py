@@ -21,7 +21,7 @@ from anyio import TypedAttributeProvider
 from anyio.abc import SocketAttribute
 
 from coord.admin.server_status import read_status
-from coord_client._operations.base_client import BaseClient
+from coord_client import Client
 from coord_client._runtime.platform import connect_unix
 from coord_client._session.chroot import Chroot
 from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
@@ -40,11 +40,10 @@ if TYPE_CHECKING:
 
 OTHER_SERVER_TIMEOUT: Final = 1.0  # seconds to connect to each other server; most are on other machines, and not needed
 
-C = TypeVar("C", bound=BaseClient)
 T = TypeVar("T")
 
 
-async def as_operator(client: C, work: Callable[[C], Awaitable[T]]) -> T:
+async def as_operator(client: Client, work: Callable[[Client], Awaitable[T]]) -> T:
     """Return the result of `work(client)`. If that raises `NoAuth`, repeat it with a client that is an operator.
 
     The work is also repeated after `QuotaExceeded`, because operators may set ACLs and quotas even at a limit.
@@ -59,7 +58,7 @@ async def as_operator(client: C, work: Callable[[C], Awaitable[T]]) -> T:
             operator = await _find_operator(client.session, stack) if client.session.may_use_operator_socket else None
             if operator is None:
                 raise
-        return await work(type(client)(operator, OPEN_ACL_UNSAFE))
+        return await work(Client(operator, OPEN_ACL_UNSAFE))
 
 
 async def _find_operator(refused: Session, stack: AsyncExitStack) -> Session | None:

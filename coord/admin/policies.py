@@ -20,7 +20,7 @@ from typing import Final
 import anyio
 
 from coord.admin.server_status import read_status
-from coord_client._operations.base_client import BaseClient
+from coord_client import Client
 from coord_client._operations.pages import ChildPages
 from coord_client._operations.policies import crdt_type, read_policy, require_policies
 from coord_client._runtime.blocks import outside_of_blocks
@@ -57,7 +57,7 @@ SILENT_MS: Final = 1000  # a member that has not answered the leader for longer 
 REOPEN_TIMEOUT: Final = 2.0  # seconds for which a cancelled call still tries to restore the old policy
 
 
-async def crdt_subtrees(client: BaseClient, path: str) -> dict[str, DataType]:
+async def crdt_subtrees(client: Client, path: str) -> dict[str, DataType]:
     """Return the types of the CRDT subtrees below `path` by their roots, as far as the client can read policies.
 
     If `path` is in a CRDT subtree, the result has `path` as the only root.
@@ -72,7 +72,7 @@ async def crdt_subtrees(client: BaseClient, path: str) -> dict[str, DataType]:
 
 
 async def set_policy(
-    client: BaseClient, full: str, policy: Policy | str, acl: Sequence[ACL] | None, timeout: float
+    client: Client, full: str, policy: Policy | str, acl: Sequence[ACL] | None, timeout: float
 ) -> None:
     """Implement `Admin.set_policy` for the subtree `full`."""
     require_type("policy", policy, str, Policy)
@@ -91,7 +91,7 @@ async def set_policy(
 
 
 @contextmanager
-def _changing(client: BaseClient, full: str, timeout: float) -> Iterator[float]:
+def _changing(client: Client, full: str, timeout: float) -> Iterator[float]:
     """Yield the time at which the block stops waiting for other members. Cancel the block if the server is silent."""
     require_seconds(timeout=timeout)
     # The additional time is for the reads that explain which member is missing.
@@ -104,7 +104,7 @@ def _changing(client: BaseClient, full: str, timeout: float) -> Iterator[float]:
     )
 
 
-async def clear_policy(client: BaseClient, full: str, timeout: float) -> bool:
+async def clear_policy(client: Client, full: str, timeout: float) -> bool:
     """Implement `Admin.clear_policy` for the subtree `full`."""
     with _changing(client, full, timeout) as deadline:
         session = client.session
@@ -147,7 +147,7 @@ async def _policies_below(session: Session, full: str) -> dict[str, Policy]:
     return policies
 
 
-async def _replace(client: BaseClient, full: str, new: Policy | None, deadline: float) -> None:
+async def _replace(client: Client, full: str, new: Policy | None, deadline: float) -> None:
     """Write the policy `new`, or clear the policy if `new` is None.
 
     A CRDT subtree is closed for writes first, and is opened again if the change fails.
@@ -184,7 +184,7 @@ async def _replace(client: BaseClient, full: str, new: Policy | None, deadline: 
         raise
 
 
-async def _why_unmerged(client: BaseClient) -> str:
+async def _why_unmerged(client: Client) -> str:
     """Return why a CRDT policy could not be ended, with the members that the client's server cannot reach."""
     members = (await read_status(client.session)).members
     unreachable = " and ".join(
@@ -199,7 +199,7 @@ async def _why_unmerged(client: BaseClient) -> str:
     )
 
 
-async def _require_empty(client: BaseClient, full: str, old: Policy | None, new: Policy | None) -> None:
+async def _require_empty(client: Client, full: str, old: Policy | None, new: Policy | None) -> None:
     """Raise `NotEmpty` if `new` is a CRDT policy, and the subtree has data."""
     if new is None or new.type is None:
         return

@@ -1,31 +1,30 @@
 """Proofs that the cluster's log was only appended to; see `coord.core.proofs` for the hashes.
 
-    head = await client.admin.head()            # store it outside of the cluster
+    head = await admin.head()         # store it outside of the cluster
     …
-    head = await client.admin.prove(head)       # raises ClusterReset if entries before it were changed or removed
+    head = await admin.prove(head)    # raises ClusterReset if entries before it were changed or removed
 
 The client trusts no server: it verifies the proofs itself.
 """
 
 from __future__ import annotations
 
+from coord.admin.requests import call_extension
 from coord.core.proofs import HASH_BYTES, Batch, LogHead, is_extension, is_included
-from coord_client._operations.base_client import BaseClient
-from coord_client._session.request import ANSWER_OFFSET, Request
+from coord_client import Client
 from coord_protocol.errors import ClusterReset, ProtocolError
 from coord_protocol.extensions import LogProof, ProveRequest
 from coord_protocol.requests import OpCode
 
 
-async def prove(client: BaseClient, old: LogHead | None, zxid: int) -> LogHead:
+async def prove(client: Client, old: LogHead | None, zxid: int) -> LogHead:
     """Return the current head, after the server has proven that it extends `old` and contains the write `zxid`.
 
     If `old` is None or `zxid` is 0, that part of the proof is left out. Raises `ClusterReset`, `ProofUnavailable`.
     """
     await client.sync()  # otherwise the server may not have the write or the old head yet
     body = ProveRequest(old.size if old else 0, zxid).encode()
-    answer = await client.session.call_extension(Request(OpCode.PROVE, body, is_repeatable=True))
-    proof = LogProof.decode(answer.frame, ANSWER_OFFSET)
+    proof = LogProof.decode(await call_extension(client.session, OpCode.PROVE, body))
     head = LogHead(proof.zxid, proof.tree_size, proof.root or b"")
     if not 0 < head.size <= head.zxid or len(head.hash) != HASH_BYTES:
         raise ProtocolError(f"the server sent an invalid head of its log: {head}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from coord_client._session.request import ANSWER_OFFSET, Request
+from coord.admin.requests import call_extension
 from coord_client._session.session import Session
 from coord_protocol.extensions import StatusResponse
 from coord_protocol.requests import OpCode
@@ -17,5 +17,4 @@ async def read_status(session: Session) -> ServerStatus:
     """Return the status of the session's server. Raises `ExtensionUnavailable` if the server is a ZooKeeper."""
     from coord.core.status import decode_status  # noqa: PLC0415  (saves 10 ms at the start)
 
-    answer = await session.call_extension(Request(OpCode.STATUS, b"", is_repeatable=True))
-    return decode_status(StatusResponse.decode(answer.frame, ANSWER_OFFSET).json)
+    return decode_status(StatusResponse.decode(await call_extension(session, OpCode.STATUS, b"")).json)

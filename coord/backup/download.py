@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 import trio
 
+from coord.admin.requests import call_extension
 from coord.backup.backup_file import Backup, Draft
 from coord_client import Client
-from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.errors import ConnectionLost
 from coord_protocol.extensions import ReadSnapshotRequest, ReadSnapshotResponse, SnapshotRequest, SnapshotResponse
 from coord_protocol.requests import OpCode
@@ -41,11 +41,12 @@ async def back_up(client: Client, draft: Draft, report: Report) -> Backup:
 async def _download(client: Client, draft: Draft, report: Report) -> bool:
     """Let the server write a snapshot, and copy that snapshot. Return False if the server has deleted the snapshot
     meanwhile, or if the session has moved to a server without it."""
-    zxid = SnapshotResponse.decode(await _call(client, OpCode.SNAPSHOT, SnapshotRequest().encode()), ANSWER_OFFSET).zxid
+    session = client.session
+    zxid = SnapshotResponse.decode(await call_extension(session, OpCode.SNAPSHOT, SnapshotRequest().encode())).zxid
     file_id = offset = 0
     while True:
         body = ReadSnapshotRequest(zxid, file_id, offset, CHUNK_BYTES).encode()
-        chunk = ReadSnapshotResponse.decode(await _call(client, OpCode.READ_SNAPSHOT, body), ANSWER_OFFSET)
+        chunk = ReadSnapshotResponse.decode(await call_extension(session, OpCode.READ_SNAPSHOT, body))
         if not chunk.data:
             return False
         # A thread writes, so that a slow disk does not end the session.
@@ -54,7 +55,3 @@ async def _download(client: Client, draft: Draft, report: Report) -> bool:
         report(offset, chunk.file_bytes)
         if offset >= chunk.file_bytes:
             return True
-
-
-async def _call(client: Client, opcode: OpCode, body: bytes) -> bytes:
-    return (await client.session.call_extension(Request(opcode, body, is_repeatable=True))).frame

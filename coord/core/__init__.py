@@ -14,5 +14,7 @@
     raft/          consensus
     crdt/          the data types of CRDT subtrees
     durations      percentiles of measured times
+    status         the JSON document about a server and its cluster, which `coord.admin` reads
+    proofs         Merkle proofs about the log, which `coord.admin` verifies
     limits         the annotation of the constants that the simulator lowers
 """

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 import coord_client.recipes
-from coord.admin import Admin
 from coord_client import Create, connect
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of
@@ -38,10 +37,6 @@ CALLS: dict[str, Callable[[Any], Awaitable[object]]] = {
     "max_age must be a number of seconds, not str": lambda client: client.reads(max_age="5"),
     "name must be str, not int": lambda client: client.lock("/a", name=7).__aenter__(),
     "at_least must be int, not str": lambda client: client.sync(at_least="5"),
-    "at must be a zxid (an int), a datetime or a timedelta, not str": lambda client: Admin(client).history.read(
-        "/a", at="2h"
-    ),
-    "limit must be int, not str": lambda client: Admin(client).history.changes("/a", limit="5"),
     "size must be int, not str": lambda client: client.watch("/a", size="5").__aenter__(),
     "permits must be int, not float": lambda client: client.lock("/a", permits=2.0),
     "depth must be int, not str": lambda client: recipes.TreeCache(client, "/a", depth="2"),

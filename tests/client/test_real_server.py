@@ -7,7 +7,6 @@ import anyio.to_thread
 import pytest
 from anyio.abc import SocketAttribute
 
-from coord.admin import Admin
 from coord_client import CREATOR_ALL_ACL, Check, Client, Create, Delete, EventType, Set
 from coord_client._session.dialing import ByteStream
 from coord_protocol.address import Address
@@ -193,8 +192,7 @@ async def test_extensions_work_where_offered(world: ClientWorld) -> None:
     async with world.connect(name="worker 7") as client:
         if not client.session.has_extensions:
             with pytest.raises(ExtensionUnavailable):
-                await Admin(client).status()
+                await client.leases.list()
             return
-        assert await Admin(client).status()
         names = {lease.lease_id: lease.name for lease in await client.leases.list("session")}
         assert names[client.session_id] == "worker 7"

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, overload
 import anyio
 import pytest
 
+from coord.admin import Admin
 from coord_client import Client
 from coord_client._connecting import open_client
 from tests.client.in_threads import Threads
@@ -53,6 +54,12 @@ class ClientWorld:
         async with self.connect_to(f"{self.server}{self.root}", **options) as client:
             await client.ensure_path("/")
             yield client
+
+    @asynccontextmanager
+    async def admin(self) -> "AsyncIterator[Admin]":
+        """Connect an operator. Its client is async in every way, because `Admin` takes no client for threads."""
+        async with open_client(self.server) as client:
+            yield Admin(client)
 
     def connect_to(self, hosts: str, **options: Any) -> AbstractAsyncContextManager[Client]:
         """Connect a client to any server and root path."""

@@ -30,7 +30,6 @@ from coord_client._runtime.misuse import checked_scope
 from coord_client._runtime.streams import Stream
 from coord_client._session.lineage import FIRST_POSITION
 from coord_client._session.request import ANSWER_OFFSET, Request
-from coord_client._session.sasl import SASL_SCHEMES
 from coord_client._session.session import Session
 from coord_client._session.session_state import SessionState
 from coord_client._session.watches import DEFAULT_STREAM_SIZE, Watch, WatchStream
@@ -49,6 +48,7 @@ from coord_protocol.paths import parent_of
 from coord_protocol.records import ACL, Stat
 from coord_protocol.requests import (
     ANY_VERSION,
+    SASL_SCHEMES,
     AddWatchMode,
     AddWatchRequest,
     AuthPacket,
@@ -79,18 +79,14 @@ T = TypeVar("T")
 UNWATCH_TIMEOUT: Final = 1.0  # seconds to remove a watch from the server; after that, its events are ignored
 
 
-def process_name() -> str:
-    """Return `host:pid`, the default name of a holder."""
-    return f"{socket.gethostname()}:{os.getpid()}"
-
-
 class BaseClient:
     """The state of a session, and its reads, writes, transactions and watches."""
 
     def __init__(self, session: Session, default_acl: tuple[ACL, ...]) -> None:
         self.session = session
         """Internal: the connection and the state that the recipes share. It may change in any release."""
-        self.name: str = process_name() if session.options.name is None else session.options.name
+        name = session.options.name
+        self.name: str = f"{socket.gethostname()}:{os.getpid()}" if name is None else name
         """Name that other clients see as the holder of this client's locks; by default `host:pid`."""
         self.default_acl = default_acl
         """ACL of each znode that this client or one of its recipes creates without an explicit ACL."""

@@ -405,9 +405,9 @@ class Leases:
         return self._keeper.resume(key)
 
     async def revoke(self, key: LeaseKey) -> None:
-        """End the lease with this `key` now, and delete its znodes. Without the key, see `Admin.revoke_lease`.
+        """End the lease with this `key` now, and delete its znodes.
 
-        Raises `NoLease` if the lease has ended already.
+        Raises `NoLease` if the lease has ended already. An operator needs no key: see `coord.admin`.
         """
         await revoke(self._session, key)
 

@@ -20,11 +20,11 @@ from coord_client._runtime.logs import log
 from coord_client._session.connection import NO_SESSION, Connected, Expired, Hello, Phase
 from coord_client._session.lineage import NO_CLUSTER, ExpiredByReset, Lineage
 from coord_client._session.request import ANSWER_OFFSET, Request, RequestState
-from coord_client._session.sasl import SASL_SCHEMES, NoTicket, credentials_of, log_in
+from coord_client._session.sasl import NoTicket, credentials_of, log_in
 from coord_client._session.transport import OnAnswer, Transport
 from coord_client.renewal import renewed
 from coord_protocol.errors import AuthFailed, Code, ConnectionLost, MarshallingError, SessionRequiresSasl
-from coord_protocol.requests import AuthPacket, GetSASLRequest, OpCode, SetSASLResponse, SyncRequest
+from coord_protocol.requests import SASL_SCHEMES, AuthPacket, GetSASLRequest, OpCode, SetSASLResponse, SyncRequest
 
 if TYPE_CHECKING:
     from coord_client._session.session import Session

@@ -23,7 +23,6 @@ from coord_protocol.arguments import wrong_type
 from coord_protocol.dns import POLL, in_daemon_thread
 from coord_protocol.errors import AuthFailed
 
-SASL_SCHEMES: Final = ("sasl", "kerberos")
 DEFAULT_SERVICE: Final = "zookeeper"
 
 _NO_SECURITY_LAYER: Final = 1

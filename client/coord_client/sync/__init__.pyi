@@ -31,9 +31,7 @@ from coord_client import (
     CoordError,
     Create,
     DataInconsistency,
-    DataType,
     Delete,
-    DeletionReason,
     EphemeralOnLocalSession,
     EventType,
     ExtensionError,
@@ -135,9 +133,7 @@ __all__ = [
     "Crdts",
     "Create",
     "DataInconsistency",
-    "DataType",
     "Delete",
-    "DeletionReason",
     "Election",
     "EphemeralOnLocalSession",
     "EventType",
@@ -683,9 +679,9 @@ class Leases:
         has ended."""
 
     def revoke(self, key: LeaseKey) -> None:
-        """End the lease with this `key` now, and delete its znodes. Without the key, see `Admin.revoke_lease`.
+        """End the lease with this `key` now, and delete its znodes.
 
-        Raises `NoLease` if the lease has ended already."""
+        Raises `NoLease` if the lease has ended already. An operator needs no key: see `coord.admin`."""
 
     def get(self, lease_id: int, *, with_znodes: bool = True) -> LeaseInfo:
         """Return the lease or session `lease_id`. `with_znodes` is the same as in `list`. Raises `NoLease`."""

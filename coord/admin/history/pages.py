@@ -11,7 +11,7 @@ import anyio
 
 from coord.admin.history.results import EPOCH, MILLISECOND, Gap, Moment, PastChange, PastZnode, time_of
 from coord.admin.server_status import read_status
-from coord_client._operations.base_client import BaseClient
+from coord_client import Client
 from coord_client._operations.changes import EMPTY_PAGE_PAUSE
 from coord_client._session.chroot import Chroot
 from coord_client._session.request import ANSWER_OFFSET, Request
@@ -76,7 +76,7 @@ class Coverage(NamedTuple):
 class HistoryReader:
     """Reads the history for one client."""
 
-    def __init__(self, client: BaseClient) -> None:
+    def __init__(self, client: Client) -> None:
         self.client = client
         self._session = client.session
 

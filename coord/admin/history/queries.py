@@ -1,4 +1,4 @@
-"""The operations of `Client.history`."""
+"""The operations of `Admin.history`."""
 
 from __future__ import annotations
 
@@ -8,13 +8,12 @@ from coord.admin.history.pages import ALL_DATA, HistoryReader, Selection
 from coord.admin.history.results import History, Moment, PastChange, PastZnode, Tenure
 from coord.admin.history.tenures import HolderQuery
 from coord.admin.history.undoing import read_children, read_znodes
-from coord_client._operations.base_client import BaseClient
 from coord_protocol.arguments import require_type
 from coord_protocol.extensions import HistoryScope
 
 
 class ClusterHistory:
-    """The past of the cluster's znodes. `Client.history` is this object.
+    """The past of the cluster's znodes. `Admin.history` is this object.
 
     A *moment* is a zxid (`int`), a time (`datetime`; local if it has no time zone), or a distance into the past
     (`timedelta`). A moment in the future raises `ValueError`, except for a time as `until`.
@@ -30,7 +29,7 @@ class ClusterHistory:
 
     def __init__(self, reader: HistoryReader) -> None:
         self._reader = reader
-        self._client: BaseClient = reader.client
+        self._client = reader.client
 
     async def changes(
         self,

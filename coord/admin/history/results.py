@@ -1,4 +1,4 @@
-"""The arguments and results of `Client.history`."""
+"""The arguments and results of `Admin.history`."""
 
 from datetime import UTC, datetime, timedelta
 from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from coord.admin.history.results import PastZnode
-from coord_client._operations.base_client import BaseClient
+from coord_client import Client
 from coord_client._runtime.concurrency import for_each
 from coord_client._session.request import ANSWER_OFFSET, Request
 from coord_protocol.errors import NoAuth, NoNode
@@ -22,7 +22,7 @@ OnStep = Callable[[int], Awaitable[None]]
 
 
 async def scan(
-    client: BaseClient,
+    client: Client,
     root: str,
     *,
     follows: Callable[[str], bool] | None,
@@ -67,12 +67,12 @@ def all_paths(_: str) -> bool:
     return True
 
 
-def is_left_out(client: BaseClient, root: str, path: str) -> bool:
+def is_left_out(client: Client, root: str, path: str) -> bool:
     """Return whether `path` is one of the servers' own znodes, and `root` is not."""
     return root == "/" and not client.session.chroot.path and is_within(path, SYSTEM_ROOT)
 
 
-async def _get(client: BaseClient, path: str) -> GetDataResponse:
+async def _get(client: Client, path: str) -> GetDataResponse:
     """Read a znode. `Client.get` would turn null into empty data."""
     full = client.session.chroot.to_server(path)
     request = Request(OpCode.GET_DATA, GetDataRequest(full, watch=False).encode(), full, is_repeatable=True)

@@ -5,13 +5,11 @@ The znodes that the scenario needs are created before the load and deleted after
 
 import resource
 import secrets
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from itertools import islice
 
-from coord.admin.four_letter_words import open_socket
+from coord.admin.blocking_session import BlockingSession
 from coord.cli.bench.load import (
     ANONYMOUS,
     SESSION_TIMEOUT_MS,
@@ -24,8 +22,6 @@ from coord.cli.bench.load import (
     nothing,
 )
 from coord.cli.bench.workloads import Workload, build, child_path, create_request, key_path, parent_path
-from coord_client._session.connection import Connection, Hello, Phase
-from coord_client._session.request import Request, RequestState
 from coord_protocol.address import Address
 from coord_protocol.errors import Code
 from coord_protocol.policies import POLICY_PATH, Policy, policy_path
@@ -33,7 +29,6 @@ from coord_protocol.requests import ANY_VERSION, AuthPacket, DeleteRequest, OpCo
 
 SPARE_FILES = 64  # file descriptors for everything but sessions
 REPLY_TIMEOUT = 30.0  # seconds that `ZnodeFixture` waits for a reply
-WINDOW = 500  # number of requests that `ZnodeFixture` sends before it waits for their replies
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,15 +115,11 @@ class ZnodeFixture:
 
     def __init__(self, address: Address, timeout: float, access: Access) -> None:
         """Open a session. Raises OSError if that fails."""
-        self._connection = Connection(Hello(SESSION_TIMEOUT_MS / 1000), time.monotonic())
-        self._socket = open_socket(address, timeout, access.tls)
+        self._session = BlockingSession(address, timeout, access.tls, SESSION_TIMEOUT_MS / 1000)
         try:
-            self._socket.sendall(self._connection.take_bytes())
-            while self._connection.phase is Phase.HANDSHAKE:
-                self._receive()
             self.ask(OpCode.AUTH, (AuthPacket(0, *each).encode() for each in access.credentials), allowed={Code.OK})
         except BaseException:
-            self._socket.close()
+            self.close()
             raise
 
     def create(self, paths: Iterable[str], data: bytes) -> None:
@@ -140,36 +131,13 @@ class ZnodeFixture:
         self.ask(OpCode.DELETE, bodies, allowed={Code.OK, Code.NO_NODE})
 
     def close(self) -> None:
-        try:
-            self.ask(OpCode.CLOSE_SESSION, [b""], allowed={Code.OK})
-        except (OSError, LoadError):
-            pass  # the session will expire
-        finally:
-            self._socket.close()
+        self._session.close()
 
     def ask(self, opcode: OpCode, bodies: Iterable[bytes], allowed: set[Code]) -> None:
-        """Send one request for each of `bodies`, `WINDOW` at a time, and wait for the replies.
-
-        Raises `LoadError` if a reply has an error code that is not in `allowed`.
-        """
-        requests = (Request(opcode, body) for body in bodies)
-        while window := list(islice(requests, WINDOW)):
-            for request in window:
-                self._connection.submit(request)
-            self._socket.sendall(self._connection.take_bytes())
-            while window[-1].state is RequestState.WAITING:
-                self._receive()
-            for request in window:
-                if request.err not in allowed:
-                    raise LoadError(f"preparing the tree: {opcode.name} was answered with error {request.err}")
-
-    def _receive(self) -> None:
-        data = self._socket.recv(1 << 20)
-        self._connection.receive(data, time.monotonic())
-        if not data:
-            self._connection.close("it closed the connection")
-        if self._connection.phase is Phase.CLOSED:
-            raise ConnectionError(self._connection.closed_because)
+        """Send one request for each of `bodies`. Raises `LoadError` for an error code that is not in `allowed`."""
+        for code in self._session.send_all(opcode, bodies):
+            if code not in allowed:
+                raise LoadError(f"preparing the tree: {opcode.name} was answered with error {code}")
 
 
 @contextmanager

@@ -7,17 +7,16 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple, TypeVar
 
+from coord.admin.requests import commit_operations, request_size
 from coord.cli.common.progress import Tally
 from coord.cli.subtrees.changes import Difference
 from coord.cli.subtrees.crdts import check_default_acl
 from coord.cli.subtrees.document import Content
 from coord.core.state.acl import is_admissible
-from coord_client import ACL, Client
-from coord_client._operations.transaction import Check
-from coord_client._session.request import ANSWER_OFFSET, Request
-from coord_protocol.errors import InvalidAcl, NoAuth, NoNode, RequestTooLarge, error_for
+from coord_client import ACL, Check, Client
+from coord_protocol.errors import InvalidAcl, NoAuth, NoNode, RequestTooLarge
 from coord_protocol.extensions import RaiseSequenceRequest
-from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure
+from coord_protocol.multi import Operation
 from coord_protocol.requests import CreateMode, CreateRequest, DeleteRequest, OpCode, SetDataRequest
 
 T = TypeVar("T")
@@ -63,7 +62,7 @@ def _check_acl(client: Client, path: str, acl: Sequence[ACL] | None) -> None:
 
 
 def _check_size(client: Client, batch: Sequence[_Write]) -> None:
-    if (size := _request(batch).size) > client.session.max_request_bytes:
+    if (size := request_size(_operations(batch))) > client.session.max_request_bytes:
         raise RequestTooLarge(batch[0].path, size, client.session.max_request_bytes)
 
 
@@ -80,7 +79,7 @@ async def write_changes(client: Client, changes: Sequence[Difference], tally: Ta
         if change.is_crdt or not change.only_forbids_writes:
             await _set_acl(client, change, tally)
     for batch in _batches(client, changes):
-        await _commit(client, batch)
+        await commit_operations(client, _operations(batch), [write.path for write in batch for _ in write.operations])
         tally.done += sum(write.is_last for write in batch)
     for change in changes:
         if change.crdt_write is not None:
@@ -105,22 +104,8 @@ async def _set_acl(client: Client, change: Difference, tally: Tally) -> None:
     tally.done += not change.needs_transaction and change.crdt_write is None  # otherwise the data is still missing
 
 
-async def _commit(client: Client, batch: Sequence[_Write]) -> None:
-    request = _request(batch)
-    answer = await client.session.call(request)
-    if request.opcode == OpCode.MULTI and (failure := find_failure(decode_multi_response(answer.frame, ANSWER_OFFSET))):
-        index, code = failure
-        raise error_for(code, [write.path for write in batch for _ in write.operations][index])
-
-
-def _request(batch: Sequence[_Write]) -> Request:
-    """Return a multi, or a plain setData, which has room for more data."""
-    operations = [operation for write in batch for operation in write.operations]
-    match operations:
-        case [(opcode, SetDataRequest() as record)]:
-            return Request(opcode, record.encode(), record.path)
-        case _:
-            return Request(OpCode.MULTI, encode_multi_request(operations))
+def _operations(batch: Sequence[_Write]) -> list[Operation]:
+    return [operation for write in batch for operation in write.operations]
 
 
 def _batches(client: Client, changes: Iterable[Difference]) -> Iterator[list[_Write]]:

@@ -9,14 +9,13 @@ from collections.abc import Iterable, Iterator
 from heapq import nsmallest
 from typing import Final
 
-from coord.admin import HoldingKind, Tenure
+from coord.admin import DeletionReason, HoldingKind, Tenure
 from coord.admin.history.holders import is_loss, role_in
 from coord.cli.common.formatting import duration
 from coord.cli.common.znode_documents import ms_of
 from coord.cli.tui.holdings import name_of
 from coord.cli.tui.model import NOT_LOADED, ClusterEvent, Topic
 from coord.core.status import EventKind, ServerEvent
-from coord_client import DeletionReason
 
 SAME_WITHIN_MS: Final = 5000  # maximum difference between the clocks and detection times of two members
 

@@ -15,7 +15,7 @@ from typing import Final
 
 import trio
 
-from coord.admin import HoldingKind, Tenure
+from coord.admin import DeletionReason, HoldingKind, Tenure
 from coord.admin.history.holders import Place, is_loss, places_of
 from coord.admin.history.pages import Bound, HistoryReader, Selection
 from coord.admin.history.tenures import Lifetimes, tenure_of
@@ -25,7 +25,7 @@ from coord.cli.tui.events import KEPT, Events, gap_event, tenure_events
 from coord.cli.tui.holdings import WITH_QUEUE, WITH_SUMMARY, Holding
 from coord.cli.tui.inspection import read_holders, read_summary
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, ClusterView
-from coord_client import Client, DeletionReason
+from coord_client import Client
 from coord_protocol.errors import CoordError, NoAuth
 from coord_protocol.extensions import HistoryScope
 from coord_protocol.paths import split

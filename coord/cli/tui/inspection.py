@@ -13,13 +13,13 @@ import msgspec
 
 from coord.admin import Admin, History, HoldingKind, PastChange, Tenure
 from coord.admin.recognition import INNER_NAMES, Container, Recipe, step_of
+from coord.admin.requests import child_pages
 from coord.cli.common.diffs import differences
 from coord.cli.common.formatting import count, duration
 from coord.cli.common.znode_documents import ms_of
 from coord.cli.tui.holdings import name_of
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Entry, Timeline, Versions, ZnodeLine
 from coord_client import Client, EventType
-from coord_client._operations.pages import ChildPages
 from coord_client._runtime.concurrency import for_each
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.paths import join
@@ -89,7 +89,7 @@ async def read_names(client: Client, known: Directory) -> Directory:
     if stat == known.stat:
         return known
     names: set[str] = set()
-    async for page in _pages(client, known.path):
+    async for page in child_pages(client, known.path):
         names.update(page)
         if len(names) >= MAX_NAMES:
             break
@@ -112,10 +112,6 @@ async def read_entries(client: Client, known: Directory, names: Sequence[str], n
     return replace(known, entries=entries)
 
 
-def _pages(client: Client, path: str) -> ChildPages:
-    return ChildPages(client.session, client.session.chroot.to_server(path))
-
-
 async def _read_entry(client: Client, path: str, known: Entry | None, now_ms: int) -> Entry:
     stat = await client.exists(path)
     if stat is None:
@@ -133,11 +129,11 @@ async def _read_entry(client: Client, path: str, known: Entry | None, now_ms: in
 
 async def _find_recipe(client: Client, path: str, own_data: bytes) -> Recipe | None:
     """Return the recipe at `path` that its data or one of its persistent descendants shows."""
-    names = await anext(_pages(client, path))
+    names = await anext(child_pages(client, path))
     samples = [(path, own_data), *((join(path, name), b"") for name in names[:1])]
     for child in (join(path, name) for name in INNER_NAMES if name in names):
         data, stat = await client.get(child)
-        below = await anext(_pages(client, child)) if stat.num_children else []
+        below = await anext(child_pages(client, child)) if stat.num_children else []
         samples += [(child, data), *((join(child, name), b"") for name in below[:1])]
     steps = (step_of(znode, EventType.CREATED, data) for znode, data in samples)
     return next((step.recipe for step in steps if step and step.recipe.path == path), None)

@@ -18,6 +18,7 @@ import trio
 
 from coord.admin import Admin
 from coord.admin.operators import as_operator
+from coord.admin.requests import collect_leases
 from coord.cli.common.cluster import ClusterOptions
 from coord.cli.common.survey import (
     NOT_COORD,
@@ -34,7 +35,6 @@ from coord.cli.tui.model import OWN_NAME, Sample, ServerAnswer
 from coord.cli.tui.reading import DetailReader
 from coord.core.status import Role, ServerStatus
 from coord_client import Client
-from coord_client._operations.pages import add_older_znodes, read_leases
 from coord_protocol.address import Address
 from coord_protocol.errors import CoordError, ExtensionUnavailable, NotOperator
 from coord_protocol.extensions import LeaseInfo
@@ -309,14 +309,10 @@ def _without_repeats(answers: list[ServerAnswer]) -> list[ServerAnswer]:
 async def _read_leases_in_time(client: Client) -> tuple[list[LeaseInfo] | None, bool]:
     """Read the sessions and leases for at most `ANSWER_TIMEOUT`. Return them, and whether the list is incomplete.
 
-    The list is None if nothing could be read. Sessions are read first, and long lists of znodes last, so that a client
-    with very many leases or znodes hides as little as possible of the other clients.
+    The list is None if nothing could be read.
     """
     leases: list[LeaseInfo] = []
     with trio.move_on_after(ANSWER_TIMEOUT), suppress(CoordError):
-        for kind in ("session", "lease"):
-            await read_leases(client.session, kind, leases, with_znodes=True)
-        for lease in sorted(leases, key=lambda lease: lease.older_znodes):
-            await add_older_znodes(client.session, lease)
+        await collect_leases(client, leases)
         return leases, False
     return leases or None, bool(leases)

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Final, NamedTuple, TypeVar
 
-from coord.admin import HoldingKind, PastChange, Tenure
+from coord.admin import DeletionReason, HoldingKind, PastChange, Tenure
 from coord.admin.history.holders import is_loss, role_in
 from coord.admin.recognition import Container, Recipe, is_permit, is_permit_count, role_of, step_of
-from coord_client import DeletionReason, EventType
+from coord_client import EventType
 from coord_protocol.paths import is_within, parent_of, split
 
 T = TypeVar("T", PastChange, Tenure, "Summary", "Removal")

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 
 import click
 
-from coord.admin import Actor, Admin, Gap, PastChange, PastZnode, Tenure
+from coord.admin import Actor, Admin, DeletionReason, Gap, PastChange, PastZnode, Tenure
 from coord.admin.history.holders import role_in
 from coord.admin.history.pages import HistoryReader, Selection
 from coord.admin.recognition import INNER_NAMES
@@ -22,7 +22,7 @@ from coord.cli.common.tables import PlainTable
 from coord.cli.common.znode_documents import data_document, format_id, iso_time, ms_of, stat_document
 from coord.cli.common.znode_paths import path_argument
 from coord.cli.znodes.digest import Digest, Removal, Summary
-from coord_client import Client, DeletionReason, EventType
+from coord_client import Client, EventType
 from coord_protocol.errors import NoAuth, NoNode
 from coord_protocol.extensions import HistoryScope
 from coord_protocol.paths import join

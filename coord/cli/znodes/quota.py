@@ -17,8 +17,7 @@ from coord.cli.common.tables import PlainTable
 from coord.cli.common.unfiltered import read_unfiltered
 from coord.cli.common.znode_paths import path_argument
 from coord.core.state.quotas import LIMITS, QUOTA_PATH, STATS, parse_quota
-from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Set
-from coord_client._operations.transaction import Op
+from coord_client import OPEN_ACL_UNSAFE, Client, Create, Delete, Op, Set
 from coord_protocol.errors import NoAuth, NoNode, NotEmpty
 from coord_protocol.paths import parent_of
 

@@ -12,9 +12,8 @@ from coord.cli.common.moments import TypedMoment, at_option, read_past
 from coord.cli.common.parameters import Duration, Parsed, parse_zxid
 from coord.cli.common.znode_documents import data_document, format_id, local_time, stat_document
 from coord.cli.common.znode_paths import path_argument
-from coord_client import Client, Stat
+from coord_client import Client, Stat, Znode
 from coord_client._operations.policies import crdt_type
-from coord_client._znode import Znode
 from coord_client.reads import ReadConsistency
 from coord_protocol.errors import NoNode
 from coord_protocol.policies import DataType

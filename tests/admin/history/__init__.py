@@ -1,1 +1,1 @@
-"""Tests of `Client.history`."""
+"""Tests of `Admin.history`."""

@@ -9,8 +9,8 @@ import pytest
 from anyio.abc import TaskGroup
 from kazoo.client import KazooClient
 
-from coord.admin import Admin, HoldingKind, Tenure
-from coord_client import Client, DeletionReason, Held, Item, connect
+from coord.admin import Admin, DeletionReason, HoldingKind, Tenure
+from coord_client import Client, Held, Item, connect
 from coord_client.recipes.holding import Lockable
 from coord_protocol.paths import OVERFLOW_SEQUENCE
 from tests.client.backends import on_both_backends

@@ -7,7 +7,7 @@ from random import Random
 import anyio
 import pytest
 
-from coord.admin import Admin, PastZnode
+from coord.admin import Admin, DeletionReason, PastZnode
 from coord.admin.history import scanning
 from coord_client import (
     ACL,
@@ -16,7 +16,6 @@ from coord_client import (
     Client,
     Create,
     Delete,
-    DeletionReason,
     EventType,
     ExtensionUnavailable,
     HistoryCompacted,
@@ -135,7 +134,7 @@ async def test_null_data_and_the_root_are_read_without_the_znodes_of_the_servers
     assert (found["/null"].data, found["/empty"].data, found["/empty"].acl) == (None, b"", None)
 
 
-@in_every_way(extensions=True)
+@in_every_way(extensions=True, ways=["trio", "asyncio"])
 async def test_changes_have_their_authors_and_are_selected_by_moments(world: ClientWorld) -> None:
     async with world.connect(name="deploy") as client:
         first = await client.put("/config/limit", b"100", make_parents=True)

@@ -5,7 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
-from coord.admin import Actor, HoldingKind, Tenure
+from coord.admin import Actor, DeletionReason, HoldingKind, Tenure
 from coord.cli.common.znode_documents import ms_of
 from coord.cli.tui.events import gap_event, tenure_events
 from coord.cli.tui.model import (
@@ -35,7 +35,7 @@ from coord.core.status import (
     ServerStatus,
     SubtreeStatus,
 )
-from coord_client import DeletionReason, Stat
+from coord_client import Stat
 from coord_client.recipes._common.marks import ELECTION_MARK
 from coord_protocol.extensions import LeaseInfo
 from tests import statuses

@@ -13,12 +13,12 @@ import pytest
 from rich.cells import cell_len
 from rich.console import Console
 
+from coord.admin import DeletionReason
 from coord.cli.tui.frame import Frame
 from coord.cli.tui.model import ClusterView, Timeline
 from coord.cli.tui.screen import Page, Screen, Sort, View
 from coord.cli.tui.terminal import ansi_lines
 from coord.cli.tui.view import ScreenSize, view
-from coord_client import DeletionReason
 from tests.cli.tui.keystrokes import after
 from tests.cli.tui.scene import kazoo, lease_info, model, status, tenure, with_policies
 

@@ -5,12 +5,12 @@ from contextlib import suppress
 
 import pytest
 
-from coord.admin import Admin, HoldingKind
+from coord.admin import Admin, DeletionReason, HoldingKind
 from coord.admin.recognition import Container, Recipe
 from coord.cli.tui import inspection
 from coord.cli.tui.inspection import read_entries, read_names, read_summary, read_timeline, read_versions
 from coord.cli.tui.model import NO_HISTORY, NOT_LOADED, Directory, Timeline, Versions
-from coord_client import ACL, Client, Create, DeletionReason, connect
+from coord_client import ACL, Client, Create, connect
 from coord_protocol.records import Permission
 from examples.replicated_bank import Account
 

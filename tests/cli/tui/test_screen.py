@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
+from coord.admin import DeletionReason
 from coord.cli.tui.events import gap_event, tenure_events
 from coord.cli.tui.holdings import Holding
 from coord.cli.tui.model import NOT_LOADED, ClusterView, Timeline, Topic
 from coord.cli.tui.screen import Page, Screen, Sort, View, events_of, press, rows_of, tenure_id
 from coord.cli.tui.view import ScreenSize, view
-from coord_client import DeletionReason
 from tests.cli.tui.keystrokes import MODEL, after
 from tests.cli.tui.scene import LEASES, model, tenure
 

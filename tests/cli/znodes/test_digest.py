@@ -2,10 +2,10 @@
 
 import pytest
 
-from coord.admin import Actor, HoldingKind, PastChange, PastZnode, Tenure
+from coord.admin import Actor, DeletionReason, HoldingKind, PastChange, PastZnode, Tenure
 from coord.admin.history.results import EPOCH
 from coord.cli.znodes.digest import Digest
-from coord_client import DeletionReason, EventType, Stat
+from coord_client import EventType, Stat
 
 ADA = Actor(1, "session", "ada", "")
 

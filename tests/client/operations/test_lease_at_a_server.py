@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable
 import anyio
 import pytest
 
-from coord.admin import Admin
 from coord_client import Client, Lease, LeaseKey, Set
 from coord_protocol.errors import LeaseLost, NodeExists, NoLease, SessionExpired
 from tests.client.relay import relaying
@@ -66,13 +65,13 @@ async def test_lease_and_its_znodes_are_visible_to_all_clients(world: ClientWorl
 @in_every_way(extensions=True)
 async def test_lease_survives_its_session(world: ClientWorld) -> None:
     """An operator ends the session. The client gets a new one, and the body is not interrupted."""
-    async with world.connect() as client, world.connect() as operator:
+    async with world.connect() as client, world.connect() as operator, world.admin() as admin:
         session_id = client.session_id
         async with client.lease(ttl=2.0) as lease:
             await lease.create("/owner")
             await client.create("/session", ephemeral=True)
             with client.states() as states:
-                await Admin(operator).revoke_lease(session_id)
+                await admin.revoke_lease(session_id)
                 seen = [(await anext(states)).value for _ in range(4)]
             assert seen == ["connected", "suspended", "lost", "connected"]
             await anyio.sleep(2.5)  # longer than the lease lasts without keep-alives
@@ -101,22 +100,22 @@ async def test_detached_lease_is_attached_with_its_key(world: ClientWorld) -> No
 
 @in_every_way(extensions=True)
 async def test_operator_revokes_lease_and_its_body_is_cancelled(world: ClientWorld) -> None:
-    async with world.connect() as client, world.connect() as operator:
+    async with world.connect() as client, world.admin() as admin:
 
         async def lose(lease: Lease) -> None:
-            await Admin(operator).revoke_lease(lease.id)
+            await admin.revoke_lease(lease.id)
 
         started_at = time.monotonic()
         assert await hold_until_lost(client, 6.0, lose) < started_at + 6.0, "with the next keep-alive"
         with pytest.raises(NoLease):
-            await Admin(operator).revoke_lease(4711)
+            await admin.revoke_lease(4711)
 
 
 @in_every_way(extensions=True)
 async def test_client_notices_that_operator_ended_its_session(world: ClientWorld) -> None:
-    async with world.connect() as client, world.connect() as operator:
+    async with world.connect() as client, world.admin() as admin:
         _, change = await client.exists_and_watch("/a")
-        await Admin(operator).revoke_lease(client.session_id)
+        await admin.revoke_lease(client.session_id)
 
         with anyio.fail_after(10), pytest.raises(SessionExpired):
             await change.wait()

@@ -1,0 +1,63 @@
+"""Requests that the client's API does not offer. The commands send them through this module.
+
+Records and operations have paths on the server, which include the client's chroot.
+"""
+
+from collections.abc import Sequence
+
+from coord_client import Client, LeaseInfo
+from coord_client._operations.pages import ChildPages, add_older_znodes, read_leases
+from coord_client._session.request import ANSWER_OFFSET, Request
+from coord_client._session.session import Session
+from coord_protocol.errors import error_for
+from coord_protocol.multi import Operation, decode_multi_response, encode_multi_request, find_failure
+from coord_protocol.requests import OpCode, SetDataRequest
+
+
+async def call_extension(session: Session, opcode: OpCode, body: bytes, *, is_repeatable: bool = True) -> bytes:
+    """Send one of coord's own requests, and return the encoded record of its reply.
+
+    `is_repeatable`: the request may be applied twice. Raises `ExtensionUnavailable` on ZooKeeper.
+    """
+    answer = await session.call_extension(Request(opcode, body, is_repeatable=is_repeatable))
+    return answer.frame[ANSWER_OFFSET:]
+
+
+async def commit_operations(client: Client, operations: Sequence[Operation], paths: Sequence[str]) -> None:
+    """Apply all operations or none. `paths` has the path that an error names for each operation."""
+    request = _request_for(operations)
+    answer = await client.session.call(request)
+    if request.opcode == OpCode.MULTI and (failure := find_failure(decode_multi_response(answer.frame, ANSWER_OFFSET))):
+        index, code = failure
+        raise error_for(code, paths[index])
+
+
+def request_size(operations: Sequence[Operation]) -> int:
+    """Return the bytes of the request that `commit_operations` sends."""
+    return _request_for(operations).size
+
+
+def _request_for(operations: Sequence[Operation]) -> Request:
+    """Return a multi, or a plain setData, which has room for more data."""
+    match operations:
+        case [(opcode, SetDataRequest() as record)]:
+            return Request(opcode, record.encode(), record.path)
+        case _:
+            return Request(OpCode.MULTI, encode_multi_request(operations))
+
+
+def child_pages(client: Client, path: str) -> ChildPages:
+    """Return an iterator over the pages of a znode's children, for a caller that needs only the newest children."""
+    return ChildPages(client.session, client.session.chroot.to_server(path))
+
+
+async def collect_leases(client: Client, leases: list[LeaseInfo]) -> None:
+    """Append all sessions and leases to `leases`, which keeps the pages that were read if the call is cancelled.
+
+    Sessions are read first, and long lists of znodes last, so that a client with very many leases or znodes hides as
+    little as possible of the other clients.
+    """
+    for kind in ("session", "lease"):
+        await read_leases(client.session, kind, leases, with_znodes=True)
+    for lease in sorted(leases, key=lambda lease: lease.older_znodes):
+        await add_older_znodes(client.session, lease)

@@ -1,0 +1,27 @@
+"""Wrong arguments of `Admin` and its calls."""
+
+import pytest
+
+from coord import EmbeddedServer
+from coord.admin import Admin
+from coord_client.sync import connect
+from tests.client.inline_server import InlineServer
+from tests.client.opening import client_of
+
+
+def test_admin_refuses_a_client_for_threads(coord_server: EmbeddedServer) -> None:
+    """Otherwise a script's `admin.snapshot()` would return a coroutine, and do nothing."""
+    with (
+        connect(coord_server.address) as client,
+        pytest.raises(TypeError, match=r"not coord_client\.sync\.Client.*anyio\.run"),
+    ):
+        Admin(client)  # type: ignore[arg-type]
+
+
+async def test_history_names_an_argument_of_a_wrong_type() -> None:
+    async with client_of(InlineServer()) as client:
+        history = Admin(client).history
+        with pytest.raises(TypeError, match=r"at must be a zxid \(an int\), a datetime or a timedelta, not str"):
+            await history.read("/a", at="2h")  # type: ignore[arg-type]
+        with pytest.raises(TypeError, match="limit must be int, not str"):
+            await history.changes("/a", limit="5")  # type: ignore[arg-type]
