@@ -21,12 +21,13 @@ from coord_client._runtime.timeouts import seconds_of
 from coord_client._session.chroot import Chroot
 from coord_client._session.client_tasks import client_tasks, wait_for_first_connection
 from coord_client._session.dialing import Dial, dial_tcp
-from coord_client._session.host_provider import HostProvider, parse_hosts
+from coord_client._session.host_provider import HostProvider
 from coord_client._session.options import DEFAULT_DRIFT, DEFAULT_GRACE_PERIOD, DEFAULT_SESSION_TIMEOUT, SessionOptions
 from coord_client._session.placement import Placement
 from coord_client._session.sasl import check_login, credentials_of
 from coord_client._session.session import Session
 from coord_client.renewal import Auth, Identities, Renewable, Tls, TlsContext
+from coord_protocol.address import parse_hosts
 from coord_protocol.arguments import require_optional_seconds, require_seconds, require_type, wrong_type
 from coord_protocol.dns import LOOK_UP_TIMEOUT
 from coord_protocol.frames import MAX_FRAME_BYTES

@@ -1,4 +1,4 @@
-"""Addresses of servers in the form HOST:PORT."""
+"""Addresses of servers in the form HOST:PORT, and lists of them."""
 
 from __future__ import annotations
 
@@ -6,10 +6,17 @@ import re
 from ipaddress import IPv6Address
 from typing import Final, NamedTuple
 
+from coord_protocol.arguments import wrong_type
+from coord_protocol.paths import is_valid_path
+
+DEFAULT_PORT: Final = 2181
 MAX_PORT: Final = 65535
 
 _split: Final = re.compile(r"(?:\[(?P<ip>[^\[\]]+)\]|(?P<host>[^\[\]]+?))(?::(?P<port>[0-9]{1,5}))?").fullmatch
 _is_name: Final = re.compile(r"[\w-]{1,63}(?:\.[\w-]{1,63})*\.?").fullmatch
+_find_scheme: Final = re.compile(r"[A-Za-z0-9+.-]*://").search
+_names_server: Final = re.compile(r",|[;\s]\S+:[0-9]+(/|$)").search
+_ends_with_port: Final = re.compile(r":[0-9]+$").search
 
 
 class Address(NamedTuple):
@@ -43,6 +50,37 @@ class Address(NamedTuple):
             f"{text!r}: expected HOST:PORT with a port from {lowest_port} to {MAX_PORT},"
             " such as 127.0.0.1:2181 or [::1]:2181"
         )
+
+
+def parse_hosts(hosts: str) -> tuple[list[Address], str]:
+    """Return the servers of an address list in kazoo's format, and its chroot ("" if none).
+
+    Raises `ValueError`, also if the chroot contains a server or a port, as in "zk1/app,zk2/app".
+
+    >>> parse_hosts("zk1,zk2:2182,[::1]:2183/app")
+    ([Address(host='zk1', port=2181), Address(host='zk2', port=2182), Address(host='::1', port=2183)], '/app')
+    """
+    if not isinstance(hosts, str):
+        raise wrong_type("hosts", hosts, 'a str such as "zk1:2181,zk2:2181"')
+    if scheme := _find_scheme(hosts):
+        raise ValueError(
+            f"{hosts!r}: servers are no URLs; remove {scheme[0]!r}, and give their ports for clients, as in"
+            " zk1:2181,zk2:2181"
+        )
+    servers, slash, chroot = hosts.strip().partition("/")
+    chroot = f"/{chroot}".rstrip("/") if slash else ""
+    # The two mistakes are "zk1:2181/app,zk2:2181/app" and "zk1/app:2181".
+    if _names_server(chroot) or (":" not in servers.rpartition(",")[2] and _ends_with_port(chroot)):
+        raise ValueError(
+            f"{hosts!r}: the chroot {chroot!r} contains a server or a port; write the chroot once, at the end, as in"
+            " zk1:2181,zk2:2181/app"
+        )
+    if chroot and not is_valid_path(chroot):
+        raise ValueError(f"{hosts!r}: {chroot!r} is not a path")
+    addresses = [Address.parse(server.strip(), DEFAULT_PORT) for server in servers.split(",") if server.strip()]
+    if not addresses:
+        raise ValueError(f"{hosts!r}: expected host:port, or a comma-separated list of them")
+    return addresses, chroot
 
 
 def _is_ipv6(host: str) -> bool:

@@ -125,8 +125,8 @@ class ApiError(CoordError):
     def __init__(self, path: str = "", detail: str = "", *, summary: str = "") -> None:
         """Build the message from `path`, the summary and `detail`. Pass `summary` where the class's own summary would
         mislead."""
-        summary = summary or self.summary
-        text = f"{summary}: {detail}" if detail else summary
+        self.summary = summary or self.summary
+        text = f"{self.summary}: {detail}" if detail else self.summary
         super().__init__(f"{path}: {text}" if path else text)
         self.path = path
         """Path of the znode that the error is about; "" if there is no such znode."""

@@ -10,8 +10,8 @@ import anyio
 import pytest
 
 from coord_client import Create, NoNode, connect, sync
-from coord_client._session.host_provider import parse_hosts
 from coord_client.recipes import ConfigCache, TreeCache
+from coord_protocol.address import parse_hosts
 from tests.client.inline_server import InlineServer
 from tests.client.opening import client_of, open_sync_client
 from tests.client.records import KEY, Total, add

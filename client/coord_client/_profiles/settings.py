@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from coord_client._profiles.file import is_file_name, read_profile
 from coord_client._profiles.values import FILE_KEYS, KEYS, LIST_KEYS, parse_option
-from coord_client._session.host_provider import parse_hosts
 from coord_client.renewal import Renewable, read_tls_files
+from coord_protocol.address import parse_hosts
 from coord_protocol.records import ACL, OPEN_ACL_UNSAFE
 
 if TYPE_CHECKING:

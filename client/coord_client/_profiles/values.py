@@ -5,9 +5,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from coord_client._session.host_provider import parse_hosts
-from coord_client._session.sasl import SASL_SCHEMES, check_login
+from coord_client._session.sasl import check_login
+from coord_protocol.address import parse_hosts
 from coord_protocol.records import ACL
+from coord_protocol.requests import SASL_SCHEMES
 
 FILE_KEYS: Final = ("tls_ca", "tls_cert", "tls_key")
 LIST_KEYS: Final = ("auth", "default_acl")

@@ -40,9 +40,8 @@ from coord_client._connecting import open_client
 from coord_client._operations.policies import crdt_type
 from coord_client._profiles.settings import DEFAULT_SERVERS, OPTIONS, choose_settings
 from coord_client._profiles.values import check_servers, parse_credentials
-from coord_client._session.host_provider import parse_hosts
 from coord_client.renewal import Renewable
-from coord_protocol.address import Address
+from coord_protocol.address import Address, parse_hosts
 from coord_protocol.dns import LOOK_UP_TIMEOUT
 from coord_protocol.errors import AuthFailed, CoordError, NoNode, OperationTimeout
 from coord_protocol.requests import SASL_SCHEMES

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from signal import Signals
-from typing import get_args
+from typing import Literal, get_args
 
 import click
 import trio
@@ -23,9 +23,9 @@ from coord.cli.locks.options import (
 )
 from coord_client import Client, Held
 from coord_client._runtime.validity import least_margin
-from coord_client.recipes._common.queueing import Layout
 from coord_protocol.errors import LockLost, LockTimeout
 
+Layout = Literal["kazoo", "curator"]
 Acquire = Callable[[Client], AbstractAsyncContextManager[Held | None]]
 """Function that returns the scope of a lock. The scope yields None if the command is to be skipped."""
 

@@ -15,7 +15,6 @@ from coord.cli.common.znode_documents import stat_document
 from coord.cli.common.znode_paths import path_argument, znode_path
 from coord_client import ACL, OPEN_ACL_UNSAFE, Client, Stat
 from coord_client._operations.policies import crdt_type
-from coord_client._operations.transaction import missing_parent
 from coord_protocol.errors import NoNode, NotReadOnly
 from coord_protocol.paths import parent_of, validate_path
 from coord_protocol.requests import ANY_VERSION
@@ -77,7 +76,7 @@ def _create(cluster: ClusterOptions, create: Callable[[Client], Awaitable[T]]) -
         try:
             return await create(client)
         except NoNode as error:
-            raise missing_parent(error.path, client.session.chroot, "give --parents") from None
+            raise NoNode(error.path, "give --parents", summary=error.summary) from None
 
     return _write(cluster, write)
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from coord_client._session.host_provider import FIRST_PAUSE, LONGEST_PAUSE, SETTLED_AFTER, HostProvider, parse_hosts
-from coord_protocol.address import Address
+from coord_client._session.host_provider import FIRST_PAUSE, LONGEST_PAUSE, SETTLED_AFTER, HostProvider
+from coord_protocol.address import Address, parse_hosts
 
 
 @pytest.mark.parametrize(
