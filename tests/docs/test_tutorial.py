@@ -121,9 +121,9 @@ def test_tutorial_prints_what_it_shows(install: Callable[[str], Environment], ne
         assert top.process.wait(STEP_TIMEOUT) == 0
 
     assert sorted(map(int, re.findall(r"has finished job (\d+)", shell.printed))) == list(range(1, 18))
-    before_stop, _, after_stop = shell.printed.partition("14 of 14 jobs are done")
-    assert before_stop.count("is the leader") == 3, "ann in both versions, and one successor"
-    assert "takes back" not in after_stop
+    before_stop, _, after_stop = shell.printed.partition("all 14 jobs are done")
+    assert before_stop.count("is the leader") == 2, "ann, and one successor"
+    assert (before_stop.count("repeats"), after_stop.count("repeats")) == (1, 0)
     assert "ann has stopped" in after_stop
     assert "Traceback" not in shell.printed
     assert "/pool/leader" in top.printed
